@@ -32,8 +32,8 @@ pub struct SavedReport {
     schema_version: u32,
     headline: String,
     passed: bool,
-    run: Run,
-    claim: Claim,
+    run: SavedRun,
+    claim: SavedThroughput,
     latency: Latency,
     #[serde(default)]
     replication: Replication,
@@ -45,14 +45,14 @@ pub struct SavedReport {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Run {
+struct SavedRun {
     /// The id of the run, or those of all merged runs with commas between them.
     id: String,
     duration_s: f64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Claim {
+struct SavedThroughput {
     tx_per_s: f64,
     batch: u32,
     offered_tx_per_s: Option<f64>,

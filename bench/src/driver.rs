@@ -107,16 +107,16 @@ impl Driver {
     }
 
     /// Sends a workload, and returns the session's record of each request.
-    pub(crate) fn history(
+    pub(crate) fn record_requests(
         &self,
         session: &Session,
         is_running: impl FnMut() -> bool,
         workload: impl Fn(u64) -> Vec<Transfer>,
     ) -> Result<Vec<Record>, BenchError> {
-        let mut history = Vec::new();
+        let mut records = Vec::new();
         let send = |requests: &[Request]| Ok(session.send(&workload(requests[0].number)));
-        self.run(is_running, send, |record| history.push(record))?;
-        Ok(history)
+        self.run(is_running, send, |record| records.push(record))?;
+        Ok(records)
     }
 
     /// Sends a workload of which every transfer must be created, and returns the latencies.
@@ -302,31 +302,31 @@ mod tests {
         let mut driver = Driver::steady(Clock::start(), 1e9);
         (driver.period, driver.merged_max) = (0..5, 3);
         while driver.clock.now() < driver.period.end {}
-        let (mut calls, mut history) = (Vec::new(), Vec::new());
+        let (mut calls, mut records) = (Vec::new(), Vec::new());
         let send = |requests: &[Request]| {
             calls.push(requests.len());
             let statuses = [Status::Created, Status::ExceedsCredits, Status::Exists];
             let results = statuses.map(|status| CreateResult::new(7, status.number()));
             Ok(session::ended(Ok(results[..requests.len()].to_vec())))
         };
-        let record = |one: Record| history.push((one.due, one.outcome));
+        let record = |one: Record| records.push((one.due, one.outcome));
         driver.run(|| true, send, record).unwrap();
         let (created, refused) = (Outcome::Created(7), Outcome::Refused);
         let outcomes = [created, refused, Outcome::Existed(7), created, refused];
         assert_eq!(calls, [3, 2]);
-        assert_eq!(history, Vec::from_iter((0..).zip(outcomes)));
+        assert_eq!(records, Vec::from_iter((0..).zip(outcomes)));
     }
 
     #[test]
     fn a_full_window_holds_requests_back_and_a_stop_leaves_them_in_doubt() {
         let mut driver = Driver::new(Clock::start(), None);
         driver.window = 2;
-        let (checks, mut history) = (Cell::new(0), Vec::new());
+        let (checks, mut records) = (Cell::new(0), Vec::new());
         let is_running = || checks.replace(checks.get() + 1) < 3;
         let send = |_: &[Request]| Ok(Box::pin(std::future::pending()) as Call);
-        let record = |one: Record| history.push((one.number, one.outcome));
+        let record = |one: Record| records.push((one.number, one.outcome));
         driver.run(is_running, send, record).unwrap();
-        assert_eq!(history, [(0, Outcome::InDoubt), (1, Outcome::InDoubt)]);
+        assert_eq!(records, [(0, Outcome::InDoubt), (1, Outcome::InDoubt)]);
     }
 
     #[test]

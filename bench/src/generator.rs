@@ -35,7 +35,7 @@ use crate::basics::progress::Phase;
 use crate::basics::schedule::Schedule;
 use crate::basics::ticker::Ticker;
 use crate::generator::acks::StreamLog;
-use crate::generator::carrier::{Carrier, Party, Readiness, Shared};
+use crate::generator::carrier::{Carrier, Party, Readiness, ThreadState};
 use crate::generator::chains::Chains;
 use crate::generator::connection::Pool;
 use crate::generator::task::{Done, Signals, Task};
@@ -67,7 +67,7 @@ pub(crate) struct Generator<'a> {
     /// The cross-group transactions. The poll tokens of their connections follow those of the
     /// carriers.
     chains: Option<Chains>,
-    shared: Shared<'a>,
+    shared: ThreadState<'a>,
     schedule: Option<Schedule>,
     intervals: bool,
     /// True once a closed loop has started its first requests.
@@ -75,7 +75,7 @@ pub(crate) struct Generator<'a> {
     /// True once the load has ended, so that no further request starts.
     closed: bool,
     /// The free window slots in an open loop. Each entry is the index of a carrier.
-    places: VecDeque<usize>,
+    free_slots: VecDeque<usize>,
     /// The time since which `places` has not been empty.
     free_since: u64,
     pauses: BinaryHeap<Reverse<(u64, usize)>>,
@@ -119,13 +119,13 @@ impl<'a> Generator<'a> {
                 .map(move |of| (of.free(), round))
                 .enumerate()
         });
-        let every_place: Vec<usize> = rounds
+        let every_slot: Vec<usize> = rounds
             .filter(|&(_, (free, round))| free > round)
             .map(|(at, _)| at)
             .collect();
         Ok(Self {
-            places: if task.schedule.is_some() {
-                every_place.into()
+            free_slots: if task.schedule.is_some() {
+                every_slot.into()
             } else {
                 VecDeque::new()
             },
@@ -133,7 +133,7 @@ impl<'a> Generator<'a> {
             ticker,
             carriers,
             chains,
-            shared: Shared {
+            shared: ThreadState {
                 target,
                 workload,
                 clock,
@@ -235,8 +235,8 @@ impl<'a> Generator<'a> {
         if let Some(chains) = &mut self.chains
             && chains.are_next()
         {
-            let place = (index, carrier.take_slot());
-            chains.begin(place, departure, &mut self.shared);
+            let slot = (index, carrier.take_slot());
+            chains.begin(slot, departure, &mut self.shared);
         } else {
             carrier.begin(departure, &mut self.shared.logs);
         }
@@ -257,7 +257,7 @@ impl<'a> Generator<'a> {
         while let Some(schedule) = &mut self.schedule
             && timeline.begin + schedule.peek() <= now.min(timeline.close - 1)
         {
-            let Some(index) = self.places.pop_front() else {
+            let Some(index) = self.free_slots.pop_front() else {
                 break;
             };
             let intended = timeline.begin + schedule.take();
@@ -301,7 +301,7 @@ impl<'a> Generator<'a> {
 
     fn next_instant(&self, now: u64, timeline: &Timeline) -> u64 {
         let scheduled = match &self.schedule {
-            Some(schedule) if !self.places.is_empty() => timeline.begin + schedule.peek(),
+            Some(schedule) if !self.free_slots.is_empty() => timeline.begin + schedule.peek(),
             _ => u64::MAX,
         };
         let edge = if now < timeline.begin {
@@ -379,10 +379,10 @@ impl<'a> Generator<'a> {
         }
         let now = self.shared.clock.now();
         if self.schedule.is_some() {
-            if self.places.is_empty() {
+            if self.free_slots.is_empty() {
                 self.free_since = now;
             }
-            self.places.extend(std::iter::repeat_n(index, freed));
+            self.free_slots.extend(std::iter::repeat_n(index, freed));
             return Ok(());
         }
         let timeline = self.shared.tally.timeline();

@@ -75,7 +75,7 @@ pub(crate) enum Fault {
     /// The reply holds too few results.
     Short,
     /// The reply carries the id of a request that was never sent.
-    Unasked,
+    UnknownId,
     /// One transfer of a chain over two groups is acknowledged and not stored.
     HalfChain,
     /// The replicas are below level 5.
@@ -105,7 +105,7 @@ struct State {
 }
 
 /// The reaction of a fake replica to a request.
-enum Answer {
+enum Reaction {
     Reply(Status, Vec<u8>),
     Nothing,
     Break,
@@ -301,15 +301,15 @@ fn request(
     let request = RequestHead::decode(head).expect("a request");
     let mut state = state.lock().expect("no panic");
     let (status, records) = match state.answer(&request, bulk, node) {
-        Answer::Reply(status, records) => (status, records),
-        Answer::Nothing => return true,
-        Answer::Break => return false,
+        Reaction::Reply(status, records) => (status, records),
+        Reaction::Nothing => return true,
+        Reaction::Break => return false,
     };
     let mut reply = request.reply(status);
     if status == Status::NotLeader && state.fault != Fault::HandOverInSilence {
         reply.leader = state.leader as u32 + 1;
     }
-    if state.fault == Fault::Unasked && request.operation == CREATE_TRANSFERS {
+    if state.fault == Fault::UnknownId && request.operation == CREATE_TRANSFERS {
         reply.id += 1_000_000;
     }
     (reply.arrived_at, reply.replied_at) = (1000, 2000);
@@ -318,7 +318,7 @@ fn request(
 }
 
 impl State {
-    fn answer(&mut self, request: &RequestHead, bulk: &[u8], node: usize) -> Answer {
+    fn answer(&mut self, request: &RequestHead, bulk: &[u8], node: usize) -> Reaction {
         let group = request.group as usize;
         if matches!(
             request.operation,
@@ -330,45 +330,45 @@ impl State {
                 "each replica for itself"
             );
             let records = self.replicas[node][group].read(request.operation, bulk);
-            return Answer::Reply(Status::Ok, records);
+            return Reaction::Reply(Status::Ok, records);
         }
         if node != self.leader {
-            return Answer::Reply(Status::NotLeader, Vec::new());
+            return Reaction::Reply(Status::NotLeader, Vec::new());
         }
         if request.operation == CREATE_ACCOUNTS {
-            return Answer::Reply(Status::Ok, self.create_accounts(group, bulk));
+            return Reaction::Reply(Status::Ok, self.create_accounts(group, bulk));
         }
         self.requests += 1;
         let strikes = self.requests.is_multiple_of(10);
         let mutes = strikes && self.requests <= 30;
         match self.fault {
-            Fault::Busy if strikes => return Answer::Reply(Status::Busy, Vec::new()),
-            Fault::BreakBefore if strikes => return Answer::Break,
+            Fault::Busy if strikes => return Reaction::Reply(Status::Busy, Vec::new()),
+            Fault::BreakBefore if strikes => return Reaction::Break,
             Fault::HandOver | Fault::HandOverInSilence if strikes => {
                 self.leader = (self.leader + 1) % 3;
-                return Answer::Reply(Status::NotLeader, Vec::new());
+                return Reaction::Reply(Status::NotLeader, Vec::new());
             }
             _ => {}
         }
         if self.rejects(request.operation, bulk) {
-            return Answer::Reply(Status::UnknownOperation, Vec::new());
+            return Reaction::Reply(Status::UnknownOperation, Vec::new());
         }
         if matches!(request.operation, RESERVE | RESOLVE) {
             let answers = self.transact(group, request.operation, bulk);
             return match self.fault {
-                Fault::BreakAfter if strikes => Answer::Break,
-                _ => Answer::Reply(Status::Ok, answers),
+                Fault::BreakAfter if strikes => Reaction::Break,
+                _ => Reaction::Reply(Status::Ok, answers),
             };
         }
         let mut results = self.create_transfers(group, bulk, mutes);
         match self.fault {
-            Fault::BreakAfter if strikes => Answer::Break,
-            Fault::Mute | Fault::MuteAndSplit if mutes => Answer::Nothing,
+            Fault::BreakAfter if strikes => Reaction::Break,
+            Fault::Mute | Fault::MuteAndSplit if mutes => Reaction::Nothing,
             Fault::Short if strikes => {
                 results.truncate(results.len() - 16);
-                Answer::Reply(Status::Ok, results)
+                Reaction::Reply(Status::Ok, results)
             }
-            _ => Answer::Reply(Status::Ok, results),
+            _ => Reaction::Reply(Status::Ok, results),
         }
     }
 

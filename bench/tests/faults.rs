@@ -137,7 +137,7 @@ fn too_few_results() {
 
 #[test]
 fn an_answer_to_nothing() {
-    check_error(Fault::Unasked, |error| {
+    check_error(Fault::UnknownId, |error| {
         matches!(
             error,
             BenchError::Protocol {
@@ -159,7 +159,7 @@ fn nobody_listens() {
         ..short()
     };
     let error = run_against(&target, &options, &mut Silent).expect_err("a node is missing");
-    let told = error.to_string();
+    let message = error.to_string();
     assert!(
         matches!(
             error,
@@ -168,9 +168,9 @@ fn nobody_listens() {
                 ..
             }
         ),
-        "{told}"
+        "{message}"
     );
-    assert!(told.contains("node 2"), "{told}");
+    assert!(message.contains("node 2"), "{message}");
 }
 
 /// A progress observer that cancels the run when it reaches the phase `at`.

@@ -150,9 +150,9 @@ fn values(item: &Item, page: &mut String) {
 fn written() -> String {
     let mut page = OPENING.to_owned();
     let mut next = VecDeque::from(["Report", "Details"].map(str::to_owned));
-    let mut told = Vec::new();
+    let mut described = Vec::new();
     while let Some(name) = next.pop_front() {
-        if told.contains(&name) {
+        if described.contains(&name) {
             continue;
         }
         let item = item(&name).unwrap_or_else(|| panic!("{name} is in none of the sources"));
@@ -164,7 +164,7 @@ fn written() -> String {
         } else {
             fields(&item, &mut page, &mut next);
         }
-        told.push(name);
+        described.push(name);
     }
     page
 }

@@ -20,10 +20,10 @@ impl Lab {
     fn new(format: &str, start: &str) -> Lab {
         let folder = tempfile::tempdir().expect("a folder");
         let program = folder.path().join("server");
-        let said = folder.path().join("said");
-        let said = said.display();
+        let arguments = folder.path().join("said");
+        let arguments = arguments.display();
         let script = format!(
-            "#!/bin/sh\necho \"$@\" >> {said}\ncase $1 in\nformat) {format};;\nstart) {start};;\nesac\n"
+            "#!/bin/sh\necho \"$@\" >> {arguments}\ncase $1 in\nformat) {format};;\nstart) {start};;\nesac\n"
         );
         fs::write(&program, script).expect("a file");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).expect("our file");
@@ -44,7 +44,7 @@ impl Lab {
         run(&self.options, &mut Silent).expect_err("no server of three lines passes")
     }
 
-    fn said(&self) -> String {
+    fn arguments(&self) -> String {
         fs::read_to_string(self.folder.path().join("said")).expect("it was run")
     }
 
@@ -58,8 +58,8 @@ impl Lab {
 fn replicas_are_told_where_all_of_them_are() {
     let lab = Lab::new("exit 0", "exit 1");
     lab.fails();
-    let said = lab.said();
-    let formats: Vec<&str> = said
+    let arguments = lab.arguments();
+    let formats: Vec<&str> = arguments
         .lines()
         .filter(|line| line.starts_with("format "))
         .collect();
@@ -77,7 +77,7 @@ fn replicas_are_told_where_all_of_them_are() {
         }
     }
     // The run ends when the first replica exits, so the others may not have printed anything.
-    let mut starts = said
+    let mut starts = arguments
         .lines()
         .filter(|line| line.starts_with("start "))
         .peekable();
@@ -86,7 +86,7 @@ fn replicas_are_told_where_all_of_them_are() {
         starts
             .all(|line| line.contains("/node-")
                 && line.contains(" --io glommio --reserve-transfers ")),
-        "{said}"
+        "{arguments}"
     );
 }
 
@@ -127,11 +127,11 @@ fn replicas_that_do_not_answer_are_told_and_ended() {
         "echo $$ >> \"$0.pids\"; echo waiting >&2; exec sleep 1000",
     );
     let error = lab.fails();
-    let told = error.to_string();
-    assert!(matches!(error, BenchError::WithStderr { .. }), "{told}");
+    let message = error.to_string();
+    assert!(matches!(error, BenchError::WithStderr { .. }), "{message}");
     assert!(
-        told.contains("cannot reach node 1") && told.contains("waiting"),
-        "{told}"
+        message.contains("cannot reach node 1") && message.contains("waiting"),
+        "{message}"
     );
     let pids =
         fs::read_to_string(lab.folder.path().join("server.pids")).expect("they were started");

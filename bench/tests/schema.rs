@@ -117,7 +117,7 @@ fn what_was_made_ready_and_what_that_is_worth_is_told() {
         check_report(&report)["prepared"].is_null(),
         "nobody prepared these replicas"
     );
-    let mut told = |without| {
+    let mut describe = |without| {
         report.prepared = Some(Prepared {
             reserve_transfers: 9_000_000,
             preallocate_bytes: 3 << 30,
@@ -126,13 +126,13 @@ fn what_was_made_ready_and_what_that_is_worth_is_told() {
         check_report(&report);
         report.to_text()
     };
-    let text = told(None);
+    let text = describe(None);
     assert!(
         text.contains("9,000,000 transfers per group prefaulted, 3.0 GiB of log per core"),
         "{text}"
     );
     assert!(text.contains("not measured"), "{text}");
-    let text = told(Some(812_345.6));
+    let text = describe(Some(812_345.6));
     assert!(text.contains("812,345 transfers/s"), "{text}");
 }
 

@@ -113,12 +113,12 @@ fn measure(folder: &Path, spec: &SegmentSpec, payloads: &[(Vec<u8>, u32)]) -> (f
         let _ = woken.recv_timeout(pause);
         let now = began.elapsed().as_nanos() as u64;
         offloads.turn(now, 1_800_000_000, BUDGET_BYTES, &mut || now);
-        let mut told = 0;
+        let mut reported = 0;
         while let Some((token, result)) = offloads.next_ended() {
             result.unwrap_or_else(|error| panic!("file {token} is not stored: {error}"));
-            told += 1;
+            reported += 1;
         }
-        told
+        reported
     };
     let (mut waiting, mut stored) = (0, 0_u64);
     for nth in 0..FILES {

@@ -39,7 +39,7 @@ use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The minimum time to wait for one node before trying another. The client waits `1 / ATTEMPTS` of
 /// the total timeout if that is longer.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub struct Client {
     layout: Layout,
     identity: u128,
     number: u64,
-    patience: Duration,
+    timeout: Duration,
     connections: BTreeMap<(NodeId, u16), ClientConnection>,
     leaders: Leaders,
     search: Search,
@@ -96,7 +96,7 @@ impl Client {
             layout: discovery.layout,
             identity,
             number: 0,
-            patience: PATIENCE_DEFAULT,
+            timeout: TIMEOUT_DEFAULT,
             connections: BTreeMap::new(),
             leaders: Leaders::default(),
         }
@@ -126,8 +126,8 @@ impl Client {
     }
 
     /// Sets the total timeout of a request.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.patience = patience;
+    pub fn set_patience(&mut self, timeout: Duration) {
+        self.timeout = timeout;
     }
 
     /// Executes an operation on the group's leader and returns the state machine's reply. Reads are
@@ -179,9 +179,9 @@ impl Client {
         only: Option<NodeId>,
     ) -> Result<Bytes, ClientError> {
         let head = self.begin_request(group, operation, consistency);
-        let patience = nanos(self.patience);
-        let deadline = SystemClock.now().plus(patience);
-        self.overdue_at = SystemClock.now().plus(OVERDUE_NS.min(patience / 2));
+        let timeout = nanos(self.timeout);
+        let deadline = SystemClock.now().plus(timeout);
+        self.overdue_at = SystemClock.now().plus(OVERDUE_NS.min(timeout / 2));
         let mut last = ClientError::TimedOut(None);
         let (mut attempts, mut refusals) = (Attempts::default(), BTreeSet::new());
         while SystemClock.now() < deadline {
@@ -252,7 +252,7 @@ impl Client {
     }
 
     fn attempt_nanos(&self) -> u64 {
-        nanos((self.patience / ATTEMPTS).max(ATTEMPT_MIN))
+        nanos((self.timeout / ATTEMPTS).max(ATTEMPT_MIN))
     }
 
     /// Returns whether the client has an address for a node, and searches for the node if not.
@@ -330,7 +330,7 @@ impl Client {
             if reply.id == head.id {
                 break (reply, frame.bulk);
             }
-            wait.heard(&reply, &frame.bulk);
+            wait.handle_other_reply(&reply, &frame.bulk);
         };
         // The connection is reused only after a complete exchange. Every error above drops it.
         self.connections.insert((node, core), connection);

@@ -506,7 +506,7 @@ impl Layout {
     /// Returns the nodes that replicate a group, the preferred leader first.
     pub fn ranks_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
         let ranks = placement::ranks_of(group.0, self.nodes.len());
-        ranks.map(move |place| NodeId(self.nodes[place].id))
+        ranks.map(move |position| NodeId(self.nodes[position].id))
     }
 
     /// Returns the address on which a core of a node listens.

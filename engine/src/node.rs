@@ -28,9 +28,9 @@ use crate::network::addresses::lookup::Lookup;
 pub use crate::node::builder::NodeBuilder;
 use crate::node::plan::Plan;
 pub use crate::node::plan::try_port;
-use crate::node::security::{Report, Security};
+use crate::node::security::{Security, SecurityReport};
 use crate::runtime::core::{Cores, Stopper};
-use crate::runtime::cpus::{self, reservations::Claims};
+use crate::runtime::cpus::{self, reservations::CpuReservations};
 use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
@@ -48,7 +48,7 @@ pub struct Node {
     cores: Cores,
     folder: Folder,
     layout: Layout,
-    claims: Claims,
+    cpu_reservations: CpuReservations,
     // Writes the log lines of the other threads.
     writer: NoticeWriter,
     /// The node's knowledge of its object store, if it has one.
@@ -147,12 +147,12 @@ impl Node {
             folder,
             layout: _,
             expected_store: _,
-            claims,
+            cpu_reservations,
             writer,
         } = self;
         let result = cores.wait();
         let closed = gateway.map_or(Ok(()), Gateway::close);
-        drop((folder, claims));
+        drop((folder, cpu_reservations));
         let result = result.and(closed);
         let notices = writer.notices();
         match &result {
@@ -187,7 +187,7 @@ struct Start<'a> {
 impl Start<'_> {
     fn begin<B: Build>(
         self,
-        mut build: impl FnMut(&Folder, (&Lookup, &Addresses, &Report), u16) -> B,
+        mut build: impl FnMut(&Folder, (&Lookup, &Addresses, &SecurityReport), u16) -> B,
     ) -> Result<Node, EngineError> {
         let Self {
             dir,
@@ -201,18 +201,18 @@ impl Start<'_> {
         descriptors::raise_limit();
         let folder = Folder::open(dir, options.cluster)?;
         let (node, notices) = (folder.node(), writer.notices());
-        counters.tell_to(notices.clone());
+        counters.log_to(notices.clone());
         writer.is_of(node);
         let plan = Plan::new(dir, folder.layout(), node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
-        tell_start(&notices, layout, listen, options, dir);
+        log_start(&notices, layout, listen, options, dir);
         let gateway = options.tigerbeetle.as_ref();
-        let mut report = Report::new(&security, layout, listen, gateway, &counters);
+        let mut report = SecurityReport::new(&security, layout, listen, gateway, &counters);
         report.backup = self.backup;
-        report.tell(&notices);
+        report.log_at_start(&notices);
         let lookup = look_up(&addresses, node, notices)?;
-        let (cpus, claims) = cpus::choose(layout, node, options, dir)?;
+        let (cpus, cpu_reservations) = cpus::choose(layout, node, options, dir)?;
         // The incarnation is unique on this host, because no two processes share both a start time
         // and a process id.
         let incarnation = SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id());
@@ -235,7 +235,7 @@ impl Start<'_> {
         let gateway = options.tigerbeetle.as_ref().map(|gateway| {
             let setup = GatewaySetup {
                 security: plan.of_gateway,
-                remote: plan.abroad,
+                remote: plan.remote,
                 stale_reads_ms: self.stale_reads_ms,
                 lookup: Some(lookup),
                 awake_ns,
@@ -248,7 +248,7 @@ impl Start<'_> {
             cores,
             folder,
             layout: layout.clone(),
-            claims,
+            cpu_reservations,
             writer,
             expected_store: None,
         })
@@ -282,25 +282,27 @@ fn polling_ns(cores: u16, awake_us: u64, notices: &Notices) -> u64 {
 /// Begins to follow the host names of the other nodes.
 fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Lookup, EngineError> {
     let names = addresses
-        .places()
-        .filter(|(named, place)| *named != node && place.fixed().is_none());
-    let names: Vec<_> = names.map(|(named, place)| (named, place.clone())).collect();
+        .endpoints()
+        .filter(|(named, endpoint)| *named != node && endpoint.fixed().is_none());
+    let names: Vec<_> = names
+        .map(|(named, endpoint)| (named, endpoint.clone()))
+        .collect();
     Lookup::start(names, notices).map_err(|source| EngineError::Start { core: 0, source })
 }
 
 /// Logs the node's identity, addresses and settings at the start.
-fn tell_start(
+fn log_start(
     notices: &Notices,
     layout: &Layout,
     listen: SocketAddr,
     options: &Options,
     dir: &Path,
 ) {
-    let places = layout
+    let addresses = layout
         .nodes
         .iter()
         .map(|known| format!("{}={}", known.id, known.address));
-    let places: Vec<String> = places.collect();
+    let addresses: Vec<String> = addresses.collect();
     let say = |text| notices.say(Severity::Info, "start", 0, text);
     say(format!(
         "starts: version {}, data folder {}, listens on {listen}, cluster {}, {} cores, {} groups, nodes {}",
@@ -309,19 +311,19 @@ fn tell_start(
         layout.cluster,
         layout.cores,
         layout.groups,
-        places.join(", ")
+        addresses.join(", ")
     ));
     if let Some(origin) = crate::storage::folder::origin_of(dir) {
         say(format!("the cluster was restored from {origin}"));
     }
-    let history = match &options.history {
+    let archive = match &options.history {
         None => "not kept",
-        Some(history) if history.cold.is_some() => "kept, in an object store too",
+        Some(archive) if archive.cold.is_some() => "kept, in an object store too",
         Some(_) => "kept",
     };
     say(format!(
         "settings: driver {:?}, log of a core at most {}, snapshot after {}, log kept for others {}, election timeout {} \
-         ms, archived log {history}",
+         ms, archived log {archive}",
         options.io,
         options.log_bytes_max,
         options.image_after_bytes,

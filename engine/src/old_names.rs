@@ -182,8 +182,8 @@ impl Coordinator {
     /// Former name of [`Coordinator::upstream_lost`].
     #[deprecated(since = "0.1.0", note = "renamed to `upstream_lost`")]
     #[doc(hidden)]
-    pub fn line_lost(&mut self, place: usize, core: u16, now: raft::ids::Time) {
-        self.upstream_lost(place, core, now);
+    pub fn line_lost(&mut self, index: usize, core: u16, now: raft::ids::Time) {
+        self.upstream_lost(index, core, now);
     }
 }
 

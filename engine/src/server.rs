@@ -23,7 +23,7 @@ use crate::network::tls::Tls;
 use crate::runtime::core::Stopper;
 pub use crate::server::builder::ServerBuilder;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError};
-use crate::service::restore_points::LastMoment;
+use crate::service::restore_points::FinalRestorePoint;
 
 /// A running ledger server. Dropping it stops it.
 ///
@@ -134,7 +134,7 @@ pub struct ServerStopper(Arc<Mutex<Stopping>>);
 struct Stopping {
     is_requested: bool,
     node: Option<Stopper>,
-    last_moment: Option<LastMoment>,
+    final_restore_point: Option<FinalRestorePoint>,
 }
 
 impl ServerStopper {
@@ -143,8 +143,8 @@ impl ServerStopper {
     pub fn stop(&self) -> bool {
         let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stopping.is_requested = true;
-        match (&stopping.node, &stopping.last_moment) {
-            (Some(node), Some(last_moment)) => last_moment.stop(node),
+        match (&stopping.node, &stopping.final_restore_point) {
+            (Some(node), Some(final_restore_point)) => final_restore_point.stop(node),
             (Some(node), None) => node.stop(),
             (None, _) => {}
         }
@@ -152,9 +152,9 @@ impl ServerStopper {
     }
 
     /// Makes a stop of the running node wait for this final restore point of the backup.
-    fn awaits(&self, last_moment: Option<LastMoment>) {
+    fn awaits(&self, final_restore_point: Option<FinalRestorePoint>) {
         let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        stopping.last_moment = last_moment;
+        stopping.final_restore_point = final_restore_point;
     }
 
     /// Records which node is running, if any, and returns whether a stop was requested.
@@ -163,7 +163,7 @@ impl ServerStopper {
         if let Some(node) = node.as_ref().filter(|_| stopping.is_requested) {
             node.stop();
         }
-        (stopping.node, stopping.last_moment) = (node, None);
+        (stopping.node, stopping.final_restore_point) = (node, None);
         stopping.is_requested
     }
 }

@@ -102,7 +102,7 @@ fn cases() -> Vec<(Vec<u8>, FrameError)> {
 }
 
 /// Sends the bytes, and returns the refusal with which the node closes the connection.
-fn told(cluster: &Cluster, bytes: &[u8]) -> Refusal {
+fn refusal_of(cluster: &Cluster, bytes: &[u8]) -> Refusal {
     let address = cluster
         .layout
         .address_of(NodeId(1), 0)
@@ -131,7 +131,7 @@ fn streams_that_break_the_rules_are_told_and_counted(io: Io) {
             FrameError::UnknownVersion(_) => Refusal::UnknownVersion { min: 1, max: 1 },
             other => Refusal::Malformed(other.number().into()),
         };
-        assert_eq!(told(&cluster, &bytes), refusal, "{error}");
+        assert_eq!(refusal_of(&cluster, &bytes), refusal, "{error}");
         *damaged
             .entry(FrameError::NAMES[usize::from(error.number())])
             .or_default() += 1;
@@ -141,12 +141,12 @@ fn streams_that_break_the_rules_are_told_and_counted(io: Io) {
     let mut newer = Hello::from_client(CLUSTER, Codec::None);
     (newer.version_min, newer.version_max) = (7, 9);
     assert!(matches!(
-        told(&cluster, &bytes_of(newer.encode())),
+        refusal_of(&cluster, &bytes_of(newer.encode())),
         Refusal::UnknownVersion { .. }
     ));
     let stranger = Hello::from_client(CLUSTER + 1, Codec::None);
     assert_eq!(
-        told(&cluster, &bytes_of(stranger.encode())),
+        refusal_of(&cluster, &bytes_of(stranger.encode())),
         Refusal::WrongCluster(CLUSTER)
     );
     let status = cluster.status();

@@ -97,10 +97,10 @@ fn a_client_of_gateways_goes_on_with_the_next_one() {
         (bank.cluster(), bank.addresses()[2]),
     ] {
         let wrong = LedgerClient::connect_to_gateways(cluster, &[address], None);
-        let told = wrong.expect_err("no gateway of that cluster").to_string();
+        let message = wrong.expect_err("no gateway of that cluster").to_string();
         assert!(
-            told.contains(&address.to_string()) && told.contains("--tigerbeetle"),
-            "{told}"
+            message.contains(&address.to_string()) && message.contains("--tigerbeetle"),
+            "{message}"
         );
     }
 }

@@ -47,8 +47,8 @@ fn a_chain_over_groups_that_is_not_closed_is_explained_once() {
     let created = client.create_accounts(&[account(1, 1), account(2, 1)]);
     created.expect("room").wait().expect("an answer");
     for _ in 0..3 {
-        let told = client.create_transfers(&chain).expect("room").wait();
-        let status = told.expect("an answer")[1].transfer_status();
+        let results = client.create_transfers(&chain).expect("room").wait();
+        let status = results.expect("an answer")[1].transfer_status();
         assert_eq!(status, Some(CreateTransferStatus::LinkedEventChainOpen));
     }
     assert_eq!(LOG.0.lock().expect("no panic").len(), 1);

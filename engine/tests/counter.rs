@@ -16,12 +16,12 @@ pub(crate) const ADD_MUCH: u8 = 3;
 
 /// Returns an incompressible body of `bytes` bytes that adds `amount`.
 pub(crate) fn much(amount: u64, bytes: usize) -> Vec<u8> {
-    let mut dice = amount | 1;
+    let mut random = amount | 1;
     let noise = std::iter::repeat_with(|| {
-        dice ^= dice << 13;
-        dice ^= dice >> 7;
-        dice ^= dice << 17;
-        dice.to_le_bytes()
+        random ^= random << 13;
+        random ^= random >> 7;
+        random ^= random << 17;
+        random.to_le_bytes()
     });
     let mut body: Vec<u8> = noise.flatten().take(bytes).collect();
     body[..8].copy_from_slice(&amount.to_le_bytes());
@@ -83,10 +83,10 @@ impl StateMachine for Counter {
     }
 
     /// Skips duplicates, which occur when a leader logs a request but fails before it answers.
-    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
-        let highest = self.numbers.entry(asker.client).or_default();
-        if asker.number > *highest {
-            *highest = asker.number;
+    fn apply_for(&mut self, sender: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+        let highest = self.numbers.entry(sender.client).or_default();
+        if sender.number > *highest {
+            *highest = sender.number;
             self.apply(command, reply);
         } else {
             self.query(READ, &[], reply);

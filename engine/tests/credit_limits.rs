@@ -64,13 +64,13 @@ fn limits_and_amounts_are_found_in_every_group() {
         limit: 5.into(),
         ..CreditLimitFilter::default()
     };
-    let told = client.credit_limits(&filter).expect("room").wait();
-    let told = told.expect("an answer");
-    let told: Vec<(u128, u128)> = told
+    let results = client.credit_limits(&filter).expect("room").wait();
+    let results = results.expect("an answer");
+    let results: Vec<(u128, u128)> = results
         .iter()
         .map(|change| (change.id.get(), change.amount.get()))
         .collect();
-    assert_eq!(told, [(104, 90), (101, 100)], "the newest first");
+    assert_eq!(results, [(104, 90), (101, 100)], "the newest first");
     let mut filter = TransferFilter::new_zeroed();
     (filter.query.limit, filter.amount_min) = (10.into(), 100.into());
     let found = client.find_transfers(&filter).expect("room").wait();

@@ -70,12 +70,12 @@ fn found(client: &mut Client, batches: u128) -> usize {
 fn read_back(client: &mut Client, batches: u128) {
     let (mut next, mut seen) = (1, BTreeSet::new());
     loop {
-        let told = client.history(GroupId(0), next).expect("it is kept");
-        if told.entries.is_empty() {
-            assert!(next > told.applied, "entry {next} is kept nowhere");
+        let page = client.history(GroupId(0), next).expect("it is kept");
+        if page.entries.is_empty() {
+            assert!(next > page.applied, "entry {next} is kept nowhere");
             break;
         }
-        for entry in &told.entries {
+        for entry in &page.entries {
             assert_eq!(entry.index, next, "in order");
             next += 1;
             if entry.operation == operation::CREATE_TRANSFERS {
@@ -115,14 +115,15 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
             "the disk holds no more than this: {acknowledged}"
         );
     }
-    let said = alone
-        .await_status(|said| said["storage"] == "full" && said["store"]["last_error"].is_string());
+    let status = alone.await_status(|status| {
+        status["storage"] == "full" && status["store"]["last_error"].is_string()
+    });
     assert!(
-        said["sealed"]["local_only_bytes"].as_u64() > Some(1 << 20),
-        "{said:#}"
+        status["sealed"]["local_only_bytes"].as_u64() > Some(1 << 20),
+        "{status:#}"
     );
-    assert_eq!(said["sealed"]["stored_entries"], 0, "{said:#}");
-    assert!(said["store"]["failed"].as_u64() > Some(0), "{said:#}");
+    assert_eq!(status["sealed"]["stored_entries"], 0, "{status:#}");
+    assert!(status["store"]["failed"].as_u64() > Some(0), "{status:#}");
     let mut reader = alone.client(9);
     assert!(
         found(&mut reader, acknowledged) >= acknowledged as usize,
@@ -145,10 +146,10 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
     }
     assert_eq!(found(&mut reader, acknowledged), acknowledged as usize);
     read_back(&mut reader, acknowledged);
-    let said = alone.await_status(|said| {
-        said["storage"] == "ok" && said["sealed"]["stored_entries"].as_u64() > Some(20)
+    let status = alone.await_status(|status| {
+        status["storage"] == "ok" && status["sealed"]["stored_entries"].as_u64() > Some(20)
     });
-    assert_eq!(said["counters"]["history_gaps"], 0, "{said:#}");
+    assert_eq!(status["counters"]["history_gaps"], 0, "{status:#}");
     alone.stop(1);
     // A restart must not lose anything either.
     alone.start(1);

@@ -30,7 +30,7 @@ const TIME_AT: usize = offset_of!(Transfer, timestamp);
 /// Two clusters that get the same requests.
 struct Pair {
     seed: u64,
-    dice: Events,
+    random: Events,
     one: Cluster,
     four: Cluster,
     /// The ids of all accounts and transfers that were sent.
@@ -49,7 +49,7 @@ impl Pair {
 
     /// Sends events in one or two batches, sometimes retries the request, and returns its statuses.
     fn create<T: IntoBytes + Immutable + Debug>(&mut self, operation: u8, all: &[T]) -> Vec<u32> {
-        let cut = self.dice.below(4 * all.len() as u64 + 1) as usize;
+        let cut = self.random.below(4 * all.len() as u64 + 1) as usize;
         let batches = match all.split_at_checked(cut) {
             Some((first, second)) => vec![first, second],
             None => vec![all],
@@ -65,7 +65,7 @@ impl Pair {
             };
             self.same("result", &text(&one), &text(&four));
         }
-        if self.dice.below(4) == 0 {
+        if self.random.below(4) == 0 {
             let again = self.four.repeat(operation, &batches).expect("a reply");
             self.same("result of a retry", &one, &statuses(again));
         }
@@ -75,11 +75,11 @@ impl Pair {
     /// Sends chains of accounts, some of which exist or are invalid.
     fn create_accounts(&mut self) {
         let mut accounts = Vec::new();
-        for _ in 0..=self.dice.below(30) {
-            let id = u128::from(1_000 + self.dice.below(400));
+        for _ in 0..=self.random.below(30) {
+            let id = u128::from(1_000 + self.random.below(400));
             let mut account = Account::new(id, ledger_of(id), 1);
-            account.flags.set(match self.dice.below(20) {
-                0 => 1 << self.dice.below(8),
+            account.flags.set(match self.random.below(20) {
+                0 => 1 << self.random.below(8),
                 1..=9 => AccountFlags::LINKED.0,
                 _ => 0,
             });
@@ -91,14 +91,14 @@ impl Pair {
 
     /// Returns a request in which some posts and voids name no ledger.
     fn request(&mut self) -> Vec<Transfer> {
-        let mut events = self.dice.request();
+        let mut events = self.random.request();
         let pendings = Vec::from_iter(events.iter().map(|one| one.pending_id.get()));
         let stored: Vec<Transfer> = self.one.call(op::LOOKUP_TRANSFERS, &[&pendings]);
         let mut known = Vec::from_iter(stored.iter().map(|one| one.id));
         let named = events.iter().filter(|one| !one.flags().has(F::RESOLVING));
         known.extend(named.map(|one| one.id));
         for event in &mut events {
-            if event.flags().has(F::RESOLVING) && self.dice.below(2) == 0 {
+            if event.flags().has(F::RESOLVING) && self.random.below(2) == 0 {
                 event.ledger.set(0);
                 // Such an event fails in group 0, so it takes an id of that group's ledger.
                 if !known.contains(&event.pending_id) {
@@ -111,13 +111,13 @@ impl Pair {
     }
 
     /// Sends a read to both clusters, and returns the rows with their timestamps set to 0.
-    fn read<T, R>(&mut self, operation: u8, asked: &[T], time_at: usize) -> [Vec<R>; 2]
+    fn read<T, R>(&mut self, operation: u8, requested: &[T], time_at: usize) -> [Vec<R>; 2]
     where
         T: IntoBytes + Immutable,
         R: FromBytes + IntoBytes,
     {
         [&mut self.one, &mut self.four].map(|cluster| {
-            let mut rows: Vec<R> = cluster.call(operation, &[asked]);
+            let mut rows: Vec<R> = cluster.call(operation, &[requested]);
             (rows.iter_mut()).for_each(|row| row.as_mut_bytes()[time_at..time_at + 8].fill(0));
             rows
         })
@@ -134,11 +134,11 @@ impl Pair {
         for ledger in 0..=LEDGERS as u32 {
             let mut filter = QueryFilter::new_zeroed();
             (filter.ledger, filter.limit) = (ledger.into(), 8_000.into());
-            filter.flags.set(self.dice.below(2) as u32);
+            filter.flags.set(self.random.below(2) as u32);
             let mut rows = self.read::<_, Account>(op::QUERY_ACCOUNTS, &[filter], TIME_AT);
             (rows.iter_mut()).for_each(|rows| rows.sort_by_key(|one| one.ledger.get()));
             self.same("queried account", &rows[0], &rows[1]);
-            filter.user_data_32.set(self.dice.below(3) as u32);
+            filter.user_data_32.set(self.random.below(3) as u32);
             let mut rows = self.read::<_, Transfer>(op::QUERY_TRANSFERS, &[filter], TIME_AT);
             (rows.iter_mut()).for_each(|rows| rows.sort_by_key(|one| one.ledger.get()));
             self.same("queried transfer", &rows[0], &rows[1]);
@@ -146,7 +146,7 @@ impl Pair {
         for id in LEDGERS..3 * LEDGERS {
             let mut filter = AccountFilter::new_zeroed();
             (filter.account_id, filter.limit) = (u128::from(id).into(), 8_000.into());
-            filter.flags.set(1 + self.dice.below(3) as u32);
+            filter.flags.set(1 + self.random.below(3) as u32);
             let [one, four] =
                 self.read::<_, Transfer>(op::GET_ACCOUNT_TRANSFERS, &[filter], TIME_AT);
             self.same("transfer of an account", &one, &four);
@@ -172,11 +172,11 @@ impl Pair {
     }
 
     fn run(seed: u64, statuses: BTreeMap<u32, usize>) -> BTreeMap<u32, usize> {
-        let dice = Events::new(seed);
-        let accounts = dice.accounts();
+        let random = Events::new(seed);
+        let accounts = random.accounts();
         let mut pair = Self {
             seed,
-            dice,
+            random,
             one: Cluster::new(1, SAFE_RETRIES_LEVEL),
             four: Cluster::new(4, SAFE_RETRIES_LEVEL),
             accounts: accounts.iter().map(|one| one.id.get()).collect(),
@@ -186,7 +186,7 @@ impl Pair {
         pair.create(op::CREATE_ACCOUNTS, &accounts);
         let mut events = Vec::new();
         for _ in 0..REQUESTS_PER_SEED {
-            if events.is_empty() || pair.dice.below(8) > 0 {
+            if events.is_empty() || pair.random.below(8) > 0 {
                 events = pair.request();
             }
             for status in pair.create(op::CREATE_TRANSFERS, &events) {
@@ -196,7 +196,7 @@ impl Pair {
             let debited = Vec::from_iter(events.iter().map(|one| one.debit_account_id.get()));
             pair.compare_lookups(&debited, &ids);
             pair.transfers.extend(ids);
-            match pair.dice.below(10) {
+            match pair.random.below(10) {
                 0 => pair.let_time_pass(),
                 1 | 2 => pair.create_accounts(),
                 _ => {}
@@ -212,8 +212,8 @@ impl Pair {
 
 #[test]
 fn four_groups_answer_as_one_does() {
-    let asked = std::env::var("QUORATE_EVENTS");
-    let events = asked.map_or(EVENTS, |n| n.parse().expect("QUORATE_EVENTS is a number"));
+    let requested = std::env::var("QUORATE_EVENTS");
+    let events = requested.map_or(EVENTS, |n| n.parse().expect("QUORATE_EVENTS is a number"));
     let (mut seed, mut statuses) = (0, BTreeMap::new());
     while statuses.values().sum::<usize>() < events.max(EVENTS) {
         (seed, statuses) = (seed + 1, Pair::run(seed, statuses));

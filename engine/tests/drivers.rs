@@ -44,7 +44,7 @@ on_both_drivers! {
 }
 
 /// The timeout that ends a test if a message is lost.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn deadline() -> Time {
     SystemClock.now().plus(120_000_000_000)
@@ -136,7 +136,7 @@ impl Alone {
 /// Connects with a timeout that no passing test reaches.
 fn connect(address: SocketAddr, cluster: u64) -> Result<ClientConnection, ClientError> {
     let options = ClientOptions {
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         clock: || SystemClock.now().0,
         ..ClientOptions::new(cluster)
     };
@@ -167,7 +167,7 @@ fn queue_with(
 }
 
 pub(crate) fn reply(wire: &mut ClientConnection, id: u64) -> Bytes {
-    let frame = wire.receive(PATIENCE).expect("a reply");
+    let frame = wire.receive(TIMEOUT).expect("a reply");
     assert_eq!(frame.kind, Kind::REPLY);
     let head = ReplyHead::decode(&frame.head).expect("a reply's head");
     assert_eq!((head.id, head.status), (id, Status::Ok));
@@ -177,7 +177,7 @@ pub(crate) fn reply(wire: &mut ClientConnection, id: u64) -> Bytes {
 /// Receives the next `count` replies, and returns their ids sorted.
 fn reply_ids(wire: &mut ClientConnection, count: usize) -> Vec<u64> {
     let next = |_| {
-        let frame = wire.receive(PATIENCE).expect("a reply");
+        let frame = wire.receive(TIMEOUT).expect("a reply");
         ReplyHead::decode(&frame.head).expect("a reply's head").id
     };
     let mut ids: Vec<u64> = (0..count).map(next).collect();
@@ -185,7 +185,12 @@ fn reply_ids(wire: &mut ClientConnection, count: usize) -> Vec<u64> {
     ids
 }
 
-pub(crate) fn ask(wire: &mut ClientConnection, operation: u8, group: u64, bulk: Bytes) -> Bytes {
+pub(crate) fn round_trip(
+    wire: &mut ClientConnection,
+    operation: u8,
+    group: u64,
+    bulk: Bytes,
+) -> Bytes {
     queue(wire, operation, group, 1, bulk);
     wire.flush().expect("the node reads");
     reply(wire, 1)
@@ -226,13 +231,16 @@ fn frames_of_every_size_are_echoed(io: Io) {
         for near in [-1, 0, 1] {
             let len = ((1_i64 << step) + near) as usize;
             let bulk = content(len.min(CLIENT_BULK_BYTES_MAX), step);
-            assert!(ask(&mut wire, ECHO, 0, bulk.clone()) == bulk, "{len} bytes");
+            assert!(
+                round_trip(&mut wire, ECHO, 0, bulk.clone()) == bulk,
+                "{len} bytes"
+            );
         }
     }
     let bulk = content(CLIENT_BULK_BYTES_MAX, 9);
     for round in 0..64 {
         assert!(
-            ask(&mut wire, ECHO, 0, bulk.clone()) == bulk,
+            round_trip(&mut wire, ECHO, 0, bulk.clone()) == bulk,
             "round {round}"
         );
     }
@@ -263,7 +271,7 @@ fn a_finished_write_wakes_an_idle_core(io: Io) {
     let mut wire = alone.wire();
     for salt in 0..200 {
         let bulk = content(64, salt);
-        assert_eq!(ask(&mut wire, WRITE, 0, bulk.clone()), bulk);
+        assert_eq!(round_trip(&mut wire, WRITE, 0, bulk.clone()), bulk);
     }
     // With many writes at once, several completions share one wake-up.
     for id in 0..50 {
@@ -279,7 +287,7 @@ fn an_instant_wakes_an_idle_core(io: Io) {
     let mut wire = alone.wire();
     for milliseconds in [3, 1, 5, 0, 2, 1] {
         let before = SystemClock.now();
-        ask(&mut wire, LATER, milliseconds, Bytes::new());
+        round_trip(&mut wire, LATER, milliseconds, Bytes::new());
         assert!(SystemClock.now().since(before) >= milliseconds * 1_000_000);
     }
     // The later of two timers must survive when the earlier one fires.
@@ -311,7 +319,7 @@ fn peers_find_each_other_again_after_a_restart(io: Io) {
         let mut wire = connect(addresses[node as usize - 1], CLUSTER).expect("a connection");
         let until = deadline();
         loop {
-            let count = ask(&mut wire, PEERS, 0, Bytes::new());
+            let count = round_trip(&mut wire, PEERS, 0, Bytes::new());
             let count = u64::from_le_bytes(count[..].try_into().expect("eight bytes"));
             if count == expected {
                 return;
@@ -344,13 +352,13 @@ fn a_stopped_core_leaves_its_port_at_once(io: Io) {
         let alone = Alone::start_at(io, Limits::default(), address).expect("the port is free");
         let mut wires = [alone.wire(), alone.wire()];
         for wire in &mut wires {
-            ask(wire, ECHO, 0, content(128, 1));
+            round_trip(wire, ECHO, 0, content(128, 1));
         }
         // Neither open connections nor an unanswered request may keep the port in use.
         queue(&mut wires[0], LATER, 1_000_000, 1, Bytes::new());
         wires[0].flush().expect("the node reads");
         alone.stop();
-        assert!(wires[1].receive(PATIENCE).is_err());
+        assert!(wires[1].receive(TIMEOUT).is_err());
     }
 }
 
@@ -399,7 +407,7 @@ fn an_address_in_use_is_told(io: Io) {
         }
         other => panic!("the address is in use: {:?}", other.map(|_| "started")),
     }
-    ask(&mut alone.wire(), ECHO, 0, content(10, 1));
+    round_trip(&mut alone.wire(), ECHO, 0, content(10, 1));
     alone.stop();
 }
 
@@ -434,7 +442,7 @@ fn a_flood_of_connections_is_refused_by_name(io: Io) {
         }
     }
     for wire in &mut kept {
-        ask(wire, ECHO, 0, content(128, 1));
+        round_trip(wire, ECHO, 0, content(128, 1));
     }
     // A connection slot that becomes free is reused.
     drop(kept.pop());
@@ -463,9 +471,9 @@ fn those_who_do_not_shake_hands_are_shown_out(io: Io) {
         stream
             .set_read_timeout(Some(Duration::from_secs(120)))
             .expect("a socket");
-        let mut said = Vec::new();
+        let mut received = Vec::new();
         // The node must close the connection, with or without a goodbye frame.
-        if let Err(error) = stream.read_to_end(&mut said) {
+        if let Err(error) = stream.read_to_end(&mut received) {
             assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
         }
     }
@@ -478,7 +486,7 @@ fn those_who_do_not_shake_hands_are_shown_out(io: Io) {
             Err(error) => assert!(SystemClock.now() < until, "no place becomes free: {error}"),
         }
     };
-    ask(&mut wire, ECHO, 0, content(128, 1));
+    round_trip(&mut wire, ECHO, 0, content(128, 1));
     alone.stop();
 }
 
@@ -501,11 +509,11 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
         sent += 1;
         assert!(sent < 10_000, "a deaf client is never shown out");
         if sent % 16 == 0 {
-            ask(&mut alone.wire(), ECHO, 0, content(128, sent));
+            round_trip(&mut alone.wire(), ECHO, 0, content(128, sent));
         }
     };
     assert!(matches!(ended, ClientError::Io(_) | refused!(_)), "{ended}");
-    ask(&mut alone.wire(), ECHO, 0, bulk);
+    round_trip(&mut alone.wire(), ECHO, 0, bulk);
     alone.stop();
 }
 
@@ -526,8 +534,8 @@ fn what_is_no_frame_ends_its_connection_only(io: Io) {
     stranger
         .write_all(&content(4096, 11))
         .expect("the node listens");
-    let mut said = Vec::new();
-    if let Err(error) = stranger.read_to_end(&mut said) {
+    let mut received = Vec::new();
+    if let Err(error) = stranger.read_to_end(&mut received) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     }
     // Corrupt an established connection with a body whose checksum is off by one bit.
@@ -537,9 +545,9 @@ fn what_is_no_frame_ends_its_connection_only(io: Io) {
     queue_with(&mut damaged, ECHO, 0, 1, bulk, wrong);
     damaged.flush().expect("the node reads");
     assert!(matches!(
-        damaged.receive(PATIENCE),
+        damaged.receive(TIMEOUT),
         Err(refused!(Refusal::Malformed(_)))
     ));
-    ask(&mut good, ECHO, 0, content(128, 1));
+    round_trip(&mut good, ECHO, 0, content(128, 1));
     alone.stop();
 }

@@ -18,7 +18,7 @@ use crate::refusals::summing;
 
 /// The environment variable that passes the small file system's path to the process inside the
 /// namespace.
-const PLACE: &str = "QUORATE_SMALL_DISK";
+const DISK_VARIABLE: &str = "QUORATE_SMALL_DISK";
 const DISK_MIB: usize = 96;
 /// The free space that the ballast leaves, which is enough for one or two log segments.
 const ROOM_BYTES: usize = 6 << 20;
@@ -27,20 +27,20 @@ const WRITE_BYTES: usize = 900_000;
 /// Runs the calling test again in a new mount namespace with a disk of `mib` MiB. Returns the disk's
 /// path inside the namespace, and `None` in the outer process.
 pub(crate) fn small_disk(mib: usize) -> Option<PathBuf> {
-    if let Some(place) = std::env::var_os(PLACE) {
-        return Some(place.into());
+    if let Some(disk) = std::env::var_os(DISK_VARIABLE) {
+        return Some(disk.into());
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let place = folder.path().to_str().expect("a plain path");
+    let disk = folder.path().to_str().expect("a plain path");
     let thread = std::thread::current();
     let test = thread.name().expect("a test's thread has its name");
     let inside = format!(
-        "mount -t tmpfs -o size={mib}m tmpfs '{place}' || exit 99; exec \"$0\" --exact '{test}' --nocapture"
+        "mount -t tmpfs -o size={mib}m tmpfs '{disk}' || exit 99; exec \"$0\" --exact '{test}' --nocapture"
     );
     let program = std::env::current_exe().expect("this program has a path");
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-c", &inside]);
-    command.arg(program).env(PLACE, place);
+    command.arg(program).env(DISK_VARIABLE, disk);
     let output = match command.output() {
         Ok(output) => output,
         Err(error) => {
@@ -48,26 +48,26 @@ pub(crate) fn small_disk(mib: usize) -> Option<PathBuf> {
             return None;
         }
     };
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     let complaint = String::from_utf8_lossy(&output.stderr);
-    if said.contains("1 passed") && output.status.success() {
+    if printed.contains("1 passed") && output.status.success() {
         return None;
     }
     // The test never started, so this process lacks the right to create a namespace or to mount in
     // it.
-    if !said.contains("running 1 test") {
+    if !printed.contains("running 1 test") {
         crate::skipping::skip("namespaces", complaint);
         return None;
     }
-    panic!("inside the namespace: {said}\n{complaint}");
+    panic!("inside the namespace: {printed}\n{complaint}");
 }
 
 /// A file that fills the disk except for `ROOM_BYTES`. Dropping it frees the space.
 struct Ballast(PathBuf);
 
 impl Ballast {
-    fn load(place: &Path) -> Self {
-        let path = place.join("ballast");
+    fn load(disk: &Path) -> Self {
+        let path = disk.join("ballast");
         let mut file = File::create(&path).expect("the disk has room at first");
         let block = vec![1; 64 << 10];
         let mut bytes = 0;
@@ -105,12 +105,12 @@ pub(crate) fn is_full(error: &ClientError) -> bool {
 }
 
 fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
-    let Some(place) = small_disk(DISK_MIB) else {
+    let Some(disk) = small_disk(DISK_MIB) else {
         return;
     };
-    let mut cluster = summing(io, 1, Some(&place));
+    let mut cluster = summing(io, 1, Some(&disk));
     cluster.start_all();
-    let ballast = Ballast::load(&place);
+    let ballast = Ballast::load(&disk);
     let mut client = cluster.client(9);
     client.set_patience(Duration::from_secs(6));
     let (mut acknowledged, mut doubtful) = (0, 0);
@@ -132,10 +132,10 @@ fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
     );
     assert_eq!(read(&mut cluster.client(9), 0), acknowledged, "reads go on");
     cluster.await_status(|status| status["storage"] == "full");
-    let said = cluster.status().to_string();
+    let printed = cluster.status().to_string();
     assert!(
-        !said.contains("\"storage_full\":0"),
-        "it is counted: {said}"
+        !printed.contains("\"storage_full\":0"),
+        "it is counted: {printed}"
     );
 
     drop(ballast);
@@ -160,17 +160,17 @@ fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
 
 /// A node that finds the disk full when it starts serves what it has.
 fn a_node_starts_on_a_full_disk(io: Io) {
-    let Some(place) = small_disk(DISK_MIB) else {
+    let Some(disk) = small_disk(DISK_MIB) else {
         return;
     };
-    let mut cluster = summing(io, 1, Some(&place));
+    let mut cluster = summing(io, 1, Some(&disk));
     cluster.start_all();
     let mut client = cluster.client(9);
     let acknowledged = (0..3).filter(|_| write(&mut client).is_ok()).count() as u64;
     cluster.stop(1);
-    let ballast = Ballast::load(&place);
+    let ballast = Ballast::load(&disk);
     // Fill the remaining space completely.
-    let rest = place.join("rest");
+    let rest = disk.join("rest");
     let mut file = File::create(&rest).expect("a name needs no room here");
     let filled = std::iter::repeat_with(|| file.write_all(&[1; 4096])).find(Result::is_err);
     let filled = filled.and_then(Result::err).map(|error| error.kind());
@@ -186,14 +186,14 @@ fn a_node_starts_on_a_full_disk(io: Io) {
 }
 
 fn a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room(io: Io) {
-    let Some(place) = small_disk(DISK_MIB) else {
+    let Some(disk) = small_disk(DISK_MIB) else {
         return;
     };
-    let mut cluster = summing(io, 3, Some(&place));
+    let mut cluster = summing(io, 3, Some(&disk));
     cluster.start_all();
     let mut client = cluster.client(9);
     cluster.await_status(|status| status.to_string().contains("\"role\":\"leader\""));
-    let ballast = Ballast::load(&place);
+    let ballast = Ballast::load(&disk);
     let (mut acknowledged, mut tries) = (0, 0);
     // Write far more than the first node's disk holds, which succeeds only if another node takes
     // over as leader.
@@ -216,21 +216,21 @@ fn a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room(io: Io
 
 /// Mounts a file system that cannot preallocate, and returns its path. Like a copy-on-write file
 /// system, it runs out of space only when a page is written.
-fn unreserved(place: &Path) -> Option<PathBuf> {
+fn unreserved(disk: &Path) -> Option<PathBuf> {
     let made = "cd \"$0\" && truncate -s 48M disk && mkfs.ext4 -q -F -O ^extent,^64bit disk && mkdir accounts && mount -o loop disk accounts";
-    let output = Command::new("sh").args(["-c", made]).arg(place).output();
+    let output = Command::new("sh").args(["-c", made]).arg(disk).output();
     let output = output.expect("a shell");
     if !output.status.success() {
         crate::skipping::skip("loop devices", String::from_utf8_lossy(&output.stderr));
         return None;
     }
-    Some(place.join("accounts"))
+    Some(disk.join("accounts"))
 }
 
 #[test]
 fn accounts_whose_disk_fills_up_go_on_in_memory() {
     const CHUNK_BYTES: usize = 8 << 20;
-    let Some(folder) = small_disk(DISK_MIB).and_then(|place| unreserved(&place)) else {
+    let Some(folder) = small_disk(DISK_MIB).and_then(|disk| unreserved(&disk)) else {
         return;
     };
     let source = engine::spill::source(&folder).expect("it has unnamed files");

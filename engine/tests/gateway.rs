@@ -75,8 +75,8 @@ impl Bank {
         Client::new(self.cluster.layout.clone(), identity)
     }
 
-    pub(crate) fn gateway(&self, place: usize) -> SocketAddr {
-        self.gateways[place]
+    pub(crate) fn gateway(&self, index: usize) -> SocketAddr {
+        self.gateways[index]
     }
 
     pub(crate) fn cluster(&self) -> u64 {
@@ -90,8 +90,8 @@ impl Bank {
     }
 
     /// Returns a counter of a node's gateway, by name.
-    pub(crate) fn count(&self, place: usize, name: &str) -> u64 {
-        let node = self.cluster.nodes[place].as_ref().expect("it runs");
+    pub(crate) fn count(&self, index: usize, name: &str) -> u64 {
+        let node = self.cluster.nodes[index].as_ref().expect("it runs");
         let report = node
             .gateway()
             .expect("it has a gateway")

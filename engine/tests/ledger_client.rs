@@ -58,16 +58,16 @@ fn balances_of_the_past_and_sums_come_from_the_accounts_group() {
     let first = pay(1, 2, 3);
     pay(2, 2, 3);
     pay(3, 1, 1);
-    let asked = [
+    let requested = [
         moment(3, first),
         moment(99, 0),
         moment(3, 0),
         moment(1, 0),
         moment(3, 1),
     ];
-    let pending = client.balances_at(&asked).expect("room");
-    let told = pending.wait().expect("an answer");
-    let debits: Vec<(u128, u128)> = told
+    let pending = client.balances_at(&requested).expect("room");
+    let received = pending.wait().expect("an answer");
+    let debits: Vec<(u128, u128)> = received
         .iter()
         .map(|balance| (balance.account_id.get(), balance.debits_posted.get()))
         .collect();
@@ -110,7 +110,7 @@ fn every_call_waited_for_and_awaited() {
     let mut accounts = [account(1, 1), account(2, 1), account(3, 2), account(4, 2)];
     accounts[0].flags = ledger::account::AccountFlags::HISTORY.0.into();
     assert_eq!(create_accounts(&client, &accounts), [CREATED; 4]);
-    let told = create(
+    let results = create(
         &client,
         &[
             transfer(1, 2, 3, 4),
@@ -118,7 +118,7 @@ fn every_call_waited_for_and_awaited() {
             transfer(3, 1, 1, 9),
         ],
     );
-    assert_eq!(told, [CREATED, CREATED, 22]);
+    assert_eq!(results, [CREATED, CREATED, 22]);
     block_on(async {
         let pending = client.lookup_accounts(&[4, 77, 1]).expect("room");
         let found = pending.await.expect("an answer");
@@ -435,11 +435,11 @@ fn leaders_that_stop_lose_and_double_nothing(io: Io) {
             .collect();
         bank.stop(stopped);
         for pending in pending {
-            let told = pending
+            let results = pending
                 .wait_for(Duration::from_secs(60))
                 .expect("an answer");
             assert_eq!(
-                statuses(&told),
+                statuses(&results),
                 [CREATED; 2],
                 "carried out once, answered as the first time"
             );

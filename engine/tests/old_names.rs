@@ -245,8 +245,8 @@ fn an_old_client_of_the_ledger_moves_money() {
     assert_eq!(pending.expect("room").wait().expect("an answer").len(), 2);
     let pending: Result<Pending<CreateResult>, TellerError> =
         teller.create_transfers(&[transfer(1, 1, 1, 2)]);
-    let told = pending.expect("room").wait_for(Duration::from_secs(60));
-    assert_eq!(told.expect("an answer")[0].status.get(), u32::MAX);
+    let results = pending.expect("room").wait_for(Duration::from_secs(60));
+    assert_eq!(results.expect("an answer")[0].status.get(), u32::MAX);
     let found: Vec<Transfer> = teller
         .lookup_transfers(&[1])
         .expect("room")

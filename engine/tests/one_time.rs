@@ -122,11 +122,11 @@ fn chains_keep_their_order_and_moments_go_on_when_one_group_is_a_month_ahead() {
     assert!(SystemClock.wall() + MONTH_NS / 2 < decided && decided < posted);
 
     wait_until("a restore point has the chain", || {
-        newest_moment(&store) >= Some(posted)
+        newest_restore_point(&store) >= Some(posted)
     });
 }
 
-fn newest_moment(store: &Path) -> Option<u64> {
+fn newest_restore_point(store: &Path) -> Option<u64> {
     let files = |folder: PathBuf| {
         fs::read_dir(folder)
             .into_iter()
@@ -134,8 +134,8 @@ fn newest_moment(store: &Path) -> Option<u64> {
             .flatten()
             .map(|it| it.path())
     };
-    let moments = files(store.join(backup::name::MOMENTS)).flat_map(files);
+    let restore_points = files(store.join(backup::name::MOMENTS)).flat_map(files);
     let time =
         |path: PathBuf| backup::name::time_of_moment(path.strip_prefix(store).ok()?.to_str()?);
-    moments.filter_map(time).max()
+    restore_points.filter_map(time).max()
 }

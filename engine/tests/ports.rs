@@ -17,10 +17,10 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 /// gets.
 pub(crate) fn free_address(ports: u16) -> SocketAddr {
     // Test processes that run at the same time start at different offsets.
-    let place = std::process::id().wrapping_mul(257);
+    let offset = std::process::id().wrapping_mul(257);
     for _ in 0..COUNT {
         let taken = NEXT.fetch_add(u32::from(ports), Ordering::Relaxed);
-        let first = FIRST + place.wrapping_add(taken) % COUNT;
+        let first = FIRST + offset.wrapping_add(taken) % COUNT;
         let first = u16::try_from(first).expect("below 30,000");
         let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
         if (first..first + ports).all(is_free) {

@@ -5,14 +5,14 @@ use engine::config::Io;
 use net::client::ClientConnection;
 use net::limits::Limits;
 
-use crate::drivers::{Alone, ask};
+use crate::drivers::{Alone, round_trip};
 use crate::echo::{LATER, SPIN, TURNS};
 
 /// The turns allowed for an idle core, which cover connection timeouts and the test's own requests.
 const TURNS_BESIDE: u64 = 20;
 
 fn number(wire: &mut ClientConnection, operation: u8, argument: u64) -> u64 {
-    let reply = ask(wire, operation, argument, Bytes::new());
+    let reply = round_trip(wire, operation, argument, Bytes::new());
     u64::from_le_bytes(reply[..].try_into().expect("eight bytes"))
 }
 
@@ -20,7 +20,7 @@ fn an_idle_core_takes_no_turns(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut wire = alone.wire();
     let before = number(&mut wire, TURNS, 0);
-    ask(&mut wire, LATER, 500, Bytes::new());
+    round_trip(&mut wire, LATER, 500, Bytes::new());
     let turns = number(&mut wire, TURNS, 0) - before;
     assert!(
         (2..=TURNS_BESIDE).contains(&turns),

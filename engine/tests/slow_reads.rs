@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, small_layout};
 
 /// The time that a read takes, in nanoseconds. An attempt lasts a quarter of the client's timeout.
 const READ_NS: u64 = 2_500_000_000;
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A state machine whose reads are slow. It counts the reads that began on any node.
 struct Slow(Arc<AtomicU64>);
@@ -47,9 +47,9 @@ fn a_read_that_outlasts_an_attempt_is_begun_once() {
     cluster.options.election_timeout_ms = engine::Options::default().election_timeout_ms;
     cluster.start_all();
     let mut client = cluster.client(1);
-    client.set_patience(10 * PATIENCE);
+    client.set_patience(10 * TIMEOUT);
     client.request(GroupId(0), 0, vec![0]).expect("a leader");
-    client.set_patience(PATIENCE);
+    client.set_patience(TIMEOUT);
     client.request(GroupId(0), 1, vec![0]).expect("an answer");
     assert_eq!(begun.load(Ordering::Relaxed), 1);
 }

@@ -324,7 +324,7 @@ impl ClientConnection {
             Ok(_) => Ok(()),
             Err(error) if is_wait(error.kind()) => Err(ClientError::TimedOut),
             Err(error) if error.kind() == ErrorKind::WriteZero => Err(ClientError::Closed),
-            Err(error) => Err(self.last_words(error)),
+            Err(error) => Err(self.explain_failed_write(error)),
         }
     }
 
@@ -359,10 +359,10 @@ impl ClientConnection {
 
     /// Returns the best explanation for a failed write: the reason that the node sent before it
     /// closed, if there is one, and otherwise `error`.
-    fn last_words(&mut self, error: std::io::Error) -> ClientError {
+    fn explain_failed_write(&mut self, error: std::io::Error) -> ClientError {
         while self.read().is_ok() {
-            if let Err(told) = self.session.next_frame() {
-                return told.into();
+            if let Err(reason) = self.session.next_frame() {
+                return reason.into();
             }
         }
         error.into()

@@ -21,7 +21,7 @@ pub struct Dialer {
     targets: Vec<Target>,
     pause_min: u64,
     pause_max: u64,
-    dice: Dice,
+    random: Dice,
 }
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Dialer {
             targets,
             pause_min: limits.redial_ns_min,
             pause_max: limits.redial_ns_max,
-            dice: Dice::new(seed),
+            random: Dice::new(seed),
         }
     }
 
@@ -121,7 +121,7 @@ impl Dialer {
     /// could not be opened.
     pub fn lost(&mut self, node: u32, now: u64) {
         let (pause_min, pause_max) = (self.pause_min, self.pause_max);
-        let chance = self.dice.roll();
+        let chance = self.random.roll();
         let Some(target) = self.target(node) else {
             return;
         };

@@ -38,13 +38,13 @@ mod tests {
 
     #[test]
     fn known_numbers_come_out_of_a_known_seed() {
-        let mut dice = Dice::new(1_234_567);
+        let mut random = Dice::new(1_234_567);
         assert_eq!(
-            [dice.roll(), dice.roll()],
+            [random.roll(), random.roll()],
             [6_457_827_717_110_365_317, 3_203_168_211_198_807_973]
         );
         assert_eq!(
-            (dice.below(0), dice.one_in(0), dice.one_in(1)),
+            (random.below(0), random.one_in(0), random.one_in(1)),
             (0, false, true)
         );
     }

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use crate::config::{ConfigError, TransportConfig};
 use crate::connection::{Arrival, Connection, End, EndpointContext, levels_from};
 use crate::counters::Counters;
-use crate::crowd::{Crowd, Origin};
+use crate::crowd::{ClientIdentity, ConnectionCounts};
 use crate::departed::Departed;
 use crate::dialer::{Dialer, PeerReport};
 use crate::ended::Ended;
@@ -84,14 +84,14 @@ pub struct Endpoint {
     /// True while the core dials its own address, to detect a second process with its node id.
     dials_self: bool,
     clients: usize,
-    crowd: Crowd,
+    client_counts: ConnectionCounts,
     /// The number of incoming connections that are in their handshake or closing.
-    strangers: usize,
+    handshakes: usize,
     /// The incoming connections in their handshake or closing, counted by remote address.
-    greeters: Crowd,
+    handshake_counts: ConnectionCounts,
     events: Vec<Event>,
     departed: Departed,
-    orders: VecDeque<Order>,
+    commands: VecDeque<Order>,
     counters: Counters,
     ended: VecDeque<Ended>,
     spares: Vec<Outgoing>,
@@ -170,12 +170,12 @@ impl Endpoint {
             own_address: OwnAddress::Accepted,
             dials_self: false,
             clients: 0,
-            crowd: Crowd::default(),
-            strangers: 0,
-            greeters: Crowd::default(),
+            client_counts: ConnectionCounts::default(),
+            handshakes: 0,
+            handshake_counts: ConnectionCounts::default(),
             events: Vec::new(),
             departed: Departed::default(),
-            orders: VecDeque::new(),
+            commands: VecDeque::new(),
             counters: Counters::default(),
             ended: VecDeque::new(),
             spares: Vec::new(),
@@ -208,8 +208,8 @@ impl Endpoint {
         let of_one = most - most / 4;
         let is_crowd = from.is_some()
             && !is_peer_address
-            && self.greeters.count(Origin::Address(from)) >= of_one;
-        if self.strangers >= most || is_crowd || self.is_closing {
+            && self.handshake_counts.count(ClientIdentity::Address(from)) >= of_one;
+        if self.handshakes >= most || is_crowd || self.is_closing {
             let full = Refusal::TooManyConnections(most as u64);
             let refusal = if self.is_closing {
                 Refusal::ShuttingDown
@@ -225,13 +225,13 @@ impl Endpoint {
     }
 
     fn stranger_came(&mut self, from: Option<IpAddr>) {
-        self.strangers += 1;
-        self.greeters.came(Origin::Address(from));
+        self.handshakes += 1;
+        self.handshake_counts.add(ClientIdentity::Address(from));
     }
 
     fn stranger_left(&mut self, from: Option<IpAddr>) {
-        self.strangers -= 1;
-        self.greeters.left(Origin::Address(from));
+        self.handshakes -= 1;
+        self.handshake_counts.remove(ClientIdentity::Address(from));
     }
 
     /// Reports that a connection's socket has closed or could not be connected.
@@ -431,25 +431,31 @@ impl Endpoint {
             self.list_incumbents();
         }
         while let Some(entry) = living(&mut self.slots, id) {
-            let (has_place, origin) = (
+            let (has_room, client_identity) = (
                 self.clients < self.context.limits.clients_max,
-                entry.origin(),
+                entry.client_identity(),
             );
-            let is_full = || !has_place && self.crowd.gives_way(origin).is_none();
+            let is_full = || {
+                !has_room
+                    && self
+                        .client_counts
+                        .identity_to_evict(client_identity)
+                        .is_none()
+            };
             let arrival =
                 entry
                     .connection
                     .next_arrival_with(&self.context, &self.demands, &is_full);
             match arrival {
                 Ok(Some(Arrival::Frame(frame))) => {
-                    entry.incumbent.heard_at = now;
+                    entry.incumbent.last_frame_at = now;
                     entry.unanswered = entry.unanswered.saturating_add(1);
                     self.counters.frames_received += 1;
                     self.events.push(Event::Received(id, frame));
                 }
                 Ok(Some(Arrival::Opened(remote))) => {
-                    if remote == Remote::Client && !has_place {
-                        self.crowd_out(origin);
+                    if remote == Remote::Client && !has_room {
+                        self.evict_for(client_identity);
                     }
                     self.opened(id, remote);
                     if remote != Remote::Client && self.own_address == OwnAddress::Taken {
@@ -499,7 +505,7 @@ impl Endpoint {
             }
         }
         if entry.connection.is_parting() && entry.connection.outbound.is_empty() {
-            self.orders.push_back(Order::Shutdown(id));
+            self.commands.push_back(Order::Shutdown(id));
         }
     }
 
@@ -529,7 +535,7 @@ impl Endpoint {
             Ok(()) => {
                 self.counters.frames_queued += 1;
                 entry.unanswered = entry.unanswered.saturating_sub(1);
-                order_write(id, entry, &mut self.orders);
+                queue_write(id, entry, &mut self.commands);
                 if self.spares.len() < SPARES_MAX {
                     self.spares.extend(entry.connection.outbound.spare());
                 }
@@ -569,7 +575,7 @@ impl Endpoint {
                 Some(node),
                 None,
             );
-            self.orders.push_back(Order::Dial(id, address));
+            self.commands.push_back(Order::Dial(id, address));
         }
         if now < self.next_tick_at {
             return;
@@ -617,19 +623,19 @@ impl Endpoint {
 
     /// Returns the next socket operation that the transport must perform.
     pub fn next_order(&mut self) -> Option<Order> {
-        while let Some(order) = self.orders.pop_front() {
+        while let Some(command) = self.commands.pop_front() {
             let (Order::Dial(id, _) | Order::Write(id) | Order::Shutdown(id) | Order::Close(id)) =
-                order;
+                command;
             // Skip a command whose connection has been removed since.
             let Some(entry) = self.slots.get_mut(id) else {
                 continue;
             };
-            match order {
+            match command {
                 Order::Write(_) => entry.is_ordered = false,
                 Order::Close(_) => self.remove(id),
                 Order::Dial(..) | Order::Shutdown(_) => {}
             }
-            return Some(order);
+            return Some(command);
         }
         None
     }
@@ -801,17 +807,17 @@ impl Endpoint {
 
     fn opened(&mut self, id: ConnectionId, remote: Remote) {
         let entry = self.slots.get_mut(id).expect("it has just opened");
-        entry.incumbent.heard_at = self.now;
-        let (origin, from) = (entry.origin(), entry.from);
+        entry.incumbent.last_frame_at = self.now;
+        let (client_identity, from) = (entry.client_identity(), entry.from);
         let was_accepted = entry.dialled.is_none();
-        order_write(id, entry, &mut self.orders);
+        queue_write(id, entry, &mut self.commands);
         if was_accepted {
             self.stranger_left(from);
         }
         match remote {
             Remote::Client => {
                 self.clients += 1;
-                self.crowd.came(origin);
+                self.client_counts.add(client_identity);
                 self.counters.clients_opened += 1;
             }
             Remote::Peer { node, .. } => {
@@ -832,12 +838,12 @@ impl Endpoint {
 
     /// Closes the newest connection of the identity with the most clients, to admit a client from
     /// `newcomer`.
-    fn crowd_out(&mut self, newcomer: Origin) {
-        let Some(crowded) = self.crowd.gives_way(newcomer) else {
+    fn evict_for(&mut self, newcomer: ClientIdentity) {
+        let Some(crowded) = self.client_counts.identity_to_evict(newcomer) else {
             return;
         };
         let is_his = |entry: &Entry| {
-            entry.connection.remote() == Some(Remote::Client) && entry.origin() == crowded
+            entry.connection.remote() == Some(Remote::Client) && entry.client_identity() == crowded
         };
         let his = self.slots.iter().filter(|(_, entry)| is_his(entry));
         if let Some(newest) = his.map(|(id, _)| id).max() {
@@ -853,7 +859,7 @@ impl Endpoint {
         let entry = self.slots.get_mut(id).expect("whoever is ended is there");
         let (from, dialled) = (entry.from, entry.dialled);
         let holder = entry.connection.holder();
-        let is_told = match end {
+        let is_ended_by_remote = match end {
             End::Told(_) => true,
             End::Insecure(_) => dialled.is_some(),
             End::Refused(_) | End::Damaged(_) => false,
@@ -868,12 +874,12 @@ impl Endpoint {
             self.dialer.refused(node, refusal);
         }
         entry.connection.part(&self.context, end, self.now);
-        if matches!(end, End::Insecure(_)) && !is_told {
-            self.orders.push_back(Order::Shutdown(id));
-        } else if is_told || entry.connection.outbound.is_empty() {
+        if matches!(end, End::Insecure(_)) && !is_ended_by_remote {
+            self.commands.push_back(Order::Shutdown(id));
+        } else if is_ended_by_remote || entry.connection.outbound.is_empty() {
             self.doom(id);
         } else {
-            order_write(id, entry, &mut self.orders);
+            queue_write(id, entry, &mut self.commands);
         }
         self.note_end(from, dialled, holder, end);
     }
@@ -907,14 +913,14 @@ impl Endpoint {
         let Some(remote) = entry.connection.remote() else {
             return;
         };
-        let (origin, from) = (entry.origin(), entry.from);
+        let (client_identity, from) = (entry.client_identity(), entry.from);
         if entry.dialled.is_none() {
             self.stranger_came(from);
         }
         match remote {
             Remote::Client => {
                 self.clients -= 1;
-                self.crowd.left(origin);
+                self.client_counts.remove(client_identity);
             }
             Remote::Peer { node, .. } => {
                 self.peers.remove(&node);
@@ -930,15 +936,15 @@ impl Endpoint {
             && !entry.is_doomed
         {
             entry.is_doomed = true;
-            self.orders.push_back(Order::Close(id));
+            self.commands.push_back(Order::Close(id));
         }
     }
 }
 
 impl Entry {
-    fn origin(&self) -> Origin {
-        let holder = self.connection.holder().map(Origin::Holder);
-        holder.unwrap_or(Origin::Address(self.from))
+    fn client_identity(&self) -> ClientIdentity {
+        let holder = self.connection.holder().map(ClientIdentity::Holder);
+        holder.unwrap_or(ClientIdentity::Address(self.from))
     }
 }
 
@@ -949,9 +955,9 @@ fn living(slots: &mut Slots<Entry>, id: ConnectionId) -> Option<&mut Entry> {
         .filter(|entry| !entry.connection.is_parting())
 }
 
-fn order_write(id: ConnectionId, entry: &mut Entry, orders: &mut VecDeque<Order>) {
+fn queue_write(id: ConnectionId, entry: &mut Entry, commands: &mut VecDeque<Order>) {
     if !entry.is_ordered {
         entry.is_ordered = true;
-        orders.push_back(Order::Write(id));
+        commands.push_back(Order::Write(id));
     }
 }

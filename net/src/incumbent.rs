@@ -12,7 +12,7 @@ const CHALLENGE_GAP_NS: u64 = 5_000_000_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Incumbent {
     /// The time at which the last frame arrived.
-    pub(crate) heard_at: u64,
+    pub(crate) last_frame_at: u64,
     /// The times of the first and the latest attempt by another process to replace the connection.
     challenge: Option<(u64, u64)>,
 }
@@ -22,7 +22,7 @@ impl Incumbent {
     /// because this core may itself have been paused and may not have read the incumbent's frames
     /// yet.
     pub(crate) fn gives_way(&self, timeout: u64, now: u64) -> bool {
-        self.challenged_since(now).is_some() && now.saturating_sub(self.heard_at) >= timeout
+        self.challenged_since(now).is_some() && now.saturating_sub(self.last_frame_at) >= timeout
     }
 
     /// Records a refused attempt to replace this connection. Returns true if both processes are
@@ -30,7 +30,7 @@ impl Incumbent {
     pub(crate) fn challenged(&mut self, timeout: u64, now: u64) -> bool {
         let first = self.challenged_since(now).unwrap_or(now);
         self.challenge = Some((first, now));
-        self.heard_at >= first.saturating_add(timeout)
+        self.last_frame_at >= first.saturating_add(timeout)
     }
 
     fn challenged_since(&self, now: u64) -> Option<u64> {

@@ -31,8 +31,8 @@ fn run_with_heartbeats(world: &mut World, seconds: u64) {
     }
 }
 
-fn last_ended(world: &mut World, place: u32) -> Option<String> {
-    let ended = std::iter::from_fn(|| world.node(place).next_ended());
+fn last_ended(world: &mut World, node: u32) -> Option<String> {
+    let ended = std::iter::from_fn(|| world.node(node).next_ended());
     ended.last().map(|ended| ended.to_string())
 }
 
@@ -53,10 +53,10 @@ fn a_second_process_is_refused_while_the_first_is_heard_and_accepted_when_it_fal
         refused.ends_with("it is a second process that runs as node 1"),
         "{refused}"
     );
-    let told = last_ended(&mut world, 3).expect("it is reported");
+    let reported = last_ended(&mut world, 3).expect("it is reported");
     assert!(
-        told.ends_with("another process already runs as node 1"),
-        "{told}"
+        reported.ends_with("another process already runs as node 1"),
+        "{reported}"
     );
     world.run(3 * SECOND);
     assert!(world.story(2).contains(&"opened 1 of 777".to_owned()));

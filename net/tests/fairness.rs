@@ -48,8 +48,8 @@ fn client(endpoint: &mut Endpoint, last: u8) -> ConnectionId {
 /// Returns the connections with a pending write command, which include those that are being sent a
 /// GOODBYE.
 fn closed(endpoint: &mut Endpoint) -> Vec<ConnectionId> {
-    let orders = std::iter::from_fn(|| endpoint.next_order());
-    let closed = orders.filter_map(|order| match order {
+    let commands = std::iter::from_fn(|| endpoint.next_order());
+    let closed = commands.filter_map(|command| match command {
         Order::Write(id) => Some(id),
         _ => None,
     });

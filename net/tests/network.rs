@@ -48,7 +48,7 @@ fn identity(node: u32, incarnation: u64) -> Identity {
 
 /// Sends raw `bytes` to node 1. Returns the error that a client would see, and whether the node
 /// sent nothing after it.
-fn told(world: &mut World, bytes: &[u8]) -> (Option<SessionError>, bool) {
+fn response_to(world: &mut World, bytes: &[u8]) -> (Option<SessionError>, bool) {
     let mut stream = client(world, 99);
     let mut written = stream.write(bytes);
     // Discard the session's own HELLO, so that it only parses the node's answer.
@@ -258,7 +258,7 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
         let sum = crc(&bytes[..HEADER_CRC_AT]);
         bytes[HEADER_CRC_AT..64].copy_from_slice(&sum.to_le_bytes());
         assert_eq!(
-            told(&mut world, &bytes),
+            response_to(&mut world, &bytes),
             (Some(SessionError::ToldOff(refusal)), true),
             "byte {at}"
         );
@@ -270,7 +270,7 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
     forged(6, Kind::WELCOME, Refusal::Malformed(0));
     let mut check = |bytes: &[u8], refusal| {
         assert_eq!(
-            told(&mut world, bytes),
+            response_to(&mut world, bytes),
             (Some(SessionError::ToldOff(refusal)), true)
         );
     };
@@ -307,7 +307,7 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
         ),
     ];
     for (bytes, refusal) in wrong {
-        let answer = told(&mut world, &[greeting.clone(), bytes].concat());
+        let answer = response_to(&mut world, &[greeting.clone(), bytes].concat());
         assert_eq!(answer, (Some(SessionError::ToldOff(refusal)), true));
     }
     assert_eq!(world.story(1), ["opened a client", "closed"].repeat(4));

@@ -28,7 +28,7 @@ use crate::world::{
 };
 
 const TURNS_MAX: usize = 20_000;
-pub(crate) const PATIENCE: Duration = Duration::from_secs(100);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(100);
 
 #[expect(
     clippy::disallowed_methods,
@@ -76,7 +76,7 @@ impl Nodes {
                 .iter_mut()
                 .for_each(|peer| peer.1 = addresses[peer.0 as usize - 1]);
             // Use a long timeout, so that a slow machine does not fail the handshake.
-            config.limits.handshake_timeout_ns = PATIENCE.as_nanos() as u64;
+            config.limits.handshake_timeout_ns = TIMEOUT.as_nanos() as u64;
             change(&mut config);
             finish(
                 node,
@@ -175,7 +175,7 @@ pub(crate) fn refusal_of(error: ClientError) -> Refusal {
 }
 
 fn connect(address: SocketAddr) -> ClientConnection {
-    ClientConnection::connect(address, CLUSTER, PATIENCE).expect("the node answers")
+    ClientConnection::connect(address, CLUSTER, TIMEOUT).expect("the node answers")
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_client_is_answered_blocking_and_polling() {
             client
                 .send(&head, std::slice::from_ref(&bulk), crc(&bulk))
                 .expect("room");
-            let frame = client.receive(PATIENCE).expect("an answer");
+            let frame = client.receive(TIMEOUT).expect("an answer");
             let reply = ReplyHead::decode(&frame.head).expect("a reply");
             assert_eq!((reply.id, reply.group, reply.status), (id, 9, Status::Ok));
             assert_eq!(frame.bulk, bulk);
@@ -320,7 +320,7 @@ fn packed_bulk_travels_both_ways_where_the_client_wishes_it() {
                 crc(&bulk),
             )
             .expect("room");
-        let frame = client.receive(PATIENCE).expect("an answer");
+        let frame = client.receive(TIMEOUT).expect("an answer");
         assert_eq!(frame.bulk, bulk);
         assert!(frame.arrived_at > 0);
     });
@@ -333,7 +333,7 @@ fn packed_bulk_travels_both_ways_where_the_client_wishes_it() {
 #[test]
 fn a_client_of_another_cluster_learns_why() {
     let ((), node) = serve(|address| {
-        let error = ClientConnection::connect(address, 5, PATIENCE).expect_err("another cluster");
+        let error = ClientConnection::connect(address, 5, TIMEOUT).expect_err("another cluster");
         assert_eq!(refusal_of(error), Refusal::WrongCluster(CLUSTER));
     });
     assert_eq!(node.counters().refused_for(Refusal::WrongCluster(0)), 1);
@@ -486,7 +486,7 @@ fn a_client_that_does_not_read_is_bounded_and_others_are_served() {
         let mut client = connect(address);
         client.send(&RequestHead::default(), &[], 0).expect("room");
         client
-            .receive(PATIENCE)
+            .receive(TIMEOUT)
             .map(|frame| frame.kind)
             .expect("an answer")
     });
@@ -588,8 +588,8 @@ fn a_node_that_shuts_down_says_so() {
     let address = nodes.transports[0].local_addr();
     let client = std::thread::spawn(move || {
         // The GOODBYE may arrive together with the WELCOME, so connecting can already fail.
-        let client = ClientConnection::connect(address, CLUSTER, PATIENCE);
-        let answer = client.and_then(|mut client| client.receive(PATIENCE));
+        let client = ClientConnection::connect(address, CLUSTER, TIMEOUT);
+        let answer = client.and_then(|mut client| client.receive(TIMEOUT));
         answer.expect_err("nothing was asked")
     });
     nodes.until("the client is there", |nodes| {

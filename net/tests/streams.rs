@@ -222,13 +222,13 @@ fn a_long_frame_is_received_where_it_stays() {
     let sent = [outgoing(64, &[MIB]), outgoing(64, &[MIB])];
     let stream = drain(&mut queued(Codec::None, &sent), 1 << 20, 8);
     let mut receiver = inbound();
-    let mut asked = Vec::new();
+    let mut read_sizes = Vec::new();
     let mut rest = &stream[..];
     let mut frames = Vec::new();
     while !rest.is_empty() {
         let space = receiver.space().expect("room");
         let count = space.len().min(rest.len());
-        asked.push(space.len());
+        read_sizes.push(space.len());
         space[..count].copy_from_slice(&rest[..count]);
         rest = &rest[count..];
         receiver.filled(count, 1);
@@ -240,7 +240,7 @@ fn a_long_frame_is_received_where_it_stays() {
     // the short read is only `LOOKAHEAD_BYTES`.
     let frame_bytes = 64 + 64 + MIB;
     assert_eq!(
-        asked,
+        read_sizes,
         [
             READ_BYTES,
             frame_bytes - READ_BYTES,

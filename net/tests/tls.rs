@@ -30,7 +30,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::authority::{Authorities, Wish};
-use crate::sockets::{Nodes, PATIENCE, clock, refusal_of, serve_on};
+use crate::sockets::{Nodes, TIMEOUT, clock, refusal_of, serve_on};
 use crate::world::{CLUSTER, bulk, check_envelope, envelope};
 
 /// The code of a read-only operation. `WRITES` is the code of one that changes state.
@@ -78,13 +78,13 @@ fn connected_nodes(shown: &[Arc<Credentials>]) -> Nodes {
 
 fn options() -> ClientOptions {
     ClientOptions {
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         clock,
         ..ClientOptions::new(CLUSTER)
     }
 }
 
-fn ask(
+fn echo_request(
     connection: &mut ClientConnection,
     operation: u8,
     body: Bytes,
@@ -95,7 +95,7 @@ fn ask(
         ..RequestHead::default()
     };
     connection.send(&head, std::slice::from_ref(&body), crc(&body))?;
-    Ok(connection.receive(PATIENCE)?.bulk)
+    Ok(connection.receive(TIMEOUT)?.bulk)
 }
 
 fn reasons(node: &mut TcpTransport) -> Vec<String> {
@@ -179,7 +179,7 @@ fn known_bytes_do_not_show_on_the_wire() {
                 };
                 let mut connection = connection.expect("the node answers");
                 for body in [Bytes::from_static(known), bulk(3, MIB)] {
-                    let answer = ask(&mut connection, WRITES, body.clone());
+                    let answer = echo_request(&mut connection, WRITES, body.clone());
                     assert_eq!(answer.expect("an echo"), body);
                 }
                 drop(connection);
@@ -254,7 +254,7 @@ fn a_certificate_allows_what_its_role_may() {
                 .expect("a good certificate")
         };
         for (holder, operation, refusal) in cases {
-            let answer = ask(&mut connect(holder), operation, bulk(1, 100));
+            let answer = echo_request(&mut connect(holder), operation, bulk(1, 100));
             assert_eq!(
                 answer.err().map(refusal_of),
                 refusal,
@@ -264,7 +264,7 @@ fn a_certificate_allows_what_its_role_may() {
         let mut client = connect("client/a");
         client.ask(&status).expect("it leaves");
         let refused = client
-            .receive(PATIENCE)
+            .receive(TIMEOUT)
             .expect_err("clients do not look into nodes");
         assert_eq!(refusal_of(refused), Refusal::NotAllowed(1));
     });

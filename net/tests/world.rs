@@ -212,7 +212,7 @@ impl World {
             .into_iter()
             .partition(|(at, _)| *at == node);
         self.log = others;
-        let tell = |(_, event): (u32, Event)| match event {
+        let describe = |(_, event): (u32, Event)| match event {
             Event::Opened(_, Remote::Peer { node, incarnation }) => {
                 format!("opened {node} of {incarnation}")
             }
@@ -221,7 +221,7 @@ impl World {
             Event::Sent(_, token, _) => format!("sent {token}"),
             Event::Closed(_) => "closed".into(),
         };
-        Vec::<(u32, Event)>::into_iter(mine).map(tell).collect()
+        Vec::<(u32, Event)>::into_iter(mine).map(describe).collect()
     }
 }
 

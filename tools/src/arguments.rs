@@ -144,11 +144,11 @@ impl Verb {
 }
 
 /// The result of parsing a command line.
-pub(crate) enum Reading {
+pub(crate) enum ParsedLine {
     /// A valid command line with a subcommand to run.
     Verb(Box<Cli>),
     /// A request for the help or the version, with the text to print.
-    Asked(String),
+    Help(String),
     /// An invalid command line, with the requested output format as far as it can be parsed.
     Refused(Output, Failure),
 }
@@ -156,11 +156,11 @@ pub(crate) enum Reading {
 impl Cli {
     /// Parses a command line whose first word is the name of the binary. For `start` it adds the
     /// settings from the environment and the settings file.
-    pub(crate) fn read(line: impl IntoIterator<Item = OsString>) -> Reading {
+    pub(crate) fn read(line: impl IntoIterator<Item = OsString>) -> ParsedLine {
         let line = join_lists(line);
         let settings = match Settings::of(&line) {
             Ok(settings) => settings,
-            Err(failure) => return Reading::Refused(wanted_output(&line), failure),
+            Err(failure) => return ParsedLine::Refused(wanted_output(&line), failure),
         };
         let mut words = with_present_command(line.clone());
         words.extend(settings.words());
@@ -175,7 +175,7 @@ impl Cli {
                 if let Verb::Start(start) = &mut cli.verb {
                     start.operation.settings = settings;
                 }
-                Reading::Verb(Box::new(cli))
+                ParsedLine::Verb(Box::new(cli))
             }
             Err(error)
                 if matches!(
@@ -183,13 +183,13 @@ impl Cli {
                     ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
                 ) =>
             {
-                Reading::Asked(error.render().to_string())
+                ParsedLine::Help(error.render().to_string())
             }
             Err(error) => {
                 let failure = settings
                     .lack(&error)
                     .unwrap_or_else(|| settings.blame(refusal(&error, &line)));
-                Reading::Refused(wanted_output(&line), failure)
+                ParsedLine::Refused(wanted_output(&line), failure)
             }
         }
     }
@@ -264,9 +264,9 @@ fn refusal(error: &clap::Error, line: &[OsString]) -> Failure {
             text.replace(&format!("//{secret}@"), "//(hidden)@")
         })
     };
-    let place = hide(format!("the command line:  quorate {}", words.join(" ")));
+    let location = hide(format!("the command line:  quorate {}", words.join(" ")));
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        return Failure::new(&usage::COMMAND_LINE, "no command was given", place);
+        return Failure::new(&usage::COMMAND_LINE, "no command was given", location);
     }
     let message = hide(error.render().to_string());
     let mut paragraphs = message.split("\n\n").map(str::trim);
@@ -287,7 +287,7 @@ fn refusal(error: &clap::Error, line: &[OsString]) -> Failure {
         .chain(usages)
         .chain(usage::COMMAND_LINE.fix.iter().map(|&line| line.to_owned()));
     let fix = fix.collect();
-    Failure::new(&usage::COMMAND_LINE, cause, place).with_fix(fix)
+    Failure::new(&usage::COMMAND_LINE, cause, location).with_fix(fix)
 }
 
 #[cfg(test)]
@@ -310,7 +310,7 @@ mod tests {
         words.map(|word| OsString::from(word.trim_matches('\'')))
     }
 
-    fn read(line: &str) -> Reading {
+    fn read(line: &str) -> ParsedLine {
         Cli::read(words(line))
     }
 
@@ -327,7 +327,7 @@ mod tests {
     }
 
     fn help(line: &str) -> String {
-        let Reading::Asked(help) = read(line) else {
+        let ParsedLine::Help(help) = read(line) else {
             panic!("{line} prints no help");
         };
         help
@@ -394,7 +394,7 @@ mod tests {
 
     #[test]
     fn a_wrong_line_is_refused_with_its_cause_and_a_fix() {
-        let Reading::Refused(Output::Json, failure) =
+        let ParsedLine::Refused(Output::Json, failure) =
             read("quorate bench --replica 3 --output json")
         else {
             panic!("the flag is called --replicas");
@@ -412,7 +412,7 @@ mod tests {
     #[test]
     fn a_wrong_line_is_repeated_without_its_credentials() {
         for line in ["start --colt s3://key:sesame@b", "start s3://key:sesame@b"] {
-            let Reading::Refused(_, failure) = read(&format!("quorate {line}")) else {
+            let ParsedLine::Refused(_, failure) = read(&format!("quorate {line}")) else {
                 panic!("{line} is wrong");
             };
             let text = failure.to_string();
@@ -425,9 +425,12 @@ mod tests {
 
     #[test]
     fn help_and_version_are_answers_and_an_empty_line_is_not() {
-        assert!(matches!(read("quorate --help"), Reading::Asked(_)));
-        assert!(matches!(read("quorate bench --help"), Reading::Asked(_)));
-        assert!(matches!(read("quorate --version"), Reading::Asked(_)));
-        assert!(matches!(read("quorate"), Reading::Refused(Output::Text, _)));
+        assert!(matches!(read("quorate --help"), ParsedLine::Help(_)));
+        assert!(matches!(read("quorate bench --help"), ParsedLine::Help(_)));
+        assert!(matches!(read("quorate --version"), ParsedLine::Help(_)));
+        assert!(matches!(
+            read("quorate"),
+            ParsedLine::Refused(Output::Text, _)
+        ));
     }
 }

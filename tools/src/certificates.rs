@@ -13,9 +13,9 @@ use crate::failure::Failure;
 
 /// Loads the certificates and the key from a folder.
 pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
-    let told = |error: TlsError| {
-        let place = format!("--tls {}", dir.display());
-        let failure = Failure::new(&cluster::CERTIFICATE, error.to_string(), place);
+    let to_failure = |error: TlsError| {
+        let location = format!("--tls {}", dir.display());
+        let failure = Failure::new(&cluster::CERTIFICATE, error.to_string(), location);
         match error {
             TlsError::OpenKey { path, .. } => failure.with_fix(vec![
                 format!("chmod 600 {}", path.display()),
@@ -24,7 +24,7 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
             _ => failure,
         }
     };
-    Tls::open(dir).map_err(told)
+    Tls::open(dir).map_err(to_failure)
 }
 
 /// Loads a folder like `open`, but fails if its certificate or one of its authorities has expired.
@@ -41,8 +41,8 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
         _ => "renew or replace that authority (docs/operating.md, \"Replace an authority\")"
             .to_owned(),
     };
-    let place = certificate_path(dir).display().to_string();
-    Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(vec![fix]))
+    let location = certificate_path(dir).display().to_string();
+    Err(Failure::new(&cluster::CERTIFICATE, cause, location).with_fix(vec![fix]))
 }
 
 /// Returns which of the certificates behind `tls` has expired, with a sentence that says so. Only

@@ -50,8 +50,8 @@ impl<'a> Ledger<'a> {
     }
 
     /// Returns the nodes' addresses as text for error messages.
-    pub(crate) fn places(&self) -> String {
-        self.nodes.places()
+    pub(crate) fn addresses_text(&self) -> String {
+        self.nodes.addresses_text()
     }
 
     /// Returns the latest changes of an account's credit limit, newest first.
@@ -67,7 +67,7 @@ impl<'a> Ledger<'a> {
             limit: u32::MAX.into(),
             ..CreditLimitFilter::default()
         };
-        let mut changes = self.ask(|client| client.credit_limits(&filter))?;
+        let mut changes = self.request(|client| client.credit_limits(&filter))?;
         changes.retain(|change| change.ledger.get() == ledger);
         Ok(changes)
     }
@@ -83,13 +83,13 @@ impl<'a> Ledger<'a> {
         let existed = |account: &Account| time == 0 || account.timestamp <= time;
         let existing = accounts.iter().filter(|one| existed(one));
         let ids = BTreeSet::from_iter(existing.map(|one| one.id));
-        let moments = Vec::from_iter(ids.iter().map(|id| Moment {
+        let queries = Vec::from_iter(ids.iter().map(|id| Moment {
             account_id: *id,
             timestamp: time.into(),
             reserved: if is_brief { Moment::WITHOUT_CHANGED } else { 0 }.into(),
         }));
-        let rows = self.ask_all_groups(|client| client.balances_at(&moments))?;
-        if is_brief && rows.len() < moments.len() {
+        let rows = self.request_all_groups(|client| client.balances_at(&queries))?;
+        if is_brief && rows.len() < queries.len() {
             // A node of an earlier release has left some of the requested times out.
             return self.balances(accounts, time, false);
         }
@@ -101,10 +101,14 @@ impl<'a> Ledger<'a> {
             Some([only]) => Ok(Some(*only)),
             // A balance names no ledger, so the request is repeated in the account's own group.
             Some(_) => {
-                let moment = moments.iter().filter(|one| one.account_id == account.id);
-                let (moment, ledger) = (Vec::from_iter(moment.copied()), account.ledger.get());
-                let rows = self
-                    .ask(|client| client.clone().reading_group_of(ledger).balances_at(&moment))?;
+                let matching = queries.iter().filter(|one| one.account_id == account.id);
+                let (matching, ledger) = (Vec::from_iter(matching.copied()), account.ledger.get());
+                let rows = self.request(|client| {
+                    client
+                        .clone()
+                        .reading_group_of(ledger)
+                        .balances_at(&matching)
+                })?;
                 Ok(rows.first().copied())
             }
         };
@@ -116,25 +120,25 @@ impl<'a> Ledger<'a> {
     pub(crate) fn newest(&self) -> Result<u64, Failure> {
         let mut filter = QueryFilter::new_zeroed();
         (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
-        let found = self.ask(|client| client.query_transfers(&filter))?;
+        let found = self.request(|client| client.query_transfers(&filter))?;
         Ok(found.first().map_or(0, |one| one.timestamp.get()))
     }
 
-    /// Acts as [`Self::ask`] for a lookup that returns a row for each group that has an id.
-    pub(crate) fn ask_all_groups<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
+    /// Acts as [`Self::request`] for a lookup that returns a row for each group that has an id.
+    pub(crate) fn request_all_groups<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
         &self,
         call: impl FnOnce(&LedgerClient) -> Result<Pending<R>, LedgerClientError>,
     ) -> Result<Vec<R>, Failure> {
-        self.ask(|client| call(&client.clone().with_duplicates()))
+        self.request(|client| call(&client.clone().with_duplicates()))
     }
 
     /// Sends the request that `call` makes, and waits for its results until the timeout.
-    pub(crate) fn ask<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
+    pub(crate) fn request<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
         &self,
         call: impl FnOnce(&LedgerClient) -> Result<Pending<R>, LedgerClientError>,
     ) -> Result<Vec<R>, Failure> {
-        let told = call(&self.client).and_then(|pending| pending.wait_for(self.timeout));
-        told.map_err(|error| failure(self.nodes, &error))
+        let results = call(&self.client).and_then(|pending| pending.wait_for(self.timeout));
+        results.map_err(|error| failure(self.nodes, &error))
     }
 }
 
@@ -169,7 +173,7 @@ fn failure(nodes: &Nodes, error: &LedgerClientError) -> Failure {
         }
         _ => &cluster::NOBODY_ANSWERS,
     };
-    Failure::new(entry, error.to_string(), nodes.places())
+    Failure::new(entry, error.to_string(), nodes.addresses_text())
 }
 
 /// Returns whether the node refused the client's certificate, or demanded one.
@@ -192,7 +196,7 @@ pub(crate) fn rules_if_readable<T: Default>(
     read.or_else(|error| match error {
         ReadError::Client(Refused(_)) => Ok(T::default()),
         ReadError::Client(TimedOut(Some(cause))) if is_forbidden(&cause) => Ok(T::default()),
-        ReadError::Client(error) => Err(unanswered(&error, nodes.places())),
+        ReadError::Client(error) => Err(unanswered(&error, nodes.addresses_text())),
         error => Err(Failure::new(
             &cluster::RULES_UNREADABLE,
             error.to_string(),
@@ -202,11 +206,11 @@ pub(crate) fn rules_if_readable<T: Default>(
 }
 
 /// Returns the failure of a request that no group has answered.
-pub(crate) fn unanswered(error: &engine::client::ClientError, place: String) -> Failure {
+pub(crate) fn unanswered(error: &engine::client::ClientError, location: String) -> Failure {
     match error {
         engine::client::ClientError::TimedOut(Some(cause)) if is_forbidden(cause) => {
-            Failure::new(&cluster::CERTIFICATE_REFUSED, cause.to_string(), place)
+            Failure::new(&cluster::CERTIFICATE_REFUSED, cause.to_string(), location)
         }
-        _ => Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), place),
+        _ => Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), location),
     }
 }

@@ -20,25 +20,25 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Creates an error with the catalogue's remedies. `cause` is the evidence, and `place` names
+    /// Creates an error with the catalogue's remedies. `cause` is the evidence, and `location` names
     /// the file, address or flag concerned.
     pub(crate) fn new(
         entry: &'static Entry,
         cause: impl Into<String>,
-        place: impl Into<String>,
+        location: impl Into<String>,
     ) -> Self {
         let fix = entry.fix.iter().map(|&line| line.to_owned()).collect();
         Self {
             entry,
             cause: cause.into(),
-            location: place.into(),
+            location: location.into(),
             fix,
         }
     }
 
     /// Creates the error for a lack of file descriptors, permissions or memory mappings, and adds
     /// the relevant limits of this process.
-    pub(crate) fn of_shortage(shortage: Shortage, error: &str, place: &str) -> Self {
+    pub(crate) fn of_shortage(shortage: Shortage, error: &str, location: &str) -> Self {
         let mut cause = error.to_owned();
         if !cause.contains(&shortage.to_string()) {
             cause += &format!("\n{shortage}");
@@ -50,14 +50,14 @@ impl Failure {
         match shortage {
             Shortage::Descriptors => {
                 cause += &format!("\nthe limit of open files is {}", limit(Resource::Nofile));
-                Self::new(&environment::OPEN_FILES, cause, place)
+                Self::new(&environment::OPEN_FILES, cause, location)
             }
             Shortage::Rights => {
                 let user = rustix::process::geteuid().as_raw();
                 let fix = format!(
-                    "give all files to the user that runs this command:  chown -R {user} {place}"
+                    "give all files to the user that runs this command:  chown -R {user} {location}"
                 );
-                let mut failure = Self::new(&disk::FOLDER_UNUSABLE, cause, place);
+                let mut failure = Self::new(&disk::FOLDER_UNUSABLE, cause, location);
                 failure.fix.push(fix);
                 failure
             }
@@ -67,7 +67,7 @@ impl Failure {
                 let bytes = limit(Resource::As);
                 cause +=
                     &format!("\nvm.max_map_count is {mappings}; bytes of address space: {bytes}");
-                Self::new(&environment::MAPPINGS, cause, place)
+                Self::new(&environment::MAPPINGS, cause, location)
             }
         }
     }
@@ -94,14 +94,14 @@ impl Failure {
     }
 
     /// Replaces the `where` field of the error.
-    pub(crate) fn at(mut self, place: &str) -> Self {
-        place.clone_into(&mut self.location);
+    pub(crate) fn at(mut self, location: &str) -> Self {
+        location.clone_into(&mut self.location);
         self
     }
 
     /// Adds a line to the `where` field of the error.
-    pub(crate) fn also_at(mut self, place: &str) -> Self {
-        self.location.extend(["\n", place]);
+    pub(crate) fn also_at(mut self, location: &str) -> Self {
+        self.location.extend(["\n", location]);
         self
     }
 

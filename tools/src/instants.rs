@@ -1,7 +1,7 @@
 //! Parses and formats points in time, such as `2026-06-30`, `2026-06`, `2026-06-30 14:05`,
 //! `2026-06-30T14:05:00+02:00`, `2026-06-30 14:05 Europe/Berlin`, `2h ago` and `now`.
 //!
-//! - Parsing gives a [`Typed`] time. It becomes a [`Moment`] once the time zone for texts without
+//! - Parsing gives a [`TypedTime`] time. It becomes a [`TimeSpan`] once the time zone for texts without
 //!   one is known.
 //! - A day or a month stands for its whole interval, and so do the last second of a minute and the
 //!   last minute of a quarter hour. The start of a period uses its first nanosecond, and the end its
@@ -29,14 +29,14 @@ const EXPECTED: &str = "expected a date or a time, as in 2026-06-30, 2026-06, 20
 
 /// The first and the last nanosecond since 1970 that the user's text covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct TimeSpan {
     pub(crate) first: u64,
     pub(crate) last: u64,
 }
 
 /// A point in time as it was typed.
 #[derive(Clone, Debug)]
-pub(crate) struct Typed {
+pub(crate) struct TypedTime {
     form: Form,
     /// The time zone or the offset that the text names.
     zone: Option<TimeZone>,
@@ -71,7 +71,7 @@ pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
 }
 
 /// Parses a point in time.
-pub(crate) fn parse_instant(text: &str) -> Result<Typed, String> {
+pub(crate) fn parse_instant(text: &str) -> Result<TypedTime, String> {
     // This also replaces no-break spaces.
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Ok(mail) = rfc2822::parse(&text) {
@@ -81,7 +81,7 @@ pub(crate) fn parse_instant(text: &str) -> Result<Typed, String> {
             covered(mail.time(), true),
         );
         let zone = Some(TimeZone::fixed(mail.offset()));
-        return Ok(Typed { form, zone });
+        return Ok(TypedTime { form, zone });
     }
     let (text, named) = split_zone(&text)?;
     let (form, offset) = match relative(text) {
@@ -89,7 +89,7 @@ pub(crate) fn parse_instant(text: &str) -> Result<Typed, String> {
         None => calendar(text).ok_or(EXPECTED)?,
     };
     let zone = named.or(offset.map(TimeZone::fixed));
-    Ok(Typed { form, zone })
+    Ok(TypedTime { form, zone })
 }
 
 /// Splits off the name of a time zone, which is in brackets or is the last word.
@@ -202,7 +202,7 @@ fn offset(text: &str) -> Option<Offset> {
     (offset.seconds().abs() < 24 * 3_600).then_some(offset)
 }
 
-impl Typed {
+impl TypedTime {
     /// Returns the time zone in which the text is read, if it is a date or a time of day. `usual`
     /// is the zone for a text that names none.
     pub(crate) fn zone<'a>(&'a self, usual: &'a TimeZone) -> Option<&'a TimeZone> {
@@ -214,10 +214,10 @@ impl Typed {
     }
 
     /// Returns the nanoseconds that the text covers. The error says why it names no single time.
-    pub(crate) fn resolve(&self, usual: &TimeZone, now: u64) -> Result<Moment, String> {
+    pub(crate) fn resolve(&self, usual: &TimeZone, now: u64) -> Result<TimeSpan, String> {
         let zone = self.zone.as_ref().unwrap_or(usual);
         let today = || timestamp(now).to_zoned_datetime(zone.clone());
-        let days = |first: Date, length: Span| Moment {
+        let days = |first: Date, length: Span| TimeSpan {
             first: start_of(first, zone),
             last: start_of(first.saturating_add(length), zone).saturating_sub(1),
         };
@@ -236,7 +236,7 @@ impl Typed {
                 (nanos_of(time, offset), i128::from(length))
             }
         };
-        Ok(Moment {
+        Ok(TimeSpan {
             first: clamp(first),
             last: clamp(first + length - 1),
         })
@@ -321,12 +321,12 @@ mod tests {
     /// The timestamp of 2026-07-01T00:00:00Z.
     const JULY: u64 = 1_782_864_000 * SECOND;
 
-    fn read(text: &str) -> Result<Moment, String> {
+    fn read(text: &str) -> Result<TimeSpan, String> {
         parse_instant(text)?.resolve(&TimeZone::UTC, JULY)
     }
 
     fn check(text: &str, first: u64, last: u64) {
-        assert_eq!(read(text), Ok(Moment { first, last }), "{text}");
+        assert_eq!(read(text), Ok(TimeSpan { first, last }), "{text}");
     }
 
     #[test]
@@ -433,8 +433,8 @@ mod tests {
             let mut changed: Vec<char> = shown.chars().collect();
             let letters = ['9', '0', ' ', '-', '[', ']', 'é', '/', ':', 'Z'];
             changed[(random >> 40) as usize % shown.len()] = letters[(random >> 20) as usize % 10];
-            if let Ok(moment) = read(&String::from_iter(changed)) {
-                assert!(moment.first <= moment.last + 1);
+            if let Ok(span) = read(&String::from_iter(changed)) {
+                assert!(span.first <= span.last + 1);
             }
         }
         assert_eq!(

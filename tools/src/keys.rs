@@ -16,10 +16,10 @@ pub(crate) const NONE: &str = "none";
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
 /// Translates an error of the key handling into a `Failure`.
-pub(crate) fn failure(error: &KeysError, place: &str) -> Failure {
+pub(crate) fn failure(error: &KeysError, location: &str) -> Failure {
     match error {
-        KeysError::Engine(error) => refusal::of_engine(error, place),
-        _ => Failure::new(refusal::of_keys(error), error.to_string(), place),
+        KeysError::Engine(error) => refusal::of_engine(error, location),
+        _ => Failure::new(refusal::of_keys(error), error.to_string(), location),
     }
 }
 

@@ -40,7 +40,7 @@ use admin::events;
 use admin::words::printable_lines;
 
 use crate::answer::{Answer, Exit, is_still_read};
-use crate::arguments::{Cli, Reading};
+use crate::arguments::{Cli, ParsedLine};
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -48,12 +48,12 @@ fn main() -> ExitCode {
     settings::tidy_environment();
     panics::install();
     let (output, result) = match Cli::read(env::args_os()) {
-        Reading::Asked(text) => (Output::Text, Ok(Answer::done(text))),
-        Reading::Refused(output, failure) => {
+        ParsedLine::Help(text) => (Output::Text, Ok(Answer::done(text))),
+        ParsedLine::Refused(output, failure) => {
             events::set_format(settings::log_format::of_refused(env::args_os()));
             (output, Err(failure))
         }
-        Reading::Verb(cli) => {
+        ParsedLine::Verb(cli) => {
             logger::install(cli.log.unwrap_or(cli.verb.usual_log()));
             (cli.output.of_errors(), verbs::run(&cli.verb, cli.output))
         }

@@ -21,22 +21,22 @@ use net::session::SessionError;
 
 use crate::catalogue::cluster;
 use crate::failure::Failure;
-use crate::nodes::{Contact, Nodes, Silence, in_parallel, unanswered};
+use crate::nodes::{Contact, Nodes, QueryError, in_parallel, unanswered};
 
 /// The timeout for a request to one core.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The minimum interval between two log lines about the progress.
-const TOLD_EVERY_NS: u64 = 2_000_000_000;
+const LOG_EVERY_NS: u64 = 2_000_000_000;
 
 /// The error with which older versions answer any request under an operator's certificate.
-const NO_ORDERS: SessionError = SessionError::ToldOff(Refusal::NotAllowed(3));
+const REQUESTS_FORBIDDEN: SessionError = SessionError::ToldOff(Refusal::NotAllowed(3));
 
-type Order<'a> = Option<(u64, &'a Target)>;
+type TargetCommand<'a> = Option<(u64, &'a Target)>;
 
 /// The latest reports of a cluster's nodes about their membership.
 pub(crate) struct Survey<'a> {
-    asked: &'a Nodes,
+    given_nodes: &'a Nodes,
     contact: &'a Contact,
     /// The addresses from the command line, which take precedence over those that the nodes report.
     given: BTreeMap<u32, Place>,
@@ -51,10 +51,10 @@ pub(crate) struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     /// Queries the nodes on the command line, and then all members that they name.
-    pub(crate) fn take(asked: &'a Nodes) -> Result<Self, Failure> {
-        let contact = asked.contact()?;
+    pub(crate) fn take(given: &'a Nodes) -> Result<Self, Failure> {
+        let contact = given.contact()?;
         let mut survey = Self {
-            asked,
+            given_nodes: given,
             contact,
             given: BTreeMap::new(),
             answers: BTreeMap::new(),
@@ -62,18 +62,18 @@ impl<'a> Survey<'a> {
             newest: Progress::default(),
         };
         let mut silent = Vec::new();
-        for (place, answer) in
+        for (host, answer) in
             contact
                 .addresses
                 .iter()
-                .zip(ask_all(contact, &contact.addresses, None))
+                .zip(query_all(contact, &contact.addresses, None))
         {
             match answer {
                 Ok((node, cores)) => {
-                    survey.given.insert(node, place.clone());
+                    survey.given.insert(node, host.clone());
                     survey.note(node, cores);
                 }
-                Err(silence) => silent.push((place, silence)),
+                Err(silence) => silent.push((host, silence)),
             }
         }
         if survey.answers.is_empty() {
@@ -88,9 +88,9 @@ impl<'a> Survey<'a> {
         // A node that was offline has an outdated list of members. Repeat until no newer list
         // appears.
         loop {
-            let order = survey.newest.nodes.order;
+            let newest_number = survey.newest.nodes.order;
             survey.again(None);
-            if survey.newest.nodes.order == order {
+            if survey.newest.nodes.order == newest_number {
                 return Ok(survey);
             }
         }
@@ -101,7 +101,7 @@ impl<'a> Survey<'a> {
         entry: &'static crate::catalogue::Entry,
         cause: impl Into<String>,
     ) -> Failure {
-        Failure::new(entry, cause, self.asked.places())
+        Failure::new(entry, cause, self.given_nodes.addresses_text())
     }
 
     /// Returns the lowest level of any group, according to the node that is furthest ahead.
@@ -207,7 +207,7 @@ impl<'a> Survey<'a> {
     ) -> Result<(), Failure> {
         target.number += u64::from(target != self.target() || target.number == 0);
         let began = SystemClock.now();
-        let (mut told_at, mut told) = (began, String::new());
+        let (mut logged_at, mut logged) = (began, String::new());
         let mut was_reached = false;
         loop {
             let present = self.target();
@@ -239,33 +239,37 @@ impl<'a> Survey<'a> {
             {
                 return Err(self.failure(&cluster::ORDER_UNFINISHED, open));
             }
-            if !was_reached && open != told && now.since(told_at) >= TOLD_EVERY_NS {
+            if !was_reached && open != logged && now.since(logged_at) >= LOG_EVERY_NS {
                 log::info!("{open}");
-                (told_at, told) = (now, open);
+                (logged_at, logged) = (now, open);
             }
             thread::park_timeout(PAUSE);
         }
     }
 
     /// Returns the id of the node that answers at an address.
-    pub(crate) fn node_at(&self, place: &Place) -> Result<u32, Silence> {
-        let (_, (node, _)) = Nodes::ask_at(place, |address| ask(self.contact, address, None))?;
+    pub(crate) fn node_at(&self, host: &Place) -> Result<u32, QueryError> {
+        let (_, (node, _)) =
+            Nodes::query_at(host, |address| query_node(self.contact, address, None))?;
         Ok(node)
     }
 
-    fn again(&mut self, order: Order<'_>) {
+    fn again(&mut self, command: TargetCommand<'_>) {
         let nodes = &self.newest.nodes.nodes;
-        let place = |node: &members::Node| {
+        let address_of = |node: &members::Node| {
             self.given
                 .get(&node.id)
                 .cloned()
                 .or_else(|| node.place.parse().ok())
         };
-        let places: Vec<Place> = nodes.iter().filter_map(place).collect();
+        let hosts: Vec<Place> = nodes.iter().filter_map(address_of).collect();
         let members: BTreeSet<u32> = nodes.iter().map(|node| node.id).collect();
         self.answers.clear();
         self.placements.clear();
-        for (node, cores) in ask_all(self.contact, &places, order).into_iter().flatten() {
+        for (node, cores) in query_all(self.contact, &hosts, command)
+            .into_iter()
+            .flatten()
+        {
             if members.contains(&node) {
                 self.note(node, cores);
             }
@@ -287,33 +291,34 @@ impl<'a> Survey<'a> {
     }
 }
 
-fn ask_all(
-    asked: &Contact,
-    places: &[Place],
-    order: Order<'_>,
-) -> Vec<Result<(u32, Vec<Placed>), Silence>> {
-    in_parallel(places, |place| {
-        Nodes::ask_at(place, |address| ask(asked, address, order)).map(|(_, told)| told)
+fn query_all(
+    contact: &Contact,
+    hosts: &[Place],
+    command: TargetCommand<'_>,
+) -> Vec<Result<(u32, Vec<Placed>), QueryError>> {
+    in_parallel(hosts, |host| {
+        Nodes::query_at(host, |address| query_node(contact, address, command))
+            .map(|(_, reply)| reply)
     })
 }
 
-fn ask(
-    asked: &Contact,
+fn query_node(
+    contact: &Contact,
     mut address: SocketAddr,
-    order: Order<'_>,
-) -> Result<(u32, Vec<Placed>), Silence> {
-    let mut connection = asked.connect(address, PATIENCE)?;
+    command: TargetCommand<'_>,
+) -> Result<(u32, Vec<Placed>), QueryError> {
+    let mut connection = contact.connect(address, TIMEOUT)?;
     let welcome = *connection.welcome();
     let base = address.port().saturating_sub(welcome.core);
     let mut cores = Vec::new();
     for core in 0..welcome.cores {
         if connection.welcome().core != core {
             address.set_port(base.saturating_add(core));
-            connection = asked.connect(address, PATIENCE)?;
+            connection = contact.connect(address, TIMEOUT)?;
         }
-        match members::placed_progress(&mut connection, order, PATIENCE) {
-            Ok(Some(placed)) if placed.progress.groups > 0 => cores.push(placed),
-            Ok(_) | Err(ClientError::Session(NO_ORDERS)) => break,
+        match members::placed_progress(&mut connection, command, TIMEOUT) {
+            Ok(Some(core_report)) if core_report.progress.groups > 0 => cores.push(core_report),
+            Ok(_) | Err(ClientError::Session(REQUESTS_FORBIDDEN)) => break,
             Err(error) => return Err(error.into()),
         }
     }

@@ -60,7 +60,7 @@ pub(crate) struct Nodes {
 
 /// The reason why a node's state is unknown.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Silence {
+pub(crate) enum QueryError {
     /// The query failed.
     #[error(transparent)]
     Connection(#[from] ClientError),
@@ -69,7 +69,7 @@ pub(crate) enum Silence {
     Report,
 }
 
-impl Silence {
+impl QueryError {
     /// Returns whether the TLS handshake failed, or the certificate does not permit the request.
     fn is_insecure(&self) -> bool {
         match self {
@@ -127,7 +127,7 @@ impl Nodes {
         } = self.contact()?;
         Discovery::new(*cluster, addresses, tls.clone(), timeout).map_err(|error| {
             let causes = error.causes.into_iter();
-            unanswered(causes.map(|(place, cause)| (place, cause.into())))
+            unanswered(causes.map(|(host, cause)| (host, cause.into())))
         })
     }
 
@@ -139,19 +139,20 @@ impl Nodes {
         Ok(client)
     }
 
-    /// Calls `ask` with each IP address of a host name until one succeeds. If all fail, a refusal
+    /// Calls `query` with each IP address of a host name until one succeeds. If all fail, a refusal
     /// by a node is returned in preference to a connection error, because it is more informative.
-    pub(crate) fn ask_at<T>(
-        place: &Place,
-        mut ask: impl FnMut(SocketAddr) -> Result<T, Silence>,
-    ) -> Result<(SocketAddr, T), Silence> {
-        let mut failure: Option<Silence> = None;
-        for address in place.resolve().map_err(ClientError::Io)? {
-            match ask(address) {
-                Ok(told) => return Ok((address, told)),
+    pub(crate) fn query_at<T>(
+        host: &Place,
+        mut query: impl FnMut(SocketAddr) -> Result<T, QueryError>,
+    ) -> Result<(SocketAddr, T), QueryError> {
+        let mut failure: Option<QueryError> = None;
+        for address in host.resolve().map_err(ClientError::Io)? {
+            match query(address) {
+                Ok(reply) => return Ok((address, reply)),
                 Err(error) => {
-                    let is_told = matches!(error, Silence::Connection(ClientError::Session(_)));
-                    failure = failure.filter(|_| !is_told).or(Some(error));
+                    let is_refusal =
+                        matches!(error, QueryError::Connection(ClientError::Session(_)));
+                    failure = failure.filter(|_| !is_refusal).or(Some(error));
                 }
             }
         }
@@ -159,13 +160,13 @@ impl Nodes {
     }
 
     /// Returns all addresses as text for error messages.
-    pub(crate) fn places(&self) -> String {
+    pub(crate) fn addresses_text(&self) -> String {
         let addresses = self
             .contact
             .get()
             .map_or(&self.addresses, |contact| &contact.addresses);
-        let places: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        places.join(", ")
+        let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        texts.join(", ")
     }
 }
 
@@ -197,13 +198,16 @@ fn connect(
     }
 }
 
-/// Calls `ask` for all addresses at once, so that an unreachable node delays no other.
-pub(crate) fn in_parallel<T: Send>(places: &[Place], ask: impl Fn(&Place) -> T + Sync) -> Vec<T> {
+/// Calls `query` for all addresses at once, so that an unreachable node delays no other.
+pub(crate) fn in_parallel<T: Send>(
+    addresses: &[Place],
+    query: impl Fn(&Place) -> T + Sync,
+) -> Vec<T> {
     thread::scope(|scope| {
-        let ask = &ask;
-        let threads: Vec<_> = places
+        let query = &query;
+        let threads: Vec<_> = addresses
             .iter()
-            .map(|place| scope.spawn(move || ask(place)))
+            .map(|host| scope.spawn(move || query(host)))
             .collect();
         let answers = threads.into_iter().map(thread::ScopedJoinHandle::join);
         answers
@@ -214,26 +218,26 @@ pub(crate) fn in_parallel<T: Send>(places: &[Place], ask: impl Fn(&Place) -> T +
 
 /// Returns the error for the case that none of the addresses answered as a node of the cluster,
 /// with the reason for each.
-pub(crate) fn unanswered(silent: impl IntoIterator<Item = (impl ToString, Silence)>) -> Failure {
-    let (mut places, mut causes, mut theirs, mut is_insecure) =
+pub(crate) fn unanswered(silent: impl IntoIterator<Item = (impl ToString, QueryError)>) -> Failure {
+    let (mut addresses, mut causes, mut theirs, mut is_insecure) =
         (Vec::new(), Vec::new(), None, false);
-    for (place, silence) in silent {
-        let place = place.to_string();
-        causes.push(format!("{place}: {silence}"));
-        places.push(place);
+    for (host, silence) in silent {
+        let host = host.to_string();
+        causes.push(format!("{host}: {silence}"));
+        addresses.push(host);
         theirs = theirs.or(silence.other_cluster());
         is_insecure |= silence.is_insecure();
     }
-    let (cause, places) = (causes.join("\n"), places.join(", "));
+    let (cause, addresses) = (causes.join("\n"), addresses.join(", "));
     if is_insecure {
-        return Failure::new(&cluster::CERTIFICATE_REFUSED, cause, places);
+        return Failure::new(&cluster::CERTIFICATE_REFUSED, cause, addresses);
     }
     let Some(theirs) = theirs else {
-        return Failure::new(&cluster::NOBODY_ANSWERS, cause, places);
+        return Failure::new(&cluster::NOBODY_ANSWERS, cause, addresses);
     };
     let variable = env::var("QUORATE_CLUSTER").ok();
     let variable = variable.map(|value| format!("QUORATE_CLUSTER={value} in the environment"));
-    let origin = typed("--cluster").or(variable).unwrap_or(places);
+    let origin = typed("--cluster").or(variable).unwrap_or(addresses);
     Failure::new(&cluster::WRONG_CLUSTER, cause, origin).with_fix(vec![
         format!("if the addresses are right, use --cluster {theirs}"),
         "if the cluster is right, give --addresses of its own nodes".to_owned(),

@@ -145,7 +145,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::arguments::{Cli, Reading};
+    use crate::arguments::{Cli, ParsedLine};
 
     /// Each released spelling, and after the arrow its present one.
     const SPELLINGS: &str = "\
@@ -192,7 +192,7 @@ bench --output json --sites --start-flag=--io=threads -> bench sites --start-fla
             Vec::from_iter(line.split(' ').map(OsString::from))
         };
         for (old, new) in SPELLINGS.lines().filter_map(|row| row.split_once(" -> ")) {
-            let Reading::Verb(read) = Cli::read(words(old)) else {
+            let ParsedLine::Verb(read) = Cli::read(words(old)) else {
                 panic!("{old} is refused");
             };
             let expected = Cli::try_parse_from(words(new)).expect(new);
@@ -211,7 +211,7 @@ bench --output json --sites --start-flag=--io=threads -> bench sites --start-fla
         for line in ["quorate help cold ls", "quorate cold ls --help"] {
             let read = Cli::read(line.split(' ').map(OsString::from));
             assert!(
-                matches!(read, Reading::Asked(help) if help.contains("Usage: quorate backup ls"))
+                matches!(read, ParsedLine::Help(help) if help.contains("Usage: quorate backup ls"))
             );
         }
     }

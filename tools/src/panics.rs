@@ -16,22 +16,22 @@ pub(crate) fn install() {
 fn describe(payload: &dyn Any, location: Option<&Location<'_>>) -> Failure {
     let text = payload.downcast_ref::<&str>().copied();
     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let place = location.map_or("at an unknown place".to_owned(), ToString::to_string);
+    let position = location.map_or("at an unknown place".to_owned(), ToString::to_string);
     let version = env!("CARGO_PKG_VERSION");
     Failure::new(
         &internal::INVARIANT_BROKEN,
         text.unwrap_or("without a message"),
-        format!("{place}, version {version}"),
+        format!("{position}, version {version}"),
     )
 }
 
 #[test]
 fn a_panic_is_told_with_its_message_and_its_place() {
-    let told = describe(&"the log is behind itself", Some(Location::caller())).to_string();
-    assert!(told.starts_with("error[E5002]"), "{told}");
+    let text = describe(&"the log is behind itself", Some(Location::caller())).to_string();
+    assert!(text.starts_with("error[E5002]"), "{text}");
     assert!(
-        told.contains("cause     the log is behind itself") && told.contains("panics.rs:"),
-        "{told}"
+        text.contains("cause     the log is behind itself") && text.contains("panics.rs:"),
+        "{text}"
     );
     assert!(
         describe(&"x".to_owned(), None)

@@ -15,9 +15,9 @@ use crate::failure::Failure;
 const ENOSPC: i32 = 28;
 
 /// Translates an error of the engine.
-pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
+pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
     if let Some(shortage) = error.shortage() {
-        return Failure::of_shortage(shortage, &error.to_string(), place);
+        return Failure::of_shortage(shortage, &error.to_string(), location);
     }
     let entry = match error {
         EngineError::Config(_) | EngineError::Addresses { .. } | EngineError::Region { .. } => {
@@ -34,7 +34,7 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
             if engine::restore::is_unfinished(dir) =>
         {
             let cause = format!("{} holds a standby or an unfinished restore", dir.display());
-            return Failure::new(&restore::UNFINISHED, cause, place);
+            return Failure::new(&restore::UNFINISHED, cause, location);
         }
         EngineError::FolderNotEmpty { .. } => &disk::FOLDER_NOT_EMPTY,
         EngineError::FolderNotFormatted { .. } => &disk::NOT_FORMATTED,
@@ -62,7 +62,7 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
         EngineError::LogFailed { .. } => &disk::DISK_FAILED,
         EngineError::Panicked { .. } => &internal::INVARIANT_BROKEN,
     };
-    let failure = Failure::new(entry, error.to_string(), place);
+    let failure = Failure::new(entry, error.to_string(), location);
     match error {
         EngineError::Region { source, .. } => failure.with_fix(vec![source.remedy()]),
         EngineError::Config(engine::config::ConfigError::CpusMismatch { .. }) => {
@@ -109,7 +109,7 @@ fn of_log(error: &WalError) -> &'static Entry {
 }
 
 /// Translates an error of reading a log.
-pub(crate) fn of_inspect(error: &InspectError, place: &str) -> Failure {
+pub(crate) fn of_inspect(error: &InspectError, location: &str) -> Failure {
     let entry = match error {
         InspectError::Device(DeviceError::Locked) => &disk::FOLDER_IN_USE,
         InspectError::Device(_) => &disk::FOLDER_UNUSABLE,
@@ -122,12 +122,12 @@ pub(crate) fn of_inspect(error: &InspectError, place: &str) -> Failure {
         cause += &format!(": {next}");
         source = next.source();
     }
-    Failure::new(entry, cause, place)
+    Failure::new(entry, cause, location)
 }
 
 /// Translates an error of the benchmark.
 pub(crate) fn of_bench(error: &BenchError) -> Failure {
-    let (entry, place) = match error {
+    let (entry, location) = match error {
         BenchError::Option { option, .. } => (&usage::VALUES_CONTRADICT, (*option).to_owned()),
         BenchError::Format { node, .. } | BenchError::Exited { node, .. } => {
             (&internal::CHILD_DIED, format!("node {node}"))
@@ -136,5 +136,5 @@ pub(crate) fn of_bench(error: &BenchError) -> Failure {
         BenchError::Refused { node, .. } => (&cluster::BUSY, format!("node {node}")),
         _ => (&internal::RUN_FAILED, "quorate bench".to_owned()),
     };
-    Failure::new(entry, error.to_string(), place)
+    Failure::new(entry, error.to_string(), location)
 }

@@ -120,14 +120,14 @@ struct Node {
     /// The clients that wait for the first answer of the name server.
     waiting: Vec<TcpStream>,
     /// The last warning logged about this node, kept so that it is not repeated.
-    said: Option<String>,
+    last_warning: Option<String>,
 }
 
 impl Node {
     fn say(&mut self, what: String) {
-        if self.said.as_ref() != Some(&what) {
+        if self.last_warning.as_ref() != Some(&what) {
             log::warn!("{}: {what}", self.name.place());
-            self.said = Some(what);
+            self.last_warning = Some(what);
         }
     }
 }
@@ -155,7 +155,7 @@ impl Relay {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (mut nodes, mut addresses) = (Vec::new(), Vec::new());
-        for (at, place) in to.iter().enumerate() {
+        for (at, host) in to.iter().enumerate() {
             let mut address = listen;
             if listen.port() > 0 {
                 address.set_port(listen.port() + at as u16);
@@ -167,10 +167,10 @@ impl Relay {
             let waker = Arc::clone(&waker);
             nodes.push(Node {
                 // Waking fails only if the kernel's counter is full, and then the poll ends anyway.
-                name: HostName::followed(place.clone(), move || _ = waker.wake())?,
+                name: HostName::followed(host.clone(), move || _ = waker.wake())?,
                 listener,
                 waiting: Vec::new(),
-                said: None,
+                last_warning: None,
             });
         }
         Ok(Self {
@@ -307,7 +307,7 @@ impl Relay {
         match pair.carry() {
             Ok(false) => {
                 if pair.wire.holder().is_some() {
-                    node.said = None;
+                    node.last_warning = None;
                 }
                 return;
             }

@@ -58,8 +58,8 @@ fn assert_same_by_settings(folder: &str, then: &Value) {
     for variable in [None, Some(("QUORATE_ADDRESSES", &unused))] {
         let mut command = quorate(&["balance", "1001", "7", "--at", "2026-06-03"]);
         command.args(["--output", "json", "--config"]).arg(&file);
-        let told = document_of(command.envs(variable));
-        assert_eq!(told["accounts"], then["accounts"], "{told}");
+        let report = document_of(command.envs(variable));
+        assert_eq!(report["accounts"], then["accounts"], "{report}");
     }
 }
 
@@ -131,14 +131,14 @@ fn wrong_questions_are_answered_with_value_origin_cause_and_fix() {
         ("1001 --at 2026-06 --every day", "E1001", "--every"),
         ("1001 99", "E4012", "no account 99"),
     ] {
-        let told = json(&shell, line);
-        let error = &told["error"];
-        assert_eq!(error["code"], code, "{told}");
+        let report = json(&shell, line);
+        let error = &report["error"];
+        assert_eq!(error["code"], code, "{report}");
         assert!(
             error["cause"]
                 .as_str()
                 .is_some_and(|cause| cause.contains(part)),
-            "{told}"
+            "{report}"
         );
         assert!(error["fix"].as_array().is_some_and(|fix| !fix.is_empty()));
     }
@@ -178,7 +178,7 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
         "2025-11-01T00:30:00+01:00",
     ];
     let cluster = credited(&times);
-    let ask = |line: &str| json(&cluster.remote(), line);
+    let query = |line: &str| json(&cluster.remote(), line);
     #[rustfmt::skip]
     let cases: [(&str, &[u64]); 12] = [
         ("--every month", &[11, 111_100]),
@@ -195,22 +195,22 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
         ("--from 1970-01-01+09:00", &[111_111]),
     ];
     for (line, expected) in cases {
-        let told = ask(&format!("2 {line}"));
-        let periods = told["accounts"][0]["periods"].as_array().expect(line);
+        let report = query(&format!("2 {line}"));
+        let periods = report["accounts"][0]["periods"].as_array().expect(line);
         let sums = periods
             .iter()
             .filter_map(|it| it["credits_posted"].as_u64());
         assert_eq!(sums.collect::<Vec<_>>(), expected, "{line}");
     }
-    let told = ask("2 --every month --from 2025-11 --time-zone Europe/Berlin");
-    let november = &told["accounts"][0]["periods"][0];
+    let report = query("2 --every month --from 2025-11 --time-zone Europe/Berlin");
+    let november = &report["accounts"][0]["periods"][0];
     assert_eq!(november["begin"], "2025-10-31T23:00:00Z");
     assert_eq!(november["begin_local"], "2025-11-01T00:00:00+01:00");
     assert_eq!(
-        ask("2 --at 1970-01-01T00:00:00Z")["accounts"][0]["existed"],
+        query("2 --at 1970-01-01T00:00:00Z")["accounts"][0]["existed"],
         false
     );
-    let mixed = ask("2 --every day --from 2025-09-01+02:00 --to 2025-11-30+01:00");
+    let mixed = query("2 --every day --from 2025-09-01+02:00 --to 2025-11-30+01:00");
     assert_eq!(mixed["error"]["code"], "E1002", "{mixed}");
     let mut shared = cluster
         .remote()

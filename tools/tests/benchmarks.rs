@@ -125,13 +125,13 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
         cluster.at()
     );
     assert!(refusal(folder, &target).contains("--write-for-ever"));
-    let told = format!("{target} --write-for-ever --rate 500");
+    let confirmed = format!("{target} --write-for-ever --rate 500");
     assert_contains!(
-        refusal(folder, &format!("{told} --first-ledger 7")),
+        refusal(folder, &format!("{confirmed} --first-ledger 7")),
         "ledger 8 has the account 1"
     );
     assert_contains!(
-        refusal(folder, &format!("{told} --start-at 2001-01-01")),
+        refusal(folder, &format!("{confirmed} --start-at 2001-01-01")),
         "not within the next day"
     );
     let ledgers = || {
@@ -146,7 +146,7 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
     assert_eq!(ledgers(), [8]);
 
     let start = engine::clock::SystemClock.wall() / 1_000_000_000 + 4;
-    let line = format!("{told} --start-at @{start}");
+    let line = format!("{confirmed} --start-at @{start}");
     let reports = std::thread::scope(|scope| {
         [(); 2]
             .map(|()| scope.spawn(|| report(folder, &line)))

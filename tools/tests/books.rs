@@ -284,8 +284,8 @@ fn a_load_in_the_wrong_order_sends_nothing_and_can_be_repeated() {
         ),
     ] {
         for flag in ["", " --dry-run"] {
-            let told = bank.run(&(load(rows) + flag), 2);
-            assert_contains!(told, words);
+            let printed = bank.run(&(load(rows) + flag), 2);
+            assert_contains!(printed, words);
         }
     }
     assert_eq!(bank.balance(2), "0");
@@ -314,8 +314,8 @@ fn history_that_would_leave_a_hole_is_not_begun() {
             .1
     };
     load("account", "id", &[("1", 10), ("2", 20), ("3", 35)]);
-    let told = load("account", "id", &[("4", 30)]);
-    assert_contains!(told, "not later than the newest of its group's accounts");
+    let printed = load("account", "id", &[("4", 30)]);
+    assert_contains!(printed, "not later than the newest of its group's accounts");
     for (times, words) in [
         (
             [30, 30, 40],
@@ -337,8 +337,8 @@ fn history_that_would_leave_a_hole_is_not_begun() {
                 .into_iter()
                 .zip(times),
         );
-        let told = load("transfer", "id,debit,credit,amount", &rows);
-        assert!(told.contains(words), "{times:?}: {told}");
+        let printed = load("transfer", "id,debit,credit,amount", &rows);
+        assert!(printed.contains(words), "{times:?}: {printed}");
     }
 }
 
@@ -354,15 +354,15 @@ fn the_unit_of_an_amount_follows_its_ledger_on_the_command_line() {
     );
     bank.run(&format!("{exchange} 2,392=0 --pending --id 30"), 0);
     let posts = bank.file("id,flags,pending_id,amount\n40,post_pending_transfer,30,7\n41,post_pending_transfer,31,5\n");
-    let told = bank.run(
+    let printed = bank.run(
         &format!("transfer load {} --decimals 2", posts.display()),
         2,
     );
-    assert_contains!(told, "ledger 392 has the number of JPY");
+    assert_contains!(printed, "ledger 392 has the number of JPY");
     bank.run("transfer post 30 --amount 7 --decimals 392=0,978=2", 0);
     bank.run("transfer post 31", 0);
-    let told = bank.run("transfer make --debit 11 --credit 12 --amount max", 2);
-    assert_contains!(told, "no flag limits it");
+    let printed = bank.run("transfer make --debit 11 --credit 12 --amount max", 2);
+    assert_contains!(printed, "no flag limits it");
     assert_eq!([12, 22].map(|id| bank.balance(id)), ["700", "1200"]);
 }
 
@@ -413,12 +413,13 @@ fn a_full_disk_behind_the_output_is_named() {
             .stderr(Stdio::piped())
             .output();
         let output = output.expect("the binary runs");
-        let told = String::from_utf8_lossy(&output.stderr);
-        let is_named =
-            told.contains("E3016") && told.contains("No space left") && !told.contains("format");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let is_named = printed.contains("E3016")
+            && printed.contains("No space left")
+            && !printed.contains("format");
         assert!(
             output.status.code() == Some(1) && is_named,
-            "{line}: {told}"
+            "{line}: {printed}"
         );
     }
 }
@@ -457,8 +458,8 @@ fn a_trial_balance_adds_up_while_payments_go_on() {
 
 #[test]
 fn a_status_is_explained_by_its_name() {
-    let said = |name| String::from_utf8(output_of(&mut quorate(&["explain", name])).stdout);
-    let text = said("Exceeds-Credits").expect("text");
+    let printed = |name| String::from_utf8(output_of(&mut quorate(&["explain", name])).stdout);
+    let text = printed("Exceeds-Credits").expect("text");
     assert!(
         text.starts_with("exceeds_credits: status 54 of transfers\n"),
         "{text}"

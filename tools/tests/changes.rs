@@ -18,13 +18,13 @@ use crate::processes::{
 
 fn reader(addresses: &str, more: &[&str]) -> Command {
     let cluster = CLUSTER.to_string();
-    let asked = ["changes", "--cluster", &cluster, "--addresses", addresses];
-    let mut command = quorate(&[&asked[..], more].concat());
+    let arguments = ["changes", "--cluster", &cluster, "--addresses", addresses];
+    let mut command = quorate(&[&arguments[..], more].concat());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-fn ask(addresses: &str, more: &[&str]) -> Vec<Value> {
+fn read_changes(addresses: &str, more: &[&str]) -> Vec<Value> {
     let output = reader(addresses, more).output().expect("the binary runs");
     assert!(output.status.success(), "{output:?}");
     let text = String::from_utf8(output.stdout).expect("text");
@@ -40,16 +40,16 @@ fn changes_go_on_where_they_were_interrupted() {
     let mut sent = transfers(1, 6_000);
     sent[10].flags = TransferFlags::PENDING.0.into();
     sent[11].user_data_128 = u128::MAX.into();
-    let told = admin.request(
+    let reply = admin.request(
         GroupId(0),
         operation::CREATE_TRANSFERS,
         sent.as_bytes().to_vec(),
     );
-    assert_eq!(told.expect("they are created").len(), 6_000 * 16);
+    assert_eq!(reply.expect("they are created").len(), 6_000 * 16);
     let addresses = cluster.at();
-    let first = ask(&addresses, &["--count", "3500"]);
+    let first = read_changes(&addresses, &["--count", "3500"]);
     assert_eq!(first.len(), 3_500);
-    let rest = ask(&addresses, &["--from", "3500", "--ledger", "1"]);
+    let rest = read_changes(&addresses, &["--from", "3500", "--ledger", "1"]);
     let all: Vec<&Value> = first.iter().chain(&rest).collect();
     assert_eq!(all.len(), 6_000, "none is missing and none comes twice");
     for (number, change) in all.iter().enumerate() {
@@ -62,8 +62,11 @@ fn changes_go_on_where_they_were_interrupted() {
     // Numbers that a JSON parser could round are written as strings.
     assert_eq!(all[11]["transfer"]["user_data_128"], u128::MAX.to_string());
     assert!(all[11]["timestamp"].is_string());
-    assert!(ask(&addresses, &["--from", "6000"]).is_empty());
-    assert_eq!(ask(&addresses, &["--after", cursor(all[3_499])]), rest);
+    assert!(read_changes(&addresses, &["--from", "6000"]).is_empty());
+    assert_eq!(
+        read_changes(&addresses, &["--after", cursor(all[3_499])]),
+        rest
+    );
 }
 
 fn cursor(line: &Value) -> &str {
@@ -99,7 +102,7 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
     cluster.start(0, "");
     pay(&[transfers(11, 9), failing.clone()].concat());
     let addresses = cluster.at();
-    let seen = ask(&addresses, &[]);
+    let seen = read_changes(&addresses, &[]);
     let follow = |start: [&str; 2]| {
         let child = reader(&addresses, &start)
             .args(["--follow", "--timeout", "2m"])
@@ -129,9 +132,12 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
         let output = reader(&addresses, &["--after", cursor(&seen[number])]).output();
         assert_ahead(output, &format!("up to number {number} are not those"));
     }
-    let new = ask(&addresses, &["--after", cursor(&seen[9])]);
+    let new = read_changes(&addresses, &["--after", cursor(&seen[9])]);
     assert_eq!((new.len(), &new[0]["transfer"]["id"]), (15, &101.into()));
-    assert_eq!(ask(&addresses, &["--after", cursor(&new[9])]), new[10..]);
+    assert_eq!(
+        read_changes(&addresses, &["--after", cursor(&new[9])]),
+        new[10..]
+    );
 }
 
 #[test]
@@ -140,8 +146,8 @@ fn a_credit_limit_is_set_shown_and_told_among_the_changes() {
     let mut admin = cluster.client(1);
     let account = Account::new(7, 3, 1).with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
     let body = account.as_bytes().to_vec();
-    let told = admin.request(GroupId(0), operation::CREATE_ACCOUNTS, body);
-    told.expect("it is created");
+    let reply = admin.request(GroupId(0), operation::CREATE_ACCOUNTS, body);
+    reply.expect("it is created");
     let limit = |more: &str| {
         cluster
             .remote()
@@ -149,13 +155,13 @@ fn a_credit_limit_is_set_shown_and_told_among_the_changes() {
     };
     assert_eq!(limit("7")["limit"], 0);
     assert_eq!(limit("7 --set 500 --id 90")["limit"], 500);
-    let told = limit("7 --set 200");
+    let reply = limit("7 --set 200");
     assert_eq!(
-        (&told["limit"], &told["changes"][1]["id"]),
+        (&reply["limit"], &reply["changes"][1]["id"]),
         (&200.into(), &90.into())
     );
     assert_eq!(limit("8 --set 1")["error"]["cause"], "account_not_found");
-    let changes = ask(&cluster.at(), &[]);
+    let changes = read_changes(&cluster.at(), &[]);
     assert_eq!(changes[0]["type"], "credit_limit");
     assert_eq!(
         (&changes[0]["limit"], &changes[1]["limit"]),

@@ -133,8 +133,8 @@ fn a_manifest_with_pages_is_read_whole_and_a_lost_page_is_told() {
     fetch(&cold, 3, &to);
     assert_eq!(std::fs::read(&to).ok(), Some(3_u64.to_le_bytes().to_vec()));
     let report = verify(&cold, 3, "a lost page");
-    let told = report["manifests"][0]["object"].as_str().expect("a name");
-    assert_eq!(folder.path().join(told), page);
+    let printed = report["manifests"][0]["object"].as_str().expect("a name");
+    assert_eq!(folder.path().join(printed), page);
     assert_eq!(report["unnamed_objects"], 0);
     assert!(!page.exists(), "the commands change nothing");
 }
@@ -149,9 +149,9 @@ fn segments_are_listed_verified_and_fetched() {
     assert_eq!(listed["segments"][2]["group"], 40);
     let whole = quorate(&format!("cold verify {cold}"));
     assert_eq!(whole.status.code(), Some(0));
-    let told = String::from_utf8_lossy(&whole.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&whole.stdout).into_owned();
     let lock = format!("locked until {FAR}, by Quorate alone");
-    assert!(told.contains(&lock), "a folder has no locks: {told}");
+    assert!(printed.contains(&lock), "a folder has no locks: {printed}");
     let to = folder.path().join("fetched");
     assert_eq!(fetch(&cold, 150, &to).status.code(), Some(0));
     assert_eq!(std::fs::read(&to).ok().as_ref(), Some(&files[1].1));
@@ -161,10 +161,10 @@ fn segments_are_listed_verified_and_fetched() {
         "an existing file is not overwritten"
     );
     let none = fetch(&cold, 900, &folder.path().join("none"));
-    let told = String::from_utf8_lossy(&none.stderr).into_owned();
+    let printed = String::from_utf8_lossy(&none.stderr).into_owned();
     assert!(
-        none.status.code() == Some(1) && told.contains("E6005"),
-        "{told}"
+        none.status.code() == Some(1) && printed.contains("E6005"),
+        "{printed}"
     );
 }
 
@@ -242,7 +242,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
             "another file than its name says",
         ),
     ];
-    for (case, harm, said) in segments {
+    for (case, harm, expected) in segments {
         let folder = tempfile::tempdir().expect("a folder");
         let files = fill(folder.path());
         harm(folder.path(), &files);
@@ -250,10 +250,10 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
         let report = verify(&cold, 3, case);
         let line = &report["segments"][0];
         assert_eq!(line["object"], files[0].0.object(), "{case}");
-        let place = (&line["group"], &line["first"], &line["last"]);
-        assert_eq!(place, (&2.into(), &1.into(), &100.into()), "{case}");
+        let position = (&line["group"], &line["first"], &line["last"]);
+        assert_eq!(position, (&2.into(), &1.into(), &100.into()), "{case}");
         let damage = line["damage"].as_str().expect("words");
-        assert!(damage.contains(said), "{case}: {damage}");
+        assert!(damage.contains(expected), "{case}: {damage}");
         assert!(
             line["what_to_do"]
                 .as_str()
@@ -276,14 +276,14 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
         );
         let to = folder.path().join("to");
         let fetched = fetch(&cold, 50, &to);
-        let told = String::from_utf8_lossy(&fetched.stderr).into_owned();
+        let printed = String::from_utf8_lossy(&fetched.stderr).into_owned();
         assert!(
-            fetched.status.code() == Some(3) && told.contains("E6003"),
-            "{case}: {told}"
+            fetched.status.code() == Some(3) && printed.contains("E6003"),
+            "{case}: {printed}"
         );
         assert!(
-            told.contains(&files[0].0.object()) && !to.exists(),
-            "{case}: {told}"
+            printed.contains(&files[0].0.object()) && !to.exists(),
+            "{case}: {printed}"
         );
     }
 }
@@ -335,7 +335,7 @@ fn damaged_missing_and_swapped_manifests_are_told_and_the_other_groups_are_verif
             "no such object",
         ),
     ];
-    for (case, harm, number, said) in cases {
+    for (case, harm, number, expected) in cases {
         let folder = tempfile::tempdir().expect("a folder");
         fill(folder.path());
         harm(folder.path());
@@ -350,7 +350,7 @@ fn damaged_missing_and_swapped_manifests_are_told_and_the_other_groups_are_verif
         assert_eq!(line["group"], 2, "{case}");
         let damage = line["damage"].as_str().expect("words");
         assert!(
-            !damage.is_empty() && damage.contains(said),
+            !damage.is_empty() && damage.contains(expected),
             "{case}: {damage}"
         );
         assert!(
@@ -387,10 +387,11 @@ fn a_place_where_nothing_is_found_is_never_called_intact() {
         (&false.into(), &true.into())
     );
     for action in ["ls", "verify"] {
-        let told = quorate(&format!("cold {action} {cold}"));
-        let told = String::from_utf8_lossy(&told.stdout).into_owned();
-        let is_said = told.contains("nothing is stored here") && told.contains("quorate status");
-        assert!(is_said && !told.contains("intact"), "{told}");
+        let printed = quorate(&format!("cold {action} {cold}"));
+        let printed = String::from_utf8_lossy(&printed.stdout).into_owned();
+        let is_printed =
+            printed.contains("nothing is stored here") && printed.contains("quorate status");
+        assert!(is_printed && !printed.contains("intact"), "{printed}");
     }
     // Verifying a group without segments also fails when other groups have segments.
     fill(folder.path());
@@ -406,7 +407,7 @@ fn addresses_that_name_no_place_are_refused() {
     let address = crate::ports::free_address(1);
     let format = format!("format --cluster 1 --node 1 --nodes 1={address} {node}");
     assert!(quorate(&format).status.success());
-    for (address, said) in [
+    for (address, expected) in [
         ("ftp://bucket", "objects cannot be kept in ftp://"),
         ("file:///no/such/folder", "there is no folder"),
         ("s3://key:sesame@bucket/x", "credentials do not belong"),
@@ -415,12 +416,15 @@ fn addresses_that_name_no_place_are_refused() {
         let start = (!address.starts_with("file")).then(|| format!("start --admin none {node}"));
         for verb in start.into_iter().chain(["cold ls".to_owned()]) {
             let run = quorate(&format!("{verb} --cold {address}"));
-            let told = String::from_utf8_lossy(&run.stderr).into_owned();
+            let printed = String::from_utf8_lossy(&run.stderr).into_owned();
             assert!(
-                run.status.code() == Some(2) && told.contains("E6001"),
-                "{told}"
+                run.status.code() == Some(2) && printed.contains("E6001"),
+                "{printed}"
             );
-            assert!(told.contains(said) && !told.contains("sesame"), "{told}");
+            assert!(
+                printed.contains(expected) && !printed.contains("sesame"),
+                "{printed}"
+            );
         }
     }
 }

@@ -10,18 +10,18 @@ use engine::config::size::ByteSize;
 use engine::config::{Layout, Options};
 use serde_json::Value;
 
-struct Run {
+struct CommandOutput {
     exit_code: Option<i32>,
     stdout: String,
     stderr: String,
 }
 
-fn quorate(line: &str) -> Run {
+fn quorate(line: &str) -> CommandOutput {
     let output = command(line)
         .output()
         .expect("the binary was built with this test");
     let text = |bytes| String::from_utf8(bytes).expect("the binary writes text");
-    Run {
+    CommandOutput {
         exit_code: output.status.code(),
         stdout: text(output.stdout),
         stderr: text(output.stderr),
@@ -60,7 +60,7 @@ pub(crate) fn commands_from(parent: &str) -> Vec<String> {
     [parent.to_owned()].into_iter().chain(below).collect()
 }
 
-fn json(run: &Run) -> Value {
+fn json(run: &CommandOutput) -> Value {
     serde_json::from_str(&run.stdout).expect("standard output is one JSON document")
 }
 

@@ -55,7 +55,7 @@ fn status_when(cluster: &Cluster, node: usize, is_so: impl Fn(&Value) -> bool) -
 
 /// Returns the log file and the offset at which a transfer is stored. The transfer must be the last
 /// of its batch, because that one is never packed.
-pub(crate) fn place_of(dir: &Path, id: u128) -> (PathBuf, u64) {
+pub(crate) fn location_of(dir: &Path, id: u128) -> (PathBuf, u64) {
     let wanted = transfers(id, 1);
     let wanted = wanted.as_bytes();
     for path in files_below(&dir.join("core-000")) {
@@ -75,16 +75,21 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     (0..BATCHES).for_each(|nth| send(&mut admin, nth));
-    let has_counted = |said: &Value, name: &str| said["counters"][name].as_u64() > Some(0);
+    let has_counted = |status: &Value, name: &str| status["counters"][name].as_u64() > Some(0);
     let folders = [0, 1, 2].map(|node| cluster.folder_of(node));
 
     // A different old entry is corrupted in each node's log, which covers leader and followers.
     for (node, folder) in folders.iter().enumerate() {
-        let (path, at) = place_of(folder, (3 + node as u128) * BATCH);
+        let (path, at) = location_of(folder, (3 + node as u128) * BATCH);
         let was = flip(&path, at + 33);
         // The node repairs the entry from a peer, or from its own copy in memory.
-        let said = status_when(&cluster, node, |said| has_counted(said, "entries_repaired"));
-        assert_eq!(said["log_damage"][0]["group"], 0, "it was named: {said:#}");
+        let status = status_when(&cluster, node, |status| {
+            has_counted(status, "entries_repaired")
+        });
+        assert_eq!(
+            status["log_damage"][0]["group"], 0,
+            "it was named: {status:#}"
+        );
         assert_eq!(byte_at(&path, at + 33), was);
     }
 
@@ -96,10 +101,14 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
         });
         let path = archive_files(folder, "chapter-").remove(node % 2);
         let was = flip(&path, 12_345);
-        let said = status_when(&cluster, node, |said| {
-            has_counted(said, "chapters_repaired")
+        let status = status_when(&cluster, node, |status| {
+            has_counted(status, "chapters_repaired")
         });
-        assert_eq!(said["file_damage"], Value::Array(Vec::new()), "{said:#}");
+        assert_eq!(
+            status["file_damage"],
+            Value::Array(Vec::new()),
+            "{status:#}"
+        );
         assert_eq!(byte_at(&path, 12_345), was);
         corrupted.push(path);
     }
@@ -110,8 +119,8 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     let was = flip(&corrupted[2], 54_321);
     cluster.start_all("");
     send(&mut admin, BATCHES + 1);
-    status_when(&cluster, 2, |said| {
-        said["groups"][0]["damage"] == "none" && byte_at(&corrupted[2], 54_321) == was
+    status_when(&cluster, 2, |status| {
+        status["groups"][0]["damage"] == "none" && byte_at(&corrupted[2], 54_321) == was
     });
     let ids = (0..BATCHES + 2).map(|nth| 1 + nth * BATCH);
     assert_eq!(count_found(&mut admin, ids), BATCHES as usize + 2);

@@ -31,15 +31,15 @@ fn account(ledger: u32, side: u128) -> u128 {
 fn chain(client: u128, number: u64) -> Vec<Transfer> {
     let ledgers = 2 + number % 2;
     (0..ledgers)
-        .map(|place| {
-            let ledger = 1 + ((client as u64 + number + place) % GROUPS) as u32;
-            let flags = if place + 1 < ledgers {
+        .map(|position| {
+            let ledger = 1 + ((client as u64 + number + position) % GROUPS) as u32;
+            let flags = if position + 1 < ledgers {
                 TransferFlags::LINKED
             } else {
                 TransferFlags::NONE
             };
             Transfer::new(
-                client << 64 | u128::from(number) << 8 | u128::from(place + 1),
+                client << 64 | u128::from(number) << 8 | u128::from(position + 1),
                 ledger,
                 1,
             )
@@ -65,8 +65,8 @@ fn pay(
         let events = chain(client, number);
         if number % 9 == 0 {
             // The client disconnects in mid-request, so the nodes' resolvers must finish the chain.
-            let question = ledger.create_transfers(&events);
-            drop((question, ledger));
+            let request = ledger.create_transfers(&events);
+            drop((request, ledger));
             ledger = connect();
             continue;
         }
@@ -98,8 +98,8 @@ fn create_accounts(admin: &LedgerClient) {
     let accounts: Vec<Account> = (1..=GROUPS as u32)
         .flat_map(|ledger| [1, 2].map(|side| Account::new(account(ledger, side), ledger, 1)))
         .collect();
-    let told = results_of(admin.create_accounts(&accounts));
-    assert!(told.iter().all(|result| result.status.get() == CREATED));
+    let reply = results_of(admin.create_accounts(&accounts));
+    assert!(reply.iter().all(|result| result.status.get() == CREATED));
 }
 
 #[test]
@@ -194,10 +194,10 @@ fn check(admin: &LedgerClient, layout: Layout, sent: &[(u64, Vec<u64>)]) {
             let events = chain(client, number);
             let ids: Vec<u128> = events.iter().map(|event| event.id.get()).collect();
             let found: Vec<Transfer> = results_of(admin.lookup_transfers(&ids));
-            let is_told = created.contains(&number);
+            let is_reported = created.contains(&number);
             assert!(
-                found.len() == ids.len() || found.is_empty() && !is_told,
-                "client {client}, chain {number}, told: {is_told}: {found:?}"
+                found.len() == ids.len() || found.is_empty() && !is_reported,
+                "client {client}, chain {number}, told: {is_reported}: {found:?}"
             );
             for event in &found {
                 moved[event.ledger.get() as usize] += event.amount.get();

@@ -19,7 +19,7 @@ use wal::inspect::{self, FileStatus};
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::processes::{CLUSTER, PATIENCE, outcome, quorate, transfers, until};
+use crate::processes::{CLUSTER, TIMEOUT, outcome, quorate, transfers, until};
 
 /// Starts a single-node cluster with two cores and two groups.
 fn start(id: u64, flags: &str) -> Cluster {
@@ -41,15 +41,15 @@ fn write(client: &mut Client, group: u64, first: u128, count: u128) {
         transfer.user_data_64 = ((noise >> 60) as u64).into();
     }
     let body = body.as_bytes().to_vec();
-    let told = client.request(GroupId(group), operation::CREATE_TRANSFERS, body);
-    told.expect("acknowledged in the end");
+    let reply = client.request(GroupId(group), operation::CREATE_TRANSFERS, body);
+    reply.expect("acknowledged in the end");
 }
 
 fn accounts(client: &mut Client, group: u64) {
     let account = |id: u128| Account::new(id, (group + 1) as u32, 1);
     let body = [account(1), account(2)].as_bytes().to_vec();
-    let told = client.request(GroupId(group), operation::CREATE_ACCOUNTS, body);
-    told.expect("acknowledged in the end");
+    let reply = client.request(GroupId(group), operation::CREATE_ACCOUNTS, body);
+    reply.expect("acknowledged in the end");
 }
 
 /// Returns the sorted names of the files of one kind in the archive of core 0.
@@ -69,7 +69,7 @@ fn written(base: &Path) -> PathBuf {
     let dir = cluster.folder_of(0);
     let mut client = cluster.client(1);
     (0..2).for_each(|group| accounts(&mut client, group));
-    let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+    let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
     let mut next = 1;
     // The test needs at least two sealed segments and a snapshot, and later entries in the log.
     while archived(&dir, FileKind::Sealed).len() < 2
@@ -128,12 +128,12 @@ fn exchange(one: &Path, other: &Path) {
     fs::rename(&kept, other).expect("it is there");
 }
 
-fn told(arguments: &[&str]) -> (Option<i32>, String) {
+fn run_command(arguments: &[&str]) -> (Option<i32>, String) {
     outcome(&mut quorate(arguments))
 }
 
 fn json(arguments: &[&str]) -> (Option<i32>, Value) {
-    let (exit, text) = told(&[arguments, &["--output", "json"]].concat());
+    let (exit, text) = run_command(&[arguments, &["--output", "json"]].concat());
     let value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
     (exit, value)
 }
@@ -141,28 +141,28 @@ fn json(arguments: &[&str]) -> (Option<i32>, Value) {
 /// The location of a valid entry in the log of core 0. `slot` is the number of the file, and
 /// `offset` and `payload` are the offsets of the record and of its payload in that file.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct EntryLocation {
     slot: u32,
     offset: u64,
     index: u64,
     payload: u64,
 }
 
-struct Made {
+struct WrittenFolder {
     dir: PathBuf,
-    entries: Vec<Place>,
+    entries: Vec<EntryLocation>,
     /// The log files that are in use, in the order of their segment numbers.
     used: Vec<PathBuf>,
 }
 
-impl Made {
+impl WrittenFolder {
     fn look(dir: PathBuf) -> Self {
         let core = dir.join("core-000");
         let mut entries = Vec::new();
         let opening = inspect::records(&core, &mut |found| {
             if found.record.kind == Kind::Entry {
                 let head = found.record.head.len().next_multiple_of(8) as u64;
-                entries.push(Place {
+                entries.push(EntryLocation {
                     slot: found.slot,
                     offset: found.offset,
                     index: found.record.index,
@@ -193,31 +193,31 @@ impl Made {
         with_copy(base, self, |made| {
             made.used.iter().for_each(|file| flip(file, 100));
             let dir = made.dir.display().to_string();
-            let (_, text) = told(&["inspect", "wal", "--data-dir", &dir]);
-            let is_told = |file: &PathBuf| {
-                let said = format!("DAMAGE {}, offset 0, ", file.display());
-                text.contains(&said)
+            let (_, text) = run_command(&["inspect", "wal", "--data-dir", &dir]);
+            let is_reported = |file: &PathBuf| {
+                let expected_text = format!("DAMAGE {}, offset 0, ", file.display());
+                text.contains(&expected_text)
             };
-            is_needed = made.used[last_three..].iter().all(is_told);
+            is_needed = made.used[last_three..].iter().all(is_reported);
         });
         is_needed
     }
 
     /// Returns the middle entry of the file `self.used[used]`, so that other entries follow it in
     /// that file.
-    fn entry_in(&self, used: usize) -> Place {
+    fn entry_in(&self, used: usize) -> EntryLocation {
         let name = self.used[used].file_name().expect("a name");
         let name = name.to_string_lossy().into_owned();
-        let of_file = |place: &&Place| segment(place.slot) == name;
-        let all: Vec<&Place> = self.entries.iter().filter(of_file).collect();
+        let of_file = |location: &&EntryLocation| segment(location.slot) == name;
+        let all: Vec<&EntryLocation> = self.entries.iter().filter(of_file).collect();
         *all[all.len() / 2]
     }
 
     /// Returns the offset of the block that holds a record, by searching backwards for a block
     /// header.
-    fn block_of(&self, place: Place) -> u64 {
-        let bytes = fs::read(self.log(place.slot)).expect("a file");
-        let mut offset = place.offset & !4095;
+    fn block_of(&self, location: EntryLocation) -> u64 {
+        let bytes = fs::read(self.log(location.slot)).expect("a file");
+        let mut offset = location.offset & !4095;
         while bytes[offset as usize..][..4] != *b"QBLK" {
             offset -= 4096;
         }
@@ -238,7 +238,7 @@ fn segment(slot: u32) -> String {
 }
 
 /// The expected report about a damaged log.
-struct Told {
+struct ExpectedDamage {
     kind: &'static str,
     file: PathBuf,
     offset: u64,
@@ -247,7 +247,7 @@ struct Told {
     entries: Option<(u64, u64)>,
 }
 
-fn check_wal(case: &str, dir: &Path, expected: &Told) {
+fn check_wal(case: &str, dir: &Path, expected: &ExpectedDamage) {
     let dir = dir.display().to_string();
     let (exit, report) = json(&["inspect", "wal", "--data-dir", &dir, "--core", "0"]);
     assert_eq!(
@@ -276,22 +276,25 @@ fn check_wal(case: &str, dir: &Path, expected: &Told) {
     let remedy = line["what_to_do"].as_str().expect("words");
     assert!(remedy.contains("start the node"), "{case}: {remedy}");
     // The text output and `inspect integrity` report the same damage.
-    let (exit, text) = told(&["inspect", "wal", "--data-dir", &dir]);
+    let (exit, text) = run_command(&["inspect", "wal", "--data-dir", &dir]);
     assert_eq!(exit, Some(3), "{case}");
-    let said = format!("DAMAGE {file}, offset {}, ", expected.offset);
+    let expected_text = format!("DAMAGE {file}, offset {}, ", expected.offset);
     assert!(
-        text.contains(&said) && text.contains(remedy),
+        text.contains(&expected_text) && text.contains(remedy),
         "{case}: {text}"
     );
-    let (exit, text) = told(&["inspect", "integrity", &dir]);
-    assert!(exit == Some(3) && text.contains(&said), "{case}: {text}");
+    let (exit, text) = run_command(&["inspect", "integrity", &dir]);
+    assert!(
+        exit == Some(3) && text.contains(&expected_text),
+        "{case}: {text}"
+    );
 }
 
 /// Calls `run` with a copy of the folder that it may damage, and removes the copy afterwards.
-fn with_copy(base: &Path, made: &Made, run: impl FnOnce(&Made)) {
+fn with_copy(base: &Path, made: &WrittenFolder, run: impl FnOnce(&WrittenFolder)) {
     let dir = base.join("copy");
     copy(&made.dir, &dir);
-    let copied = Made {
+    let copied = WrittenFolder {
         entries: made.entries.clone(),
         used: made
             .used
@@ -304,14 +307,14 @@ fn with_copy(base: &Path, made: &Made, run: impl FnOnce(&Made)) {
     fs::remove_dir_all(dir).expect("ours");
 }
 
-fn damaged_logs(base: &Path, made: &Made) {
-    let with = |case: &str, run: &dyn Fn(&Made) -> Told| {
+fn damaged_logs(base: &Path, made: &WrittenFolder) {
+    let with = |case: &str, run: &dyn Fn(&WrittenFolder) -> ExpectedDamage| {
         with_copy(base, made, |copied| {
             let expected = run(copied);
             check_wal(case, &copied.dir, &expected);
         });
     };
-    let told_of = |kind, file: &Path, offset, group, entries| Told {
+    let damage_of = |kind, file: &Path, offset, group, entries| ExpectedDamage {
         kind,
         file: file.to_path_buf(),
         offset,
@@ -322,28 +325,28 @@ fn damaged_logs(base: &Path, made: &Made) {
     let nth = made.used.len() - 2;
     with("a segment's header", &|made| {
         flip(&made.used[nth], 100);
-        told_of("SegmentHeader", &made.used[nth], 0, None, None)
+        damage_of("SegmentHeader", &made.used[nth], 0, None, None)
     });
     with("a block's header", &|made| {
-        let place = made.entry_in(nth);
-        let (file, block) = (made.log(place.slot), made.block_of(place));
+        let location = made.entry_in(nth);
+        let (file, block) = (made.log(location.slot), made.block_of(location));
         flip(&file, block + 60);
-        told_of("Block", &file, block, None, None)
+        damage_of("Block", &file, block, None, None)
     });
     with("a record's head", &|made| {
-        let place = made.entry_in(nth);
-        let file = made.log(place.slot);
-        flip(&file, place.offset + 41);
-        told_of("Records", &file, place.offset, None, None)
+        let location = made.entry_in(nth);
+        let file = made.log(location.slot);
+        flip(&file, location.offset + 41);
+        damage_of("Records", &file, location.offset, None, None)
     });
     with("the entries that are missing for it", &|made| {
-        let place = made.entry_in(nth);
-        let file = made.log(place.slot);
-        flip(&file, place.offset + 41);
-        let next = made.entries.iter().find(|next| next.index > place.index);
+        let location = made.entry_in(nth);
+        let file = made.log(location.slot);
+        flip(&file, location.offset + 41);
+        let next = made.entries.iter().find(|next| next.index > location.index);
         let next = next.expect("others follow");
-        let lost = (place.index, next.index - 1);
-        told_of(
+        let lost = (location.index, next.index - 1);
+        damage_of(
             "Gap",
             &made.log(next.slot),
             next.offset,
@@ -352,29 +355,29 @@ fn damaged_logs(base: &Path, made: &Made) {
         )
     });
     with("an entry's payload", &|made| {
-        let place = made.entry_in(nth);
-        let file = made.log(place.slot);
-        flip(&file, place.payload + 70);
-        let lost = (place.index, place.index);
-        told_of("Payload", &file, place.offset, Some(0), Some(lost))
+        let location = made.entry_in(nth);
+        let file = made.log(location.slot);
+        flip(&file, location.payload + 70);
+        let lost = (location.index, location.index);
+        damage_of("Payload", &file, location.offset, Some(0), Some(lost))
     });
     with("a segment that is missing", &|made| {
         fs::remove_file(&made.used[nth]).expect("it is there");
-        told_of("FileMissing", &made.used[nth], 0, None, None)
+        damage_of("FileMissing", &made.used[nth], 0, None, None)
     });
     with("a segment of zeros", &|made| {
         change(&made.used[nth], |bytes| bytes.fill(0));
-        told_of("SegmentMissing", Path::new(""), 0, None, None)
+        damage_of("SegmentMissing", Path::new(""), 0, None, None)
     });
     with("two segments under each other's names", &|made| {
         exchange(&made.used[nth - 1], &made.used[nth]);
-        told_of("SegmentHeader", &made.used[nth], 0, None, None)
+        damage_of("SegmentHeader", &made.used[nth], 0, None, None)
     });
 }
 
 /// Checks that a torn tail does not count as damage, and that log files of another core, cluster or
 /// format are refused.
-fn torn_and_foreign_logs(base: &Path, made: &Made) {
+fn torn_and_foreign_logs(base: &Path, made: &WrittenFolder) {
     with_copy(base, made, |made| {
         let last = *made.entries.last().expect("entries");
         let file = made.log(last.slot);
@@ -394,13 +397,13 @@ fn torn_and_foreign_logs(base: &Path, made: &Made) {
         let upto = report["cores"][0]["groups"]["0"]["last_index"].as_u64();
         assert_eq!(upto, Some(last.index - 1), "{report}");
     });
-    let refused = |made: &Made, code: &str, words: &[&str]| {
+    let refused = |made: &WrittenFolder, code: &str, words: &[&str]| {
         let dir = made.dir.display().to_string();
         for verb in [
             ["inspect", "wal", "--data-dir"].as_slice(),
             &["inspect", "integrity"],
         ] {
-            let (exit, text) = told(&[verb, &[&dir]].concat());
+            let (exit, text) = run_command(&[verb, &[&dir]].concat());
             assert!(exit != Some(0) && text.contains(code), "{text}");
             assert!(
                 words.iter().all(|word| text.contains(word)),
@@ -460,7 +463,7 @@ fn archive_damage(report: &Value, file: &Path) -> Value {
         .clone()
 }
 
-fn damaged_manifests(base: &Path, made: &Made) {
+fn damaged_manifests(base: &Path, made: &WrittenFolder) {
     let name = *archived(&made.dir, FileKind::Manifest).last().expect("one");
     let dir = made.dir.display().to_string();
     let (exit, report) = json(&["inspect", "manifest", "--data-dir", &dir]);
@@ -527,7 +530,7 @@ fn damaged_manifests(base: &Path, made: &Made) {
             "No such file",
         ),
     ];
-    for (case, name, harm, said) in cases {
+    for (case, name, harm, expected_text) in cases {
         with_copy(base, made, |made| {
             let path = made.archive_file(name);
             harm(&path);
@@ -536,24 +539,31 @@ fn damaged_manifests(base: &Path, made: &Made) {
             assert_eq!(exit, Some(3), "{case}: {report}");
             let damage = archive_damage(&report, &path);
             let what = damage["what"].as_str().expect("words");
-            assert!(what.contains(said), "{case}: {what}");
-            let place = (&damage["group"], &damage["index"], &damage["offset"]);
-            assert_eq!(place, (&0.into(), &name.number.into(), &0.into()), "{case}");
+            assert!(what.contains(expected_text), "{case}: {what}");
+            let location = (&damage["group"], &damage["index"], &damage["offset"]);
+            assert_eq!(
+                location,
+                (&0.into(), &name.number.into(), &0.into()),
+                "{case}"
+            );
             let remedy = damage["what_to_do"].as_str().expect("words");
             assert!(remedy.contains("start the node"), "{case}: {remedy}");
             for verb in [
                 ["inspect", "manifest", "--data-dir"].as_slice(),
                 &["inspect", "integrity"],
             ] {
-                let (exit, text) = told(&[verb, &[&dir]].concat());
-                let said = format!("DAMAGE {}, offset 0: ", path.display());
-                assert!(exit == Some(3) && text.contains(&said), "{case}: {text}");
+                let (exit, text) = run_command(&[verb, &[&dir]].concat());
+                let expected_text = format!("DAMAGE {}, offset 0: ", path.display());
+                assert!(
+                    exit == Some(3) && text.contains(&expected_text),
+                    "{case}: {text}"
+                );
             }
         });
     }
 }
 
-fn damaged_sealed_files(base: &Path, made: &Made) {
+fn damaged_sealed_files(base: &Path, made: &WrittenFolder) {
     let names = archived(&made.dir, FileKind::Sealed);
     let (one, two) = (names[0], names[1]);
     let whole = fs::read(made.archive_file(one)).expect("a file");
@@ -601,28 +611,29 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
             Some(0),
         ),
     ];
-    let integrity = |case: &str, made: &Made, path: &Path, part: &str, offset: Option<u64>| {
-        let dir = made.dir.display().to_string();
-        let (exit, report) = json(&["inspect", "integrity", &dir]);
-        assert_eq!(exit, Some(3), "{case}: {report}");
-        let file = path.display().to_string();
-        let mut damaged = report["damaged"].as_array().expect("a list").iter();
-        let found = damaged.find(|one| one["file"] == *file);
-        let found = found.unwrap_or_else(|| panic!("{case}: {report:#}"));
-        let damage = &found["damage"][0];
-        assert!(
-            damage["part"].as_str().expect("words").contains(part),
-            "{case}: {damage}"
-        );
-        if let Some(offset) = offset {
-            assert_eq!(damage["offset"], offset, "{case}: {damage}");
-        }
-        assert!(
-            damage["fix"].as_str().is_some_and(|fix| fix.len() > 20),
-            "{case}: {damage}"
-        );
-        damage.clone()
-    };
+    let integrity =
+        |case: &str, made: &WrittenFolder, path: &Path, part: &str, offset: Option<u64>| {
+            let dir = made.dir.display().to_string();
+            let (exit, report) = json(&["inspect", "integrity", &dir]);
+            assert_eq!(exit, Some(3), "{case}: {report}");
+            let file = path.display().to_string();
+            let mut damaged = report["damaged"].as_array().expect("a list").iter();
+            let found = damaged.find(|one| one["file"] == *file);
+            let found = found.unwrap_or_else(|| panic!("{case}: {report:#}"));
+            let damage = &found["damage"][0];
+            assert!(
+                damage["part"].as_str().expect("words").contains(part),
+                "{case}: {damage}"
+            );
+            if let Some(offset) = offset {
+                assert_eq!(damage["offset"], offset, "{case}: {damage}");
+            }
+            assert!(
+                damage["fix"].as_str().is_some_and(|fix| fix.len() > 20),
+                "{case}: {damage}"
+            );
+            damage.clone()
+        };
     for (case, harm, part, offset) in cases {
         with_copy(base, made, |made| {
             let path = made.archive_file(one);
@@ -634,7 +645,8 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
                 assert_eq!(damage["group"], 0, "{damage}");
             }
             if !case.contains("another") {
-                let (exit, text) = told(&["inspect", "segment", &path.display().to_string()]);
+                let (exit, text) =
+                    run_command(&["inspect", "segment", &path.display().to_string()]);
                 assert!(exit == Some(3) && text.contains("DAMAGE"), "{case}: {text}");
             }
         });
@@ -671,10 +683,10 @@ fn foreign(spec: sealed::SegmentSpec) -> Vec<u8> {
 #[test]
 fn every_damage_to_a_nodes_folder_is_told_with_its_place_and_what_to_do() {
     let base = tempfile::tempdir().expect("a folder");
-    let deadline = SystemClock.now().plus(3 * PATIENCE.as_nanos() as u64);
+    let deadline = SystemClock.now().plus(3 * TIMEOUT.as_nanos() as u64);
     // How much a killed node has released depends on its speed; this test needs three files in use.
     let made = loop {
-        let made = Made::look(written(base.path()));
+        let made = WrittenFolder::look(written(base.path()));
         if made.is_needed(base.path()) {
             break made;
         }
@@ -682,7 +694,7 @@ fn every_damage_to_a_nodes_folder_is_told_with_its_place_and_what_to_do() {
         fs::remove_dir_all(made.dir).expect("ours");
     };
     let dir = made.dir.display().to_string();
-    let (exit, text) = told(&["inspect", "integrity", &dir]);
+    let (exit, text) = run_command(&["inspect", "integrity", &dir]);
     assert_eq!(exit, Some(0), "nothing is damaged yet: {text}");
     damaged_logs(base.path(), &made);
     torn_and_foreign_logs(base.path(), &made);

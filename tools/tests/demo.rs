@@ -161,7 +161,10 @@ fn the_demo_pays_through_the_death_of_a_node_and_leaves_nothing() {
     let _ports = usual_ports();
     let mut demo = Demo::start(&[]);
     demo.try_commands();
-    assert_eq!(Http::to(demo.address("2", 1)).ask("GET /", "", "").0, 200);
+    assert_eq!(
+        Http::to(demo.address("2", 1)).request("GET /", "", "").0,
+        200
+    );
     demo.enter("kill 9", |line| line == "`kill 9` is no command.");
     let mut at_kill = None;
     demo.enter("kill 1", |line| {
@@ -194,13 +197,13 @@ fn payments_to_a_region_that_is_cut_off_hold_up_no_local_one() {
         line.starts_with("us1") && line.ends_with("cut off")
     });
     let api = demo.address("de2", 2);
-    let abroad = |id: u64| {
+    let remote = |id: u64| {
         let mut chain = sample.clone();
         (chain[0]["id"], chain[1]["id"]) = (id.into(), (id + 1).into());
         chain
     };
     let mut waiting = Vec::from_iter((1..=12).map(|count| {
-        let (mut http, chain) = (Http::to(api), abroad(10 * count).to_string());
+        let (mut http, chain) = (Http::to(api), remote(10 * count).to_string());
         http.send("POST /v1/transfers?timeout_ms=60000", JSON, &chain)
             .expect("it is open");
         http
@@ -226,10 +229,10 @@ fn payments_to_a_region_that_is_cut_off_hold_up_no_local_one() {
 
     let mut at_join = None;
     demo.enter("join us", |line| {
-        let abroad = number_before(line, "remote");
+        let remote = number_before(line, "remote");
         line.starts_with("us1")
             && !line.ends_with("cut off")
-            && abroad > *at_join.get_or_insert(abroad)
+            && remote > *at_join.get_or_insert(remote)
     });
     demo.interrupt();
 }

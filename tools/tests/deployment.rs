@@ -18,8 +18,8 @@ fn interrupt_format(dir: &Path, call: &str, nth: u32) -> bool {
     let injection = format!("inject=?{call}:signal=KILL:when={nth}");
     let mut strace = wrapped(&["strace", "-o", "/dev/null", "-e", &injection]);
     let flags = "--cluster=9 --node=1 --nodes=1=localhost:4000 --cores=2 --segment=4MiB --data-dir";
-    let (code, said) = outcome(strace.arg("format").args(flags.split(' ')).arg(dir));
-    assert!(matches!(code, None | Some(0)), "{call} {nth}: {said}");
+    let (code, printed) = outcome(strace.arg("format").args(flags.split(' ')).arg(dir));
+    assert!(matches!(code, None | Some(0)), "{call} {nth}: {printed}");
     code.is_none()
 }
 
@@ -67,23 +67,23 @@ fn a_member_that_was_ordered_first_gets_its_number_from_its_address() {
     let mut founder = cluster.log(0);
     founder.says("this node leads");
     let add = format!("--add=2={second}");
-    let order = |timeout| outcome(&mut quorate(&["members", "--at", &first, &add, timeout]));
-    assert_ne!(order("--timeout=100ms").0, Some(0));
+    let add_member = |timeout| outcome(&mut quorate(&["members", "--at", &first, &add, timeout]));
+    assert_ne!(add_member("--timeout=100ms").0, Some(0));
     founder.says("its peers are 2=");
     let address = format!("--address=localhost:{}", second.port());
-    let (_, said) = outcome(
+    let (_, printed) = outcome(
         quorate(&["format", "--join", &first, &address, "--data-dir"]).arg(cluster.folder_of(1)),
     );
-    assert!(said.starts_with("node 2 is formatted"), "{said}");
+    assert!(printed.starts_with("node 2 is formatted"), "{printed}");
     cluster.start(1, "");
-    let (code, said) = order("--timeout=60s");
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = add_member("--timeout=60s");
+    assert_eq!(code, Some(0), "{printed}");
 }
 
 #[test]
 fn a_command_that_is_given_no_node_says_how_to_name_one() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let (code, said) = outcome(quorate(&["status"]).env("QUORATE_DATA_DIR", base.path()));
-    assert_eq!(code, Some(2), "{said}");
-    assert_contains!(said, "E1090", "--addresses");
+    let (code, printed) = outcome(quorate(&["status"]).env("QUORATE_DATA_DIR", base.path()));
+    assert_eq!(code, Some(2), "{printed}");
+    assert_contains!(printed, "E1090", "--addresses");
 }

@@ -9,7 +9,7 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
 use crate::history::stored;
-use crate::processes::{PATIENCE, count_found, create_accounts, large_transfers, status};
+use crate::processes::{TIMEOUT, count_found, create_accounts, large_transfers, status};
 use crate::shell::Shell;
 
 /// The number of transfers in a request, which take almost a mebibyte.
@@ -23,7 +23,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let cold = format!("file://{}", cluster.path("cold").display());
     let mut admin = cluster.client(1);
     create_accounts(&mut admin);
-    let deadline = SystemClock.now().plus(2 * PATIENCE.as_nanos() as u64);
+    let deadline = SystemClock.now().plus(2 * TIMEOUT.as_nanos() as u64);
     let mut sent = 0_u128;
     let mut send = |admin: &mut engine::Client| {
         // A full log refuses writes until the store has accepted more, so the request is retried.
@@ -78,10 +78,10 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         send(&mut admin);
     }
     // Once no node has the first entry, a reader gets a gap and the index at which to continue.
-    let told = loop {
-        let told = admin.history(GroupId(0), 1).expect("it is answered");
-        if told.entries.is_empty() {
-            break told;
+    let reply = loop {
+        let reply = admin.history(GroupId(0), 1).expect("it is answered");
+        if reply.entries.is_empty() {
+            break reply;
         }
         assert!(
             SystemClock.now() < deadline,
@@ -90,33 +90,36 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         send(&mut admin);
     };
     assert!(
-        told.next > oldest.1 && told.next <= told.applied,
-        "{told:?}"
+        reply.next > oldest.1 && reply.next <= reply.applied,
+        "{reply:?}"
     );
     // The rest of the archived log can be read to the end, although more of it may expire
     // meanwhile.
-    let (mut next, mut read) = (told.next, 0);
-    while next <= told.applied {
-        let told = admin.history(GroupId(0), next).expect("it is answered");
+    let (mut next, mut read) = (reply.next, 0);
+    while next <= reply.applied {
+        let reply = admin.history(GroupId(0), next).expect("it is answered");
         assert!(
-            told.entries.iter().all(|entry| entry.index >= next),
-            "{told:?}"
+            reply.entries.iter().all(|entry| entry.index >= next),
+            "{reply:?}"
         );
         // A new leader may not have applied this far yet, so a read may make no progress.
-        assert!(told.next > next || SystemClock.now() < deadline, "{told:?}");
-        (next, read) = (told.next, read + told.entries.len());
+        assert!(
+            reply.next > next || SystemClock.now() < deadline,
+            "{reply:?}"
+        );
+        (next, read) = (reply.next, read + reply.entries.len());
     }
     assert!(read > 0, "the newest entries are in the log at least");
     // Only log entries expire. The transfers themselves can still be looked up.
     let count = send(&mut admin);
     let found = count_found(&mut admin, (0..count).map(|nth| 1 + nth * BATCH));
     assert_eq!(found, count as usize);
-    told_by_the_tool(&cluster.remote());
+    check_commands(&cluster.remote());
 }
 
 /// Checks that `quorate status` shows the store's counters as text and JSON, and that
 /// `quorate debug log` shows the gap.
-fn told_by_the_tool(shell: &Shell) {
+fn check_commands(shell: &Shell) {
     let report = shell.document("status");
     let sum = |of: &dyn Fn(&Value) -> Option<u64>| -> u64 {
         let nodes = report["nodes"].as_array().expect("a list").iter();

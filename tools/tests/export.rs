@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::http::client::Http;
 use crate::http::{alone, flagged, open_accounts, transfer};
-use crate::processes::{Ends, files_below, outcome, quorate, until};
+use crate::processes::{KillOnDrop, files_below, outcome, quorate, until};
 
 pub(crate) type Row = BTreeMap<String, Field>;
 
@@ -134,7 +134,7 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
         .args(["--follow", "--every", "50ms"])
         .env("TMPDIR", cluster.folder())
         .spawn();
-    let mut follower = Ends(follower.expect("the binary runs"));
+    let mut follower = KillOnDrop(follower.expect("the binary runs"));
     for ids in [6_100..6_110, 6_110..6_120] {
         pay(&mut http, ids.clone());
         assert!(export(&nodes, &lake).starts_with("wrote"));

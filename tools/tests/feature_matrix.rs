@@ -56,10 +56,10 @@ fn a_ledger_from_each_release_goes_through_random_sequences_of_procedures() {
         let seed: u64 = seed.parse().expect("a seed is a number");
         let founder = founders[seed as usize % founders.len()].clone();
         eprintln!("seed {seed}, founded by {founder:?}; repeat it with .ci/feature-matrix {seed}");
-        let (mut bank, mut dice) = (Bank::open(founder, seed), Dice::new(seed));
+        let (mut bank, mut random) = (Bank::open(founder, seed), Dice::new(seed));
         bank.has_many_buckets = true;
         for _ in 0..SEQUENCE_STEPS {
-            bank.undergo(&PROCEDURES[dice.below(PROCEDURES.len() as u64) as usize]);
+            bank.undergo(&PROCEDURES[random.below(PROCEDURES.len() as u64) as usize]);
         }
     }
 }
@@ -70,7 +70,7 @@ struct Bank {
     memory: Memory,
     deployment: Deployment,
     model: Model,
-    dice: Dice,
+    random: Dice,
     /// The interfaces of this step, which take the requests in turn.
     interfaces: Vec<Box<dyn Interface>>,
     /// The rows of [`FEATURES`] that the ledger has.
@@ -87,7 +87,7 @@ impl Bank {
             memory: Memory::default(),
             deployment: Deployment::found(older, seed),
             model: Model::default(),
-            dice: Dice::new(!seed),
+            random: Dice::new(!seed),
             interfaces: Vec::new(),
             features: Vec::new(),
             has_many_buckets: false,
@@ -119,7 +119,7 @@ impl Bank {
     }
 
     fn connect(&mut self) {
-        self.interfaces = interfaces::connect(&self.deployment, &mut self.dice);
+        self.interfaces = interfaces::connect(&self.deployment, &mut self.random);
     }
 
     fn undergo(&mut self, procedure: &Procedure) {

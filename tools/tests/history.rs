@@ -16,7 +16,7 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
 use crate::processes::{
-    PATIENCE, archive_files, count_found, create_accounts, create_transfers, document_of,
+    TIMEOUT, archive_files, count_found, create_accounts, create_transfers, document_of,
     eventually, large_transfers, quorate, status, until,
 };
 use crate::shell::words;
@@ -51,13 +51,13 @@ fn sealed(dir: &Path) -> BTreeMap<u64, u64> {
 }
 
 /// The cluster of one test run, with the address of its object store and the path of its key file.
-struct Run {
+struct KillTest {
     cluster: Cluster,
     cold: String,
     keys: String,
 }
 
-impl Run {
+impl KillTest {
     /// Starts a cluster with the store at this address, which may have the short form of [`words`].
     fn start(cold: &str) -> Self {
         let flags = format!(
@@ -130,15 +130,15 @@ impl Run {
     fn read_back(&self, admin: &mut Client, ids: &[u128]) {
         let (mut next, mut found) = (1, BTreeSet::new());
         loop {
-            let told = admin.history(GroupId(0), next).expect("it is kept");
-            if told.entries.is_empty() {
+            let reply = admin.history(GroupId(0), next).expect("it is kept");
+            if reply.entries.is_empty() {
                 assert!(
-                    next > told.applied,
-                    "entry {next} is kept nowhere: {told:?}"
+                    next > reply.applied,
+                    "entry {next} is kept nowhere: {reply:?}"
                 );
                 break;
             }
-            for entry in &told.entries {
+            for entry in &reply.entries {
                 assert_eq!(entry.index, next, "in order");
                 next += 1;
                 if entry.operation == operation::CREATE_TRANSFERS {
@@ -165,7 +165,7 @@ impl Run {
     /// writing, because a node deletes a copy only after it has applied the receipt for it.
     /// Returns the new number of requests that were sent.
     fn copies_go(&self, admin: &mut Client, mut sent: u128) -> u128 {
-        let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+        let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         loop {
             let upto = stored(&self.cold).last().map_or(0, |one| one.1);
             let kept = |node| {
@@ -190,10 +190,10 @@ impl Run {
     /// Reads the first entry until it comes from the store. It keeps writing, because the replica
     /// that answers may still have that entry in its log.
     fn read_from_store(&self, admin: &mut Client, sent: u128) {
-        let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+        let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         for sent in sent.. {
-            let told = admin.history(GroupId(0), 1).expect("it is kept");
-            assert_eq!(told.entries.first().map(|entry| entry.index), Some(1));
+            let reply = admin.history(GroupId(0), 1).expect("it is kept");
+            assert_eq!(reply.entries.first().map(|entry| entry.index), Some(1));
             let reports = Vec::from_iter(self.cluster.addresses().into_iter().map(status));
             let sum = |part: &str, name: &str| -> u64 {
                 let of = |report: &Value| report[part][name].as_u64().expect("a counter");
@@ -223,7 +223,7 @@ fn await_more(count: &impl Fn() -> usize, mut seen: usize, round: usize) {
 
 #[test]
 fn a_kill_while_nodes_seal_and_store_leaves_every_entry_within_reach() {
-    let mut run = Run::start("@cold");
+    let mut run = KillTest::start("@cold");
     let store = run.cluster.path("cold");
     run.go(&|| store.is_dir());
 }
@@ -238,9 +238,9 @@ fn a_kill_while_nodes_seal_and_store_in_a_bucket_leaves_every_entry_within_reach
     };
     for server in servers.split_whitespace() {
         println!("at {server}");
-        let (place, options) = server.split_once('?').unwrap_or((server, ""));
-        let cold = format!("{place}/nodes-{}?{options}", std::process::id());
-        Run::start(&cold).go(&|| true);
+        let (address, options) = server.split_once('?').unwrap_or((server, ""));
+        let cold = format!("{address}/nodes-{}?{options}", std::process::id());
+        KillTest::start(&cold).go(&|| true);
     }
 }
 

@@ -110,8 +110,8 @@ fn any_node_serves_every_operation() {
         (&past["credits_posted"], &past["debits_posted"]),
         (&json!("50"), &json!("0"))
     );
-    let moments = json!([{ "account_id": 2, "timestamp": then }, { "account_id": 9 }]);
-    assert_eq!(two.post("/v1/lookup/balances", &moments), json!([past]));
+    let queries = json!([{ "account_id": 2, "timestamp": then }, { "account_id": 9 }]);
+    assert_eq!(two.post("/v1/lookup/balances", &queries), json!([past]));
     assert_eq!(
         column(
             &two.post("/v1/lookup/accounts", &json!([4, "9", "1"])),
@@ -136,7 +136,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
     open_accounts(&mut one);
     cluster.kill(2);
     let payment = json!([transfer(10, 1, 2, 50, 1)]);
-    let (status, problem) = one.ask(
+    let (status, problem) = one.request(
         "POST /v1/transfers?copies=3&timeout_ms=1000",
         JSON,
         &payment.to_string(),
@@ -164,7 +164,7 @@ fn mistakes_and_web_pages_are_refused_with_their_cause_and_change_nothing() {
     let (too_many, too_long) = (json!(vec![1; 8190]).to_string(), " ".repeat(9 << 20));
     let with = |header: &str| format!("{JSON}{header}\r\n");
     let mut refuses = |line: &str, headers: &str, body: &str, status, cause| {
-        let (found, problem) = http.ask(line, headers, body);
+        let (found, problem) = http.request(line, headers, body);
         let detail = problem["detail"].as_str().unwrap_or_default();
         assert!(
             found == status && detail.contains(cause),
@@ -232,18 +232,21 @@ fn requests_beyond_the_memory_of_their_kind_get_429_and_payments_go_on() {
             "{JSON}Expect: 100-continue\r\nContent-Length: {}\r\n",
             8 << 20
         );
-        (http.ask("POST /v1/lookup/accounts", &headers, "").0, http)
+        (
+            http.request("POST /v1/lookup/accounts", &headers, "").0,
+            http,
+        )
     };
     let waiting = Vec::from_iter((0..16).map(|_| announce()));
     assert!(waiting.iter().all(|(status, _)| *status == 100));
     assert_eq!(
-        (announce().0, http.ask("GET /v1/accounts", "", "").0),
+        (announce().0, http.request("GET /v1/accounts", "", "").0),
         (429, 429)
     );
     assert_eq!(http.pay(&[transfer(10, 1, 2, 50, 1)]), ["created"]);
     drop(waiting);
     until("the memory is free", || {
-        http.ask("GET /v1/accounts", "", "").0 == 200
+        http.request("GET /v1/accounts", "", "").0 == 200
     });
 }
 
@@ -294,7 +297,7 @@ fn pages_events_and_the_command_give_the_same_complete_stream() {
 
     let (mut events, mut poll) = (Http::of(&cluster, 0), Http::of(&cluster, 0));
     let headers = format!("Accept: text/event-stream\r\nLast-Event-ID: {cursor}\r\n");
-    assert_eq!(events.ask("GET /v1/changes", &headers, "").0, 200);
+    assert_eq!(events.request("GET /v1/changes", &headers, "").0, 200);
     let line = format!("GET /v1/changes?wait_ms=60000&after={cursor}");
     poll.send(&line, "", "").expect("it is open");
     http.post("/v1/transfers", &json!([transfer(61, 3, 4, 1, 2)]));

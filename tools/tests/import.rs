@@ -17,7 +17,7 @@ use zerocopy::FromZeros;
 use crate::caller::{self, Caller, account, transfer};
 use crate::cluster::{Cluster, await_port};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, document_of, quorate, results_of, until};
+use crate::processes::{CLUSTER, KillOnDrop, document_of, quorate, results_of, until};
 
 /// The number of plain payments, which is more than fits into two requests.
 const PAYMENTS: u128 = 20_000;
@@ -27,7 +27,7 @@ const BATCH: usize = 8_000;
 /// this value is dropped.
 pub(crate) struct Source {
     _ours: Option<Cluster>,
-    _theirs: Option<Ends>,
+    _theirs: Option<KillOnDrop>,
     address: SocketAddr,
 }
 
@@ -37,7 +37,7 @@ impl Source {
         if let Some(program) = std::env::var_os("REAL_TIGERBEETLE") {
             let mut command = of_theirs(&program.into(), folder, address);
             let replica = command.stdout(Stdio::null()).spawn();
-            theirs = Some(Ends(replica.expect("the server can be run")));
+            theirs = Some(KillOnDrop(replica.expect("the server can be run")));
         } else {
             let flags = format!("--tigerbeetle {address}");
             ours = Some(Cluster::of(1).id(caller::CLUSTER).flags(&flags).started());
@@ -329,15 +329,17 @@ fn what_is_no_source_and_what_is_no_place_to_move_in_is_told() {
     let mut caller = source.caller(7);
     caller.create_accounts(&[account(1, 1), account(2, 1)]);
     create(&mut caller, &[transfer(1, 1, 1, 2)]);
-    let told_other = document_of(&mut import_from(
+    let other_cluster = document_of(&mut import_from(
         78,
         &source,
         &address,
         &["--timeout", "2s"],
     ));
-    assert_eq!(told_other["error"]["code"], "E4002", "{told_other}");
-    let fix = told_other["error"]["fix"][1].as_str().unwrap_or_default();
-    assert!(fix.contains("--from-cluster"), "{told_other}");
+    assert_eq!(other_cluster["error"]["code"], "E4002", "{other_cluster}");
+    let fix = other_cluster["error"]["fix"][1]
+        .as_str()
+        .unwrap_or_default();
+    assert!(fix.contains("--from-cluster"), "{other_cluster}");
 
     let own = results_of(client.create_accounts(&[account(9, 1)]));
     assert_eq!(own.len(), 1);

@@ -54,10 +54,10 @@ fn text(path: &Path) -> &str {
 fn a_sound_segment_is_described() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = write(folder.path(), "a", &segment());
-    let (exit, told) = inspect(&["segment", text(&path)]);
-    assert_eq!(exit, Some(0), "{told}");
+    let (exit, printed) = inspect(&["segment", text(&path)]);
+    assert_eq!(exit, Some(0), "{printed}");
     assert_contains!(
-        told,
+        printed,
         "group 7 of cluster c1, entries 100 to 399, terms 3 from 100, 4 from 200"
     );
     let document = json(&["segment", text(&path)]);
@@ -71,28 +71,28 @@ fn damaged_blocks_are_all_named_with_place_group_entries_and_what_to_do() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut bytes = segment();
     let sound = SegmentReader::open(&bytes[..]).expect("sound");
-    let place = |block: u32| {
+    let offset = |block: u32| {
         let stored = sound.block_bytes(block).expect("a block");
         stored.as_ptr() as usize - bytes.as_ptr() as usize
     };
-    let places = [place(1), place(3)];
-    for place in places {
-        bytes[place + 80] ^= 4;
+    let offsets = [offset(1), offset(3)];
+    for offset in offsets {
+        bytes[offset + 80] ^= 4;
     }
     let path = write(folder.path(), "a", &bytes);
-    let (exit, told) = inspect(&["segment", text(&path)]);
-    assert_eq!(exit, Some(3), "{told}");
-    for (place, block) in places.iter().zip([1, 3]) {
-        let named = format!("DAMAGE block {block} at byte {place}");
-        assert_contains!(told, &named);
+    let (exit, printed) = inspect(&["segment", text(&path)]);
+    assert_eq!(exit, Some(3), "{printed}");
+    for (offset, block) in offsets.iter().zip([1, 3]) {
+        let named = format!("DAMAGE block {block} at byte {offset}");
+        assert_contains!(printed, &named);
     }
-    assert_contains!(told, "its checksum does not match; group 7, entries 1");
-    assert_contains!(told, "fix: fetch the file from a replica");
+    assert_contains!(printed, "its checksum does not match; group 7, entries 1");
+    assert_contains!(printed, "fix: fetch the file from a replica");
     let document = json(&["segment", text(&path)]);
     let damage = document["damage"].as_array().expect("a list");
     assert_eq!(
         (damage.len(), &damage[1]["offset"]),
-        (2, &Value::from(places[1]))
+        (2, &Value::from(offsets[1]))
     );
     assert_eq!(damage[0]["group"], 7);
 }
@@ -102,20 +102,20 @@ fn files_without_their_ends_are_told_as_far_as_they_name_themselves() {
     let folder = tempfile::tempdir().expect("a folder");
     let bytes = segment();
     let cut = write(folder.path(), "cut", &bytes[..bytes.len() - 100]);
-    let (exit, told) = inspect(&["segment", text(&cut)]);
-    assert_eq!(exit, Some(3), "{told}");
-    assert_contains!(told, "group 7, entries 100 to ?");
+    let (exit, printed) = inspect(&["segment", text(&cut)]);
+    assert_eq!(exit, Some(3), "{printed}");
+    assert_contains!(printed, "group 7, entries 100 to ?");
     let mut headless = bytes;
     headless[3] ^= 1;
     let headless = write(folder.path(), "headless", &headless);
-    let (exit, told) = inspect(&["segment", text(&headless)]);
-    assert_eq!(exit, Some(3), "{told}");
-    assert_contains!(told, "DAMAGE the header at byte 0");
+    let (exit, printed) = inspect(&["segment", text(&headless)]);
+    assert_eq!(exit, Some(3), "{printed}");
+    assert_contains!(printed, "DAMAGE the header at byte 0");
     let other = write(folder.path(), "other", b"neither");
-    let (exit, told) = inspect(&["segment", text(&other)]);
-    assert!(exit == Some(1) && told.contains("E3013"), "{told}");
-    let (exit, told) = inspect(&["segment", "/nowhere/at/all"]);
-    assert!(exit == Some(1) && told.contains("E3012"), "{told}");
+    let (exit, printed) = inspect(&["segment", text(&other)]);
+    assert!(exit == Some(1) && printed.contains("E3013"), "{printed}");
+    let (exit, printed) = inspect(&["segment", "/nowhere/at/all"]);
+    assert!(exit == Some(1) && printed.contains("E3012"), "{printed}");
 }
 
 #[test]
@@ -129,21 +129,21 @@ fn the_sealed_files_below_a_folder_are_found_and_checked() {
     // A node that is killed while it seals a segment leaves a partial file, which is not damage.
     let whole = segment();
     write(&deep, "d.partial", &whole[..whole.len() - 1]);
-    let (exit, told) = inspect(&["integrity", text(folder.path())]);
-    assert_eq!(exit, Some(0), "{told}");
-    assert_contains!(told, "2 sealed segments", "2 files of other kinds");
+    let (exit, printed) = inspect(&["integrity", text(folder.path())]);
+    assert_eq!(exit, Some(0), "{printed}");
+    assert_contains!(printed, "2 sealed segments", "2 files of other kinds");
     let mut damaged = segment();
     let sound = SegmentReader::open(&damaged[..]).expect("sound");
     let stored = sound.block_bytes(1).expect("a block");
-    let place = stored.as_ptr() as usize - damaged.as_ptr() as usize;
-    damaged[place + 80] ^= 1;
+    let offset = stored.as_ptr() as usize - damaged.as_ptr() as usize;
+    damaged[offset + 80] ^= 1;
     let damaged = write(&deep, "c", &damaged);
-    let (exit, told) = inspect(&["integrity", text(folder.path())]);
-    assert_eq!(exit, Some(3), "{told}");
+    let (exit, printed) = inspect(&["integrity", text(folder.path())]);
+    assert_eq!(exit, Some(3), "{printed}");
     assert_contains!(
-        told,
+        printed,
         text(&damaged),
-        &format!("DAMAGE block 1 at byte {place}")
+        &format!("DAMAGE block 1 at byte {offset}")
     );
     let document = json(&["integrity", text(folder.path())]);
     assert_eq!(document["intact"], false);

@@ -32,9 +32,9 @@ fn is_stopped_by(signal: &str, more: &[&str]) {
     });
     processes::signal(run.id(), signal);
     let output = run.wait_with_output().expect("it ends");
-    let told = String::from_utf8_lossy(&output.stderr);
+    let reply = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(1) && told.contains("E5005"),
+        output.status.code() == Some(1) && reply.contains("E5005"),
         "{output:?}"
     );
     assert!(output.stdout.is_empty(), "no number is printed");

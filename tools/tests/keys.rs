@@ -13,7 +13,7 @@ use std::path::Path;
 
 use engine::GroupId;
 
-use self::bank::{Bank, MARK, files};
+use self::bank::{Bank, CANARY, files};
 use crate::cluster::Cluster;
 use crate::processes::{create_accounts, try_status, until};
 
@@ -25,13 +25,16 @@ const KINDS: [&str; 5] = [
     "/segments/",
 ];
 
-/// Returns the kinds of the files that contain `MARK` in plaintext. A file of an unknown kind is
+/// Returns the kinds of the files that contain `CANARY` in plaintext. A file of an unknown kind is
 /// listed by its path.
 fn leaks(base: &Path) -> Vec<String> {
-    let mark = MARK.to_le_bytes();
+    let canary = CANARY.to_le_bytes();
     let mut found = Vec::new();
     for (path, bytes) in files(base) {
-        if bytes.windows(16).any(|it| it[0] == mark[0] && it == mark) {
+        if bytes
+            .windows(16)
+            .any(|it| it[0] == canary[0] && it == canary)
+        {
             let kind = KINDS.into_iter().find(|kind| path.contains(kind));
             found.push(kind.map_or(path, str::to_owned));
         }
@@ -173,7 +176,7 @@ fn the_first_release_opens_its_folder_again_until_it_is_encrypted() {
     drop(node);
     let has_it = |_node| {
         until("the state is the same", || {
-            try_status(bank.address()).is_some_and(|told| told["groups"][0]["digest"] == digest)
+            try_status(bank.address()).is_some_and(|reply| reply["groups"][0]["digest"] == digest)
         });
     };
     has_it(bank.start_older(&older));
@@ -224,23 +227,23 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
         !bank.read("away").is_empty()
     });
     bank.pay_for(seconds);
-    let mut said = bank.fails("keys rotate --keys command:./kms --data-dir n", &["E3052"]);
+    let mut printed = bank.fails("keys rotate --keys command:./kms --data-dir n", &["E3052"]);
     bank.shell("rm away");
     until("it is stored after all", || bank.has("/manifest/"));
     bank.check();
-    said += &bank.run(&format!(
+    printed += &bank.run(&format!(
         "keys rotate --keys command:./kms --data-dir n {}",
         bank.cold()
     ));
-    said += &bank.status().to_string();
+    printed += &bank.status().to_string();
     drop(node);
     let everything = format!("--keys file:k --data-dir n {}", bank.cold());
-    said += &bank.run(&format!("keys rotate --from command:./kms {everything}"));
-    said += &bank.run(&format!("keys check {everything}"));
-    said += &String::from_utf8_lossy(&bank.read("log"));
-    assert_contains!(said, "waits for the key provider (E3052)");
+    printed += &bank.run(&format!("keys rotate --from command:./kms {everything}"));
+    printed += &bank.run(&format!("keys check {everything}"));
+    printed += &String::from_utf8_lossy(&bank.read("log"));
+    assert_contains!(printed, "waits for the key provider (E3052)");
 
-    assert!(!said.contains(&bank::AMOUNT.to_string()) && !said.contains(&MARK.to_string()));
+    assert!(!printed.contains(&bank::AMOUNT.to_string()) && !printed.contains(&CANARY.to_string()));
     bank.shell("while read -r key; do echo $key | base64 -d; done < wrapped > raw");
     let (raw, texts) = (
         bank.read("raw"),
@@ -249,9 +252,9 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
     assert!(raw.len() >= 4 * 32);
     let region = String::from_utf8(bank.read("k")).expect("text");
     let region = region.split_whitespace().max_by_key(|word| word.len());
-    assert!(region.is_some_and(|key| key.len() >= 43 && !said.contains(key)));
+    assert!(region.is_some_and(|key| key.len() >= 43 && !printed.contains(key)));
     for (key, text) in raw.chunks(32).zip(texts.lines()) {
-        assert!(!said.contains(text) && !bank::shows(&said, key));
+        assert!(!printed.contains(text) && !bank::shows(&printed, key));
         assert!(!bank.read("n/keyring").windows(32).any(|it| it == key));
     }
 }

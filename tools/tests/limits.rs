@@ -27,8 +27,8 @@ fn open(client: &mut Client, ids: Range<u128>) {
 }
 
 fn capacity(client: &mut Client) -> Capacity {
-    let told = client.request(GroupId(0), GET_LIMITS, Vec::new());
-    Capacity::read_from_bytes(&told.expect("an answer")).expect("the limits")
+    let reply = client.request(GroupId(0), GET_LIMITS, Vec::new());
+    Capacity::read_from_bytes(&reply.expect("an answer")).expect("the limits")
 }
 
 fn is_troubled(cluster: &Cluster, what: &str) -> bool {

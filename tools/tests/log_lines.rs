@@ -10,7 +10,7 @@ use net::tigerbeetle::{Release, operation as theirs};
 
 use crate::caller::{self, Caller};
 use crate::cluster::Cluster;
-use crate::corruption::{flip, place_of};
+use crate::corruption::{flip, location_of};
 use crate::processes::{
     CLUSTER, create_accounts, create_transfers, large_transfers, transfers, until,
 };
@@ -32,7 +32,7 @@ fn damage_is_told_when_it_is_found_and_when_it_is_mended() {
         has_all(0).is_some_and(|applied| Some(applied) == has_all(1))
     });
     cluster.kill(0);
-    let (path, offset) = place_of(&cluster.folder_of(0), BATCHES / 2 * BATCH);
+    let (path, offset) = location_of(&cluster.folder_of(0), BATCHES / 2 * BATCH);
     flip(&path, offset);
     let mut log = cluster.start(0, "");
     let damaged = log.says("the log is damaged");
@@ -55,8 +55,8 @@ fn a_store_that_takes_nothing_is_told_by_status_and_log() {
     until("status reports that the store fails", || {
         create_transfers(&mut admin, &large_transfers(first, 8_000));
         first += 8_000;
-        let told = cluster.remote().document("status");
-        trouble(&told, "store_fails", "").is_some() && told["healthy"] == false
+        let reply = cluster.remote().document("status");
+        trouble(&reply, "store_fails", "").is_some() && reply["healthy"] == false
     });
     log.says("the object store accepts no files");
 }
@@ -73,8 +73,8 @@ fn clients_that_are_turned_away_are_told_with_the_reason() {
     let lookup = forgotten.bytes_of(1, theirs::LOOKUP_ACCOUNTS, &ids);
     forgotten.send(&lookup);
     assert_eq!(forgotten.reason(), Reason::NoSession);
-    let said = log.says("its session is unknown");
-    assert_contains!(said, "client at 127.0.0.1:");
+    let printed = log.says("its session is unknown");
+    assert_contains!(printed, "client at 127.0.0.1:");
 
     let mut old = Caller::connect(gateway, 8);
     old.envelope.release = Release::new(0, 16, 3);
@@ -110,7 +110,7 @@ fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
         chain[0].flags = TransferFlags::LINKED.0.into();
         chain[1].flags = last_flags.0.into();
         assert!(caller.create_transfers(&chain).contains(&status.number()));
-        let said = log.says("a chain over several groups is refused");
-        assert_contains!(said, status.name());
+        let printed = log.says("a chain over several groups is refused");
+        assert_contains!(printed, status.name());
     }
 }

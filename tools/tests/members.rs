@@ -88,7 +88,7 @@ impl Site {
         self.0.kill(node - 1);
     }
 
-    fn order(&self, line: &str) -> Outcome {
+    fn command(&self, line: &str) -> Outcome {
         let timeout = if line.contains("--timeout") {
             ""
         } else {
@@ -100,7 +100,7 @@ impl Site {
 
     fn await_states(&self, states: &[&str]) {
         until("the nodes are as expected", || {
-            column(&self.order("members").document, "is") == json!(states)
+            column(&self.command("members").document, "is") == json!(states)
         });
     }
 
@@ -131,10 +131,10 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
         site.address(3).port()
     );
     refused(
-        site.order(&format!("{add} --timeout 1s")),
+        site.command(&format!("{add} --timeout 1s")),
         "node 3 does not answer",
     );
-    let halfway = done(site.order("members"));
+    let halfway = done(site.command("members"));
     assert_eq!(
         column(&halfway, "to_be"),
         json!(["voter", "voter", "voter"])
@@ -144,8 +144,8 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
         "{halfway:#}"
     );
     site.start(3, "");
-    done(site.order(&add));
-    let rested = done(site.order("members --rest 1"));
+    done(site.command(&add));
+    let rested = done(site.command("members --rest 1"));
     assert_eq!(
         (&rested["nodes"][0]["leads"], &rested["commit"]),
         (&json!(0), &json!(2))
@@ -157,12 +157,12 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     done(site.join(4, ""));
     site.start(4, "");
     let replace = format!("members --replace 1={}", site.named(4));
-    let cost = done(site.order(&format!("{replace} --dry-run")))["cost"].to_string();
+    let cost = done(site.command(&format!("{replace} --dry-run")))["cost"].to_string();
     assert_contains!(cost, "no further node may fail until node 4");
-    refused(site.order("members --remove 3"), "the cluster would stop");
+    refused(site.command("members --remove 3"), "the cluster would stop");
     for _ in 0..2 {
         assert_eq!(
-            column(&done(site.order(&replace)), "node"),
+            column(&done(site.command(&replace)), "node"),
             json!([4, 2, 3])
         );
     }
@@ -188,9 +188,9 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
     });
     site.0.target.nodes[3].base = site.address(6);
     site.0.ports[3] = site.0.ports[5];
-    done(site.order(&format!("members --add {}", site.named(4))));
+    done(site.command(&format!("members --add {}", site.named(4))));
     site.start(4, &format!("--nodes {}", site.named(4)));
-    done(site.order("members --rest 2,3"));
+    done(site.command("members --rest 2,3"));
     site.pay(3, 5);
     // One client does not know the leader at all, and the other knows only its old address.
     for count in [1, 2] {
@@ -200,7 +200,7 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
         ));
     }
     refused(
-        site.order(&format!("members --add {}", site.named(1))),
+        site.command(&format!("members --add {}", site.named(1))),
         "cannot be used again",
     );
 }
@@ -210,10 +210,10 @@ fn quorums_change_and_what_cannot_work_is_refused() {
     let mut site = Site::found(4);
     (1..=4).for_each(|node| _ = site.start(node, ""));
     until("all have met", || {
-        site.order("members").document["level"] == LEVEL_MAX
+        site.command("members").document["level"] == LEVEL_MAX
     });
     let sizes = |line| {
-        let report = done(site.order(line));
+        let report = done(site.command(line));
         json!([report["election"], report["commit"]])
     };
     assert_eq!(sizes("members --commit 3"), json!([3, 3]));
@@ -221,7 +221,7 @@ fn quorums_change_and_what_cannot_work_is_refused() {
         ("members --rest 4", "resting"),
         ("members --resume 4", "voter"),
     ] {
-        assert_eq!(column(&done(site.order(line)), "to_be")[3], to_be);
+        assert_eq!(column(&done(site.command(line)), "to_be")[3], to_be);
     }
     assert_eq!(sizes("members --election 4"), json!([4, 2]));
     for (flags, cause) in [
@@ -236,7 +236,7 @@ fn quorums_change_and_what_cannot_work_is_refused() {
         (&format!("--add 5={}", site.address(1)), "node 1 listens at"),
         (&format!("--add {}", site.address(5)), "no node answers at"),
     ] {
-        refused(site.order(&format!("members {flags}")), cause);
+        refused(site.command(&format!("members {flags}")), cause);
     }
     assert_eq!(sizes("members --remove 4 --quorums auto"), json!([2, 2]));
     site.pay(1, 1);
@@ -266,15 +266,15 @@ fn folders_of_an_older_program_keep_their_level_until_the_upgrade() {
     }
     site.await_states(&["voter"; 3]);
     site.pay(1, 1);
-    done(site.order("upgrade --dry-run"));
-    refused(site.order("members --rest 1"), "its level is 0");
+    done(site.command("upgrade --dry-run"));
+    refused(site.command("members --rest 1"), "its level is 0");
     site.kill(3);
-    refused(site.order("upgrade"), "does not answer");
-    assert_eq!(done(site.order("upgrade --without 3"))["level_before"], 0);
+    refused(site.command("upgrade"), "does not answer");
+    assert_eq!(done(site.command("upgrade --without 3"))["level_before"], 0);
     site.0.kill_all();
     (2..=3).for_each(|node| _ = site.start(node, ""));
     site.pay(3, 2);
-    assert_eq!(done(site.order("members"))["level"], LEVEL_MAX);
+    assert_eq!(done(site.command("members"))["level"], LEVEL_MAX);
 }
 
 #[test]

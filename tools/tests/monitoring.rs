@@ -22,12 +22,12 @@ use serde_json::Value;
 use crate::cluster::{Cluster, Log};
 use crate::ports::free_address;
 use crate::processes::{
-    self, CLUSTER, Ends, PATIENCE, create_transfers, eventually, large_transfers, quorate,
+    self, CLUSTER, KillOnDrop, TIMEOUT, create_transfers, eventually, large_transfers, quorate,
 };
 
 /// A node that is started from a file of settings, and logs JSON into a file.
 struct Node {
-    child: Ends,
+    child: KillOnDrop,
     admin: SocketAddr,
     dir: PathBuf,
 }
@@ -64,7 +64,7 @@ impl Node {
             .spawn()
             .expect("the binary runs");
         Self {
-            child: Ends(child),
+            child: KillOnDrop(child),
             admin,
             dir,
         }
@@ -86,7 +86,7 @@ impl Node {
     fn send(&self, request: &str) -> String {
         let mut answer = String::new();
         let _ = TcpStream::connect(self.admin).and_then(|mut stream| {
-            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             stream.write_all(request.as_bytes())?;
             stream.read_to_string(&mut answer)
         });

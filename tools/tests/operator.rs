@@ -26,8 +26,8 @@ fn format_as(mut command: Command, dir: &Path, node: &str, nodes: &str) {
     let cluster = CLUSTER.to_string();
     let flags = ["--cluster", &cluster, "--node", node, "--segment", "4MiB"];
     command.args(["format", "--nodes", nodes]);
-    let (code, said) = outcome(command.arg("--data-dir").arg(dir).args(flags));
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = outcome(command.arg("--data-dir").arg(dir).args(flags));
+    assert_eq!(code, Some(0), "{printed}");
 }
 
 pub(crate) fn lone(address: SocketAddr) -> Layout {
@@ -52,10 +52,10 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
 }
 
 /// Runs the command `verb` against the node at `address`, and returns its exit code and output.
-fn ask(verb: &str, cluster: u64, address: SocketAddr) -> (Option<i32>, String) {
+fn run_at(verb: &str, cluster: u64, address: SocketAddr) -> (Option<i32>, String) {
     let mut command = quorate(&[verb, "--output", "text"]);
-    let (cluster, place) = (cluster.to_string(), format!("localhost:{}", address.port()));
-    command.args(["--cluster", &cluster, "--addresses", &place]);
+    let (cluster, host) = (cluster.to_string(), format!("localhost:{}", address.port()));
+    command.args(["--cluster", &cluster, "--addresses", &host]);
     outcome(&mut command)
 }
 
@@ -66,22 +66,25 @@ fn a_wrong_cluster_number_is_told_with_its_origin_and_the_right_one() {
     log.says("this node leads");
     let wrong = CLUSTER + 1;
     for verb in ["status", "history"] {
-        let (code, said) = ask(verb, wrong, address);
-        assert_eq!(code, Some(1), "{said}");
+        let (code, printed) = run_at(verb, wrong, address);
+        assert_eq!(code, Some(1), "{printed}");
         for part in [
             "error[E4003]: the other end belongs to another cluster".to_owned(),
             format!("the other end belongs to cluster {CLUSTER}\n"),
             format!("where     --cluster {wrong}\n"),
             format!("use --cluster {CLUSTER}\n"),
         ] {
-            assert!(said.contains(&part), "{verb}: {part} is missing: {said}");
+            assert!(
+                printed.contains(&part),
+                "{verb}: {part} is missing: {printed}"
+            );
         }
     }
     let mut command = quorate(&["status", "--addresses", &address.to_string()]);
     command.env("QUORATE_CLUSTER", wrong.to_string());
-    let (_, said) = outcome(&mut command);
+    let (_, printed) = outcome(&mut command);
     let origin = format!("where     QUORATE_CLUSTER={wrong} in the environment\n");
-    assert_contains!(said, &origin);
+    assert_contains!(printed, &origin);
 }
 
 #[test]
@@ -107,17 +110,17 @@ fn status_and_the_log_say_that_the_log_is_full() {
         full.starts_with("error") && full.contains("--log-max"),
         "{full}"
     );
-    let (code, said) = ask("status", CLUSTER, address);
-    assert_eq!(code, Some(3), "{said}");
+    let (code, printed) = run_at("status", CLUSTER, address);
+    assert_eq!(code, Some(3), "{printed}");
     assert_contains!(
-        said,
+        printed,
         "node 1: the log is full, writes are refused",
         "do: free disk space, or raise the log",
     );
-    let told = cluster.remote().document("status");
-    let trouble = &told["troubles"][0];
-    assert_eq!(trouble["what"], "log_full", "{told}");
-    assert!(trouble["since_ns"].as_u64() > Some(0), "{told}");
+    let reply = cluster.remote().document("status");
+    let trouble = &reply["troubles"][0];
+    assert_eq!(trouble["what"], "log_full", "{reply}");
+    assert!(trouble["since_ns"].as_u64() > Some(0), "{reply}");
 }
 
 #[test]
@@ -125,23 +128,23 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     let cluster = Cluster::of(1).format_flags("--accounts-max 2").started();
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     log.says("this node leads");
-    let status = || ask("status", CLUSTER, address);
+    let status = || run_at("status", CLUSTER, address);
     assert!(status().1.starts_with("healthy: a single node"));
     create_accounts(&mut cluster.client(1));
     let full = log.says("2 of at most 2 accounts, more are refused");
     assert!(full.starts_with("error"), "{full}");
-    let (code, said) = status();
-    assert_eq!(code, Some(3), "{said}");
+    let (code, printed) = status();
+    assert_eq!(code, Some(3), "{printed}");
     assert_contains!(
-        said,
+        printed,
         "degraded: ",
         "node 1: group 0: 2 of at most 2 accounts, more are refused, for ",
         "do: raise the limit",
     );
-    let told = cluster.remote().document("status");
-    let trouble = &told["troubles"][0];
+    let reply = cluster.remote().document("status");
+    let trouble = &reply["troubles"][0];
     assert_eq!(
-        (&told["healthy"], &trouble["what"]),
+        (&reply["healthy"], &trouble["what"]),
         (&false.into(), &"table_full".into())
     );
     let since = trouble["since_ns"].as_u64().expect("since when");
@@ -155,7 +158,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     );
     assert!(refused.is_err(), "as status says");
     cluster.remote().text("limits --accounts-max 9");
-    let (_, limits) = ask("limits", CLUSTER, address);
+    let (_, limits) = run_at("limits", CLUSTER, address);
     assert!(
         limits.starts_with("group 0: 2 of 9 accounts, 0 of 281474976710656 transfers"),
         "{limits}"
@@ -181,16 +184,16 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
     let mut running = [0, 1, 2].map(|node| Node::start(&dirs[node], flags[node]));
     running[0].log.says("node 2 is connected");
     running[2].log.says("node 2 is connected");
-    let places = format!("localhost:{}, {moved} ,{}", old[0].port(), old[2]);
+    let addresses = format!("localhost:{}, {moved} ,{}", old[0].port(), old[2]);
     until("all are there", || {
         let mut command = quorate(&["status"]);
         // The values keep the quotes and carriage returns of a Windows environment file.
         command.env("QUORATE_CLUSTER", format!("\"{CLUSTER}\"\r"));
-        command.env("QUORATE_ADDRESSES", format!("'{places}'\r"));
+        command.env("QUORATE_ADDRESSES", format!("'{addresses}'\r"));
         command.env("QUORATE_OUTPUT", "");
-        let (_, said) = outcome(&mut command);
-        assert!(!said.contains("error["), "{said}");
-        said.starts_with("healthy: 1 more node(s) may fail\n")
+        let (_, printed) = outcome(&mut command);
+        assert!(!printed.contains("error["), "{printed}");
+        printed.starts_with("healthy: 1 more node(s) may fail\n")
     });
 }
 

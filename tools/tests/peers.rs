@@ -24,7 +24,7 @@ fn running_nodes_are_told_with_version_clock_round_trip_and_segments() {
     // All three nodes are checked, but only a quorum is known to have started by this point.
     let (_, peers) = findings(&cluster.at(), CLUSTER);
     assert_eq!(peers.len(), 3);
-    let told = peers.iter().filter(|peer| {
+    let complete = peers.iter().filter(|peer| {
         let evidence = peer["evidence"].as_str().expect("a text");
         [
             "of the cluster, version",
@@ -35,7 +35,7 @@ fn running_nodes_are_told_with_version_clock_round_trip_and_segments() {
         .iter()
         .all(|part| evidence.contains(part))
     });
-    assert!(told.count() >= 2, "a quorum runs: {peers:?}");
+    assert!(complete.count() >= 2, "a quorum runs: {peers:?}");
     let (output, strangers) = findings(&cluster.at(), CLUSTER + 1);
     assert_eq!(output.status.code(), Some(4));
     assert!(

@@ -12,8 +12,8 @@ use crate::processes::{create_accounts, create_transfers, quorate, transfers, un
 const IDLE_BYTES: u64 = 100_000_000;
 
 /// The number of transfers for which a node is configured to prefault memory, at 192 bytes each.
-const TOLD: u64 = 1 << 20;
-const TOLD_BYTES: u64 = TOLD * 192;
+const RESERVED: u64 = 1 << 20;
+const RESERVED_BYTES: u64 = RESERVED * 192;
 
 /// Returns the bytes of a process's resident memory that are not backed by a file.
 fn anonymous_bytes(pid: u32) -> u64 {
@@ -41,11 +41,13 @@ fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serve
     }
     drop(nodes);
 
-    cluster.options.reserve = Some(TOLD);
+    cluster.options.reserve = Some(RESERVED);
     cluster.start_all("");
     for node in 0..3 {
         let pid = cluster.pid(node);
-        until("memory is touched", || anonymous_bytes(pid) >= TOLD_BYTES);
+        until("memory is touched", || {
+            anonymous_bytes(pid) >= RESERVED_BYTES
+        });
     }
     create_transfers(&mut admin, &transfers(1, 8_000));
     // Neither prefaulting nor waiting for load may delay the nodes' shutdown.

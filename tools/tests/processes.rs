@@ -38,14 +38,14 @@ pub(crate) fn client(layout: &Layout, identity: u128) -> Client {
 }
 
 /// The timeout of waits in tests, which is generous enough for a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until the core at `address` has opened its storage, and returns its status.
 pub(crate) fn status(address: SocketAddr) -> Value {
     loop {
-        let said = try_status(address).expect("it answers");
-        if said["storage"] != "starting" {
-            return said;
+        let report = try_status(address).expect("it answers");
+        if report["storage"] != "starting" {
+            return report;
         }
         std::thread::yield_now();
     }
@@ -54,14 +54,14 @@ pub(crate) fn status(address: SocketAddr) -> Value {
 /// Returns the status of the core at `address`, or `None` if it does not answer, as during a
 /// restart.
 pub(crate) fn try_status(address: SocketAddr) -> Option<Value> {
-    let mut connection = ClientConnection::connect(address, CLUSTER, PATIENCE).ok()?;
+    let mut connection = ClientConnection::connect(address, CLUSTER, TIMEOUT).ok()?;
     let head = InspectHead {
         id: 1,
         topic: Topic::Status,
         argument: 0,
     };
     connection.ask(&head).ok()?;
-    let report = connection.receive(PATIENCE).ok()?;
+    let report = connection.receive(TIMEOUT).ok()?;
     Some(serde_json::from_slice(&report.bulk).expect("a status"))
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 #[track_caller]
 pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Attempt<T>) -> T {
     let attempt = || Ok::<_, BenchError>(attempt());
-    match poll(PATIENCE, Duration::from_millis(50), attempt) {
+    match poll(TIMEOUT, Duration::from_millis(50), attempt) {
         Ok(found) => found,
         Err(error) => panic!("{error}"),
     }
@@ -148,7 +148,7 @@ pub(crate) fn create_transfers(client: &mut Client, transfers: &[Transfer]) {
 pub(crate) fn results_of<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
     call: Result<engine::Pending<R>, engine::LedgerClientError>,
 ) -> Vec<R> {
-    let results = call.and_then(|pending| pending.wait_for(PATIENCE));
+    let results = call.and_then(|pending| pending.wait_for(TIMEOUT));
     results.expect("an answer")
 }
 
@@ -223,9 +223,9 @@ pub(crate) fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
 }
 
 /// A process that is killed when this value is dropped.
-pub(crate) struct Ends(pub(crate) Child);
+pub(crate) struct KillOnDrop(pub(crate) Child);
 
-impl Drop for Ends {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // A process that has ended already needs no killing.
         let _ = self.0.kill();

@@ -59,8 +59,8 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     assert_eq!(happened, 2);
 
     bank[1].signal(0, Signal::STOP);
-    let abroad = bank.payment(100, 0, &[1], 3);
-    let refused = de.create_transfers(&abroad);
+    let remote = bank.payment(100, 0, &[1], 3);
+    let refused = de.create_transfers(&remote);
     assert_eq!(
         refused,
         [LINKED_FAILED, Status::PendingTransferExpired.number()]
@@ -69,18 +69,18 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     assert_eq!(de.create_transfers(&[local]), [CREATED]);
     bank[1].signal(0, Signal::CONT);
     sent.extend(pays(&mut bank, &mut de, 0, 1, &mut next));
-    sent.push(abroad);
+    sent.push(remote);
     assert_eq!(bank.check(&sent), 3);
 
     // A client cannot create an account or a transfer in another region's ledger.
     let ledger = bank.regions[1].ledger();
-    let told = de.create_accounts(&[account(1, ledger)]);
+    let reply = de.create_accounts(&[account(1, ledger)]);
     assert_eq!(
-        told,
+        reply,
         [ledger::status::CreateAccountStatus::LedgerMustNotBeZero.number()]
     );
-    let told = de.create_transfers(&[transfer(8, ledger, PAYER, PAYEE)]);
-    assert_eq!(told, [Status::DebitAccountNotFound.number()]);
+    let reply = de.create_transfers(&[transfer(8, ledger, PAYER, PAYEE)]);
+    assert_eq!(reply, [Status::DebitAccountNotFound.number()]);
 }
 
 #[test]
@@ -148,10 +148,10 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
         [LINKED_FAILED, Status::DebitAccountNotFound.number()]
     );
 
-    let said = bank[1]
+    let printed = bank[1]
         .log(0)
         .says("a payment from region de is refused: it may not debit account");
-    assert_contains!(said, "other.toml, line 10");
+    assert_contains!(printed, "other.toml, line 10");
     bank[1].kill(0);
 
     // Region `us` gets a certificate that expires at once.
@@ -212,7 +212,8 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
             events: 8_000.into(),
             ..Reserve::default()
         };
-        let event = |place| transfer(nth << 32 | place, bank.regions[1].ledger(), PAYER, PAYEE);
+        let event =
+            |position| transfer(nth << 32 | position, bank.regions[1].ledger(), PAYER, PAYEE);
         let events: Vec<Transfer> = (0..8_000).map(event).collect();
         let body = [head.as_bytes(), events.as_bytes()].concat();
         core.request(GroupId(0), RESERVE, body).expect("an answer");
@@ -260,7 +261,7 @@ fn a_region_that_exceeds_the_rate_has_to_wait() {
 #[test]
 fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
-    for (wrong, told) in [
+    for (wrong, cause) in [
         (
             bank.map().replace("cluster = 1\n", "cluster = 2\n"),
             "cluster = 1",
@@ -276,7 +277,7 @@ fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
             "start --data-dir node-1 --tigerbeetle {} {flags}",
             bank[1].ports[0].gateway
         );
-        bank[1].local().refused(&start, &[told, "wrong.toml"]);
+        bank[1].local().refused(&start, &[cause, "wrong.toml"]);
     }
 }
 

@@ -81,14 +81,14 @@ fn status_names_the_survivor_and_its_one_command_continues_from_it() {
 
 /// Returns the files of a core's log that contain `wanted`, each with the offset of the first
 /// match.
-fn places_in_log(core: &Path, wanted: &[u8]) -> Vec<(PathBuf, usize)> {
+fn matches_in_log(core: &Path, wanted: &[u8]) -> Vec<(PathBuf, usize)> {
     let files = fs::read_dir(core).expect("a folder").flatten();
-    let place = |path: PathBuf| {
+    let first_match = |path: PathBuf| {
         let bytes = fs::read(&path).ok()?;
         let at = memchr::memmem::find(&bytes, wanted)?;
         Some((path, at))
     };
-    files.filter_map(|file| place(file.path())).collect()
+    files.filter_map(|file| first_match(file.path())).collect()
 }
 
 #[test]
@@ -99,13 +99,14 @@ fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
     let folders = [0, 1, 2].map(|node| cluster.folder_of(node));
     [LOST, BEHIND].into_iter().for_each(|id| pay(&all, id, 1));
     let core = |folder: &Path| folder.join("core-000");
-    let has = |folder: &Path, id: u128| !places_in_log(&core(folder), &id.to_le_bytes()).is_empty();
+    let has =
+        |folder: &Path, id: u128| !matches_in_log(&core(folder), &id.to_le_bytes()).is_empty();
     until("all have both", || {
         folders.iter().all(|folder| has(folder, BEHIND))
     });
     (0..3).for_each(|node| cluster.stop(&[node]));
     for folder in &folders {
-        for (path, at) in places_in_log(&core(folder), &LOST.to_le_bytes()) {
+        for (path, at) in matches_in_log(&core(folder), &LOST.to_le_bytes()) {
             flip(&path, at as u64);
         }
     }
@@ -118,10 +119,10 @@ fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
         let mut copies = fs::read_dir(folder.join("set-aside")).expect("a folder");
         let copy = copies.next().expect("a copy").expect("readable").path();
         assert!(has(&copy, BEHIND));
-        let (_, said) = cluster
+        let (_, printed) = cluster
             .local()
             .run(&format!("inspect wal --data-dir {}", copy.display()));
-        assert_contains!(said, "DAMAGE");
+        assert_contains!(printed, "DAMAGE");
     }
 }
 

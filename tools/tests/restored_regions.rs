@@ -32,20 +32,20 @@ const THREE_REGIONS: [(&str, u64); 3] = [("de", 49), ("us", 1), ("in", 91)];
 const NORTH: (&str, u64) = ("north", 9001);
 /// A plan with a long timeout, so that no payment expires while a test holds it or the machine is
 /// busy.
-const PATIENT: Plan = Plan {
-    patience: "120s",
+const LONG_TIMEOUT: Plan = Plan {
+    timeout: "120s",
     ..Plan::SMALL
 };
 const TWO_GROUPS: Plan = Plan {
     nodes: 3,
     groups: 2,
-    ..PATIENT
+    ..LONG_TIMEOUT
 };
 const REPEATED: [u32; 2] = [Status::Exists.number(), Status::LinkedEventFailed.number()];
 
 #[test]
 fn new_payments_of_a_restored_or_refounded_region_arrive() {
-    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[]);
     back_up(&mut bank, DE);
     pay_and_find(&mut bank, 100..110);
     restore(&mut bank, DE);
@@ -121,7 +121,7 @@ fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
 
 #[test]
 fn a_new_session_waits_for_the_payment_whose_decider_is_cut_off() {
-    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[NORTH]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[NORTH]);
     let payment = bank.payment(1, DE, &[US], 5);
     let mut first = hold_before_decision(&mut bank, &payment);
     let mut second = Request::send(bank.client(DE), &payment);
@@ -136,7 +136,7 @@ fn a_new_session_waits_for_the_payment_whose_decider_is_cut_off() {
 #[test]
 fn the_second_decision_cluster_decides_when_the_first_has_died() {
     let plan = Plan {
-        patience: "10s",
+        timeout: "10s",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &TWO_REGIONS, &[NORTH, ("south", 9002)]);
@@ -165,7 +165,7 @@ fn a_region_reports_a_restored_decider() {
 #[test]
 fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() {
     let decider = 3;
-    let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[NORTH]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[NORTH]);
     bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
     // Otherwise the payee's short timeout would end the payment before the test has seen it.
@@ -195,7 +195,7 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
 
 #[test]
 fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
-    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[]);
     pay_and_find(&mut bank, 1..3);
     back_up(&mut bank, DE);
     pay_and_find(&mut bank, 3..6);
@@ -220,8 +220,8 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
     let (client, operator) = ("--tls=us=us/client-books", "--tls=us=us/operator-admin");
     until("it is reported again", || went_back() == Some(true));
     for alone in [client, operator] {
-        let said = reconcile(&bank, &[alone], 1);
-        assert_contains!(said, "a client's and an operator's");
+        let printed = reconcile(&bank, &[alone], 1);
+        assert_contains!(printed, "a client's and an operator's");
     }
     for (flags, code, text) in [
         (
@@ -236,23 +236,23 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
         ),
         ([client, operator, "--since=1h ago"], 0, "booked earlier"),
     ] {
-        let said = reconcile(&bank, &flags, code);
-        assert_eq!(said.matches(text).count(), 3, "{said}");
+        let printed = reconcile(&bank, &flags, code);
+        assert_eq!(printed.matches(text).count(), 3, "{printed}");
     }
     until("the report ends", || went_back() == Some(false));
 }
 
 #[test]
 fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_everywhere() {
-    let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[]);
     pay_and_find(&mut bank, 1..3);
     add_suspense_account(&mut bank);
     let payment = bank.payment(9, DE, &[US, THIRD], 5);
     let _request = hold(&mut bank, &payment, THIRD, US);
     bank[DE].kill(0);
     bank.start(THIRD, MAP);
-    let said = reconcile(&bank, &[], 3);
-    assert_contains!(said, "region de");
+    let printed = reconcile(&bank, &[], 3);
+    assert_contains!(printed, "region de");
 
     // The successor has none of the old cluster's payments.
     bank[DE].target.cluster = 50;
@@ -260,16 +260,16 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     edit_map(&bank, "cluster = 49\n", "cluster = 50\nsucceeds = 49\n");
     edit_map(&bank, "120s", "1s");
     [DE, US].iter().for_each(|&at| bank.start(at, MAP));
-    let said = reconcile(&bank, &[], 1);
-    assert_contains!(said, "node 1 of region in has another map");
+    let printed = reconcile(&bank, &[], 1);
+    assert_contains!(printed, "node 1 of region in has another map");
     bank.start(THIRD, MAP);
     for kind in ["transaction_stuck", "region_went_back"] {
         until(kind, || reports(&bank, US, kind));
     }
     let waits_for = open_transactions(&bank, US)[0]["waits_for"].to_string();
     assert_contains!(waits_for, "quorate payments reconcile");
-    let said = reconcile(&bank, &[], 0);
-    assert_contains!(said, "posted: 0, voided: 1, partial: 2");
+    let printed = reconcile(&bank, &[], 0);
+    assert_contains!(printed, "posted: 0, voided: 1, partial: 2");
     let debt = balance(&mut bank, US, 200_049);
     let sums = [debt.debits_pending, debt.debits_posted, debt.credits_posted];
     assert_eq!(sums.map(|sum| sum.get()), [0, 10, 10]);
@@ -281,7 +281,7 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
 
 #[test]
 fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
-    let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[]);
     let payment = bank.payment(1, DE, &[US, THIRD], 5);
     let mut paying = hold(&mut bank, &payment, THIRD, US);
     let ledger = bank.regions[US].ledger();
@@ -311,10 +311,10 @@ fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
 fn repeat_under_the_old_map(added: &str) {
     let plan = Plan {
         nodes: 3,
-        ..PATIENT
+        ..LONG_TIMEOUT
     };
     let mut bank = Bank::open(plan, &TWO_REGIONS, &[NORTH]);
-    bank.write("old.toml", &bank.map_without(added, PATIENT.patience));
+    bank.write("old.toml", &bank.map_without(added, LONG_TIMEOUT.timeout));
     (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
     let payment = bank.payment(1, DE, &[US], 5);
     let mut request = hold_before_decision(&mut bank, &payment);
@@ -348,7 +348,7 @@ fn repeat_under_the_old_map(added: &str) {
 /// Restores the cluster `restored` from a backup that lacks some payments, waits until `partner`
 /// reports this as a trouble, and dismisses that trouble.
 fn notice_restore(restored: usize, partner: usize) {
-    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[NORTH]);
+    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[NORTH]);
     pay_and_find(&mut bank, 1..3);
     back_up(&mut bank, restored);
     pay_and_find(&mut bank, 3..6);
@@ -391,7 +391,12 @@ impl Request {
     }
 
     fn answer(&mut self) -> Vec<u32> {
-        statuses(&self.client.ask(&self.bytes, self.client.number).1)
+        statuses(
+            &self
+                .client
+                .repeat_until_answered(&self.bytes, self.client.number)
+                .1,
+        )
     }
 
     /// Returns the statuses, or `None` if the gateway stays silent for this time.
@@ -535,9 +540,9 @@ fn reconcile(bank: &Bank, flags: &[&str], code: i32) -> String {
     for (region, (name, _)) in bank.regions.iter().zip(THREE_REGIONS) {
         command.arg(format!("--region={name}={}", region.cluster.address(0)));
     }
-    let (found, said) = outcome(&mut command);
-    assert_eq!(found, Some(code), "{said}");
-    said
+    let (found, printed) = outcome(&mut command);
+    assert_eq!(found, Some(code), "{printed}");
+    printed
 }
 
 /// Returns true if `quorate status` lists a trouble of this name for a region.

@@ -118,8 +118,8 @@ fn list(nodes: &[NodeAddress]) -> String {
 }
 
 /// Returns the time that an error offers last.
-fn offered_time(said: &str) -> &str {
-    let rest = said.split("--at ").last().unwrap();
+fn offered_time(printed: &str) -> &str {
+    let rest = printed.split("--at ").last().unwrap();
     rest.split_whitespace().next().unwrap()
 }
 
@@ -309,7 +309,7 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
         *bytes.iter_mut().nth_back(9).unwrap() ^= 1;
         fs::write(path, bytes).unwrap();
     }
-    let said = site.refused(
+    let printed = site.refused(
         &format!("{restore} --at {late}"),
         &["E6003", "/segments/", "damaged"],
     );
@@ -323,17 +323,17 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
         &format!("{restore} --at {early} --cores 2"),
         &["E6205", "1 cores"],
     );
-    let nearest = offered_time(&said);
+    let nearest = offered_time(&printed);
     site.json(&format!("{restore} --at {nearest}"));
     site.refused(&restore, &["E6206"]);
     assert_eq!(site.paid_in("new", &nodes, ""), 10);
     if let Some(older) = std::env::var_os("OLDER_QUORATE") {
         let mut start = Command::new(older);
-        let said = start
+        let printed = start
             .args(["start", "--data-dir"])
             .arg(site.path("new"))
             .output();
-        assert!(String::from_utf8_lossy(&said.unwrap().stderr).contains("E3005"));
+        assert!(String::from_utf8_lossy(&printed.unwrap().stderr).contains("E3005"));
     }
 }
 
@@ -455,8 +455,8 @@ fn a_standby_goes_back_to_an_older_store_only_if_told_and_follows_no_other_histo
     fs::rename(site.path("older"), site.path("store")).unwrap();
     Standby::start(&site, &nodes, "standby").says("(E6210): this standby is at");
     let from = format!("{take_over} standby {}", site.from);
-    let said = site.refused(&from, &["E6210", &format!("--at {saved}")]);
-    let stored = offered_time(&said);
+    let printed = site.refused(&from, &["E6210", &format!("--at {saved}")]);
+    let stored = offered_time(&printed);
     site.json(&format!("{take_over} spare --at {stored}"));
     assert_eq!(site.paid_in("spare", &nodes, ""), 10);
     site.json(&format!("{from} --at {saved}"));
@@ -469,18 +469,18 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     site.pay(1, 10);
     site.pay(11, 20);
     site.old.kill(0);
-    let mut moments = site.files("store/v2/moments").into_keys();
-    let newest = moments.find(|path| !path.to_string_lossy().contains('#'));
+    let mut restore_points = site.files("store/v2/moments").into_keys();
+    let newest = restore_points.find(|path| !path.to_string_lossy().contains('#'));
     fs::write(newest.unwrap(), "damage").unwrap();
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
-    let said = site.refused(&restore, &["E6209", "the newest restore point", "damaged"]);
+    let printed = site.refused(&restore, &["E6209", "the newest restore point", "damaged"]);
     assert!(!site.path("new").exists());
     let ls = format!("cold ls {}", site.from.replace("--from", "--cold"));
     for line in [ls, format!("export --to lake {}", site.from)] {
         let output = site.output(&line);
-        let is_told = String::from_utf8_lossy(&output.stdout).contains("INCOMPLETE");
-        assert!(output.status.code() == Some(3) && is_told, "{output:?}");
+        let is_reported = String::from_utf8_lossy(&output.stdout).contains("INCOMPLETE");
+        assert!(output.status.code() == Some(3) && is_reported, "{output:?}");
     }
-    let nearest = offered_time(&said);
+    let nearest = offered_time(&printed);
     site.json(&format!("{restore} --at {nearest}"));
 }

@@ -20,7 +20,7 @@ use net::request::{ReplyHead, RequestHead};
 use tempfile::TempDir;
 
 use crate::ports::{free_address, free_nodes};
-use crate::processes::{CLUSTER, PATIENCE, quorate};
+use crate::processes::{CLUSTER, TIMEOUT, quorate};
 use crate::shell::Shell;
 
 /// Runs a command in the folder `base`, and returns its output. Panics if it fails.
@@ -84,7 +84,7 @@ impl Bank {
 
     fn connect(&self, tls: &Tls) -> ClientConnection {
         let options = ClientOptions {
-            timeout: PATIENCE,
+            timeout: TIMEOUT,
             clock: || SystemClock.now().0,
             ..ClientOptions::new(CLUSTER)
         };
@@ -117,7 +117,7 @@ fn send(connection: &mut ClientConnection, head: &RequestHead, body: &[u8]) {
 }
 
 fn receive(connection: &mut ClientConnection) -> Result<(ReplyHead, Bytes), ClientError> {
-    let frame = connection.receive(PATIENCE)?;
+    let frame = connection.receive(TIMEOUT)?;
     let head = ReplyHead::decode(&frame.head).expect("a reply");
     Ok((head, Bytes::copy_from_slice(&frame.bulk)))
 }

@@ -45,8 +45,8 @@ impl Office {
 
     /// Runs a command without the cluster's flags. Returns its exit code and all its output.
     fn local(&self, line: &str) -> (i32, String) {
-        let (code, said) = self.shell.with("").run(line);
-        (code.expect("it exits"), said)
+        let (code, printed) = self.shell.with("").run(line);
+        (code.expect("it exits"), printed)
     }
 
     /// Runs a command against the cluster, and checks its exit code and a part of its output.
@@ -179,9 +179,9 @@ fn a_new_approver_proves_their_key_and_a_waiting_version_hides_no_change() {
     office.sign("new");
     office.expect("rules put r.toml", 0, "it waits for its start time");
     office.write(3, PAST, "");
-    let told = office.expect("rules check r.toml", 0, "removed  rule \"frozen accounts\"");
+    let reply = office.expect("rules check r.toml", 0, "removed  rule \"frozen accounts\"");
     assert_contains!(
-        told,
+        reply,
         "version 1, which is in force",
         "replaces version 2",
         "\"frozen\" any more",

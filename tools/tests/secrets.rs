@@ -33,11 +33,11 @@ fn secrets(path: &Path) -> Vec<String> {
 fn no_key_shows_in_logs_answers_and_errors() {
     let mut cluster = Cluster::of(3).formatted();
     let shell = cluster.local();
-    let (base, said) = (&shell.base, |line: &str| shell.run(line).1);
-    let mut all = said(&format!(
+    let (base, printed) = (&shell.base, |line: &str| shell.run(line).1);
+    let mut all = printed(&format!(
         "cert new --domain bank.example --cluster {CLUSTER} --nodes 3"
     ));
-    all += &said("cert add client payments");
+    all += &printed("cert add client payments");
     let holders = [
         "node-1",
         "node-2",
@@ -57,15 +57,15 @@ fn no_key_shows_in_logs_answers_and_errors() {
         "status --output json --cluster {CLUSTER} --addresses {}",
         cluster.address(0)
     );
-    all += &said(&format!("{status} --tls tls/operator-admin"));
-    all += &said(&format!("{status} --tls tls/client-payments"));
-    all += &said("cert renew tls/node-1");
-    all += &said("cert revoke tls/client-payments");
-    all += &said("cert list");
+    all += &printed(&format!("{status} --tls tls/operator-admin"));
+    all += &printed(&format!("{status} --tls tls/client-payments"));
+    all += &printed("cert renew tls/node-1");
+    all += &printed("cert revoke tls/client-payments");
+    all += &printed("cert list");
     // A key file in place of a certificate is refused, and not printed.
     let key = base.join("tls/client-payments/key.pem");
     std::fs::copy(&key, base.join("tls/node-2/cert.pem")).expect("it is ours");
-    all += &said("cert renew tls/node-2");
+    all += &printed("cert renew tls/node-2");
     cluster.log(1).says("the old ones stay in force");
     cluster.stop(&[0, 1, 2]);
     all.extend((0..3).map(|node| cluster.log(node).text()));

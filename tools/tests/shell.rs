@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use crate::processes::{Ends, eventually, outcome, output_of, quorate};
+use crate::processes::{KillOnDrop, eventually, outcome, output_of, quorate};
 
 /// Splits a line at its spaces. A word such as `@store` becomes the address of the object store in
 /// that subfolder of `base`.
@@ -51,8 +51,8 @@ impl Shell {
     }
 
     /// Starts a command in the background.
-    pub(crate) fn spawn(&self, line: &str) -> Ends {
-        Ends(self.command(line).spawn().expect("the binary runs"))
+    pub(crate) fn spawn(&self, line: &str) -> KillOnDrop {
+        KillOnDrop(self.command(line).spawn().expect("the binary runs"))
     }
 
     pub(crate) fn output(&self, line: &str) -> Output {
@@ -72,20 +72,20 @@ impl Shell {
     /// printed.
     #[track_caller]
     pub(crate) fn ends(&self, line: &str, code: i32, parts: &[&str]) -> String {
-        let (found, said) = self.run(line);
-        let is_expected = found == Some(code) && parts.iter().all(|part| said.contains(part));
-        assert!(is_expected, "{line}: {found:?}, {parts:?}\n{said}");
-        said
+        let (found, printed) = self.run(line);
+        let is_expected = found == Some(code) && parts.iter().all(|part| printed.contains(part));
+        assert!(is_expected, "{line}: {found:?}, {parts:?}\n{printed}");
+        printed
     }
 
     /// Runs a command that must fail with all of `parts` on standard error, and returns that text.
     #[track_caller]
     pub(crate) fn refused(&self, line: &str, parts: &[&str]) -> String {
         let output = self.output(line);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        let has_all = parts.iter().all(|part| said.contains(part));
-        assert!(!output.status.success() && has_all, "{line}\n{said}");
-        said
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        let has_all = parts.iter().all(|part| printed.contains(part));
+        assert!(!output.status.success() && has_all, "{line}\n{printed}");
+        printed
     }
 
     /// Runs a command that must succeed, and returns its standard output.

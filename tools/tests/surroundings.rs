@@ -12,7 +12,7 @@ use net::tigerbeetle::message::{Announced, Envelope, Message, Ping};
 
 use crate::cluster::Node;
 use crate::ports::free_address;
-use crate::processes::{PATIENCE, document_of, limited, outcome, quorate, signal, until};
+use crate::processes::{TIMEOUT, document_of, limited, outcome, quorate, signal, until};
 
 /// A cluster number that uses all 128 bits, like the random ones that TigerBeetle suggests.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;
@@ -50,7 +50,7 @@ fn ping(mut stream: TcpStream) -> Option<Envelope> {
 
 fn connect(address: SocketAddr) -> Option<TcpStream> {
     let stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a time");
     Some(stream)
 }
 
@@ -129,8 +129,8 @@ fn a_node_that_is_told_to_stop_while_it_starts_ends_in_order() {
     signal(pid, "-TERM");
     let output = node.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{output:?}");
-    let said: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert_eq!(said["ended"], "asked to");
+    let printed: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(printed["ended"], "asked to");
 }
 
 /// The id of the unprivileged user (`nobody`) as which the service runs.

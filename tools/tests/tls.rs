@@ -16,7 +16,8 @@ use crate::caller::Caller;
 use crate::cluster::{Builder, Cluster, caller_at};
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, Ends, copy, create_accounts, create_transfers, results_of, transfers, until, wrapped,
+    CLUSTER, KillOnDrop, copy, create_accounts, create_transfers, results_of, transfers, until,
+    wrapped,
 };
 use crate::shell::{Shell, trouble};
 
@@ -65,12 +66,12 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
     let mut client = secured(&cluster, 1);
     create_accounts(&mut client);
 
-    let places = cluster.addresses();
-    let ledger = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "client-payments"));
+    let addresses = cluster.addresses();
+    let ledger = LedgerClient::connect_with_tls(CLUSTER, &addresses, tls(base, "client-payments"));
     let ledger = ledger.expect("the nodes answer");
     let created = results_of(ledger.create_transfers(&transfers(1, 10)));
     assert_eq!(created.len(), 10);
-    let auditor = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "auditor-books"));
+    let auditor = LedgerClient::connect_with_tls(CLUSTER, &addresses, tls(base, "auditor-books"));
     let auditor = auditor.expect("the nodes answer");
     assert_eq!(results_of(auditor.lookup_transfers(&[1, 2])).len(), 2);
     let moved = auditor
@@ -84,12 +85,12 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
     let read = results_of(ledger.lookup_transfers(&[11]));
     assert_eq!(read.len(), 0, "nothing was moved");
 
-    let told = cluster
+    let status = cluster
         .remote()
         .until("status --tls tls/operator-admin", |is_healthy, _| {
             is_healthy
         });
-    let of_node = &told["nodes"][1]["beside"]["tls"];
+    let of_node = &status["nodes"][1]["beside"]["tls"];
     assert_eq!(
         of_node["name"],
         format!("spiffe://bank.example/quorate/{CLUSTER}/node/2")
@@ -214,7 +215,7 @@ fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
     let mut client = secured(&cluster, 1);
     create_accounts(&mut client);
     let flags = format!("--cluster {CLUSTER} --addresses {}", cluster.address(0));
-    let told = || {
+    let status = || {
         cluster
             .local()
             .document(&format!("status {flags} --tls tls/operator-admin"))
@@ -222,15 +223,15 @@ fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
     let renewed = cluster.local().json("cert renew tls/node-1");
     let serial = &renewed["certificates"][0]["serial"];
     until("the new certificate is in force", || {
-        told()["nodes"][0]["beside"]["tls"]["serial"] == *serial
+        status()["nodes"][0]["beside"]["tls"]["serial"] == *serial
     });
     transfer(&mut client, 1);
     std::fs::write(base.join("tls/node-1/cert.pem"), "half a fi").expect("it is ours");
     until("the bad one is told", || {
-        trouble(&told(), "certificate_not_taken", "").is_some()
+        trouble(&status(), "certificate_not_taken", "").is_some()
     });
     transfer(&mut client, 2);
-    assert_eq!(told()["nodes"][0]["beside"]["tls"]["serial"], *serial);
+    assert_eq!(status()["nodes"][0]["beside"]["tls"]["serial"], *serial);
 }
 
 /// Runs a script, whose `$0` is `quorate`, in a network namespace of its own.
@@ -254,8 +255,8 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
         return crate::skipping::skip("namespaces", format!("{output:?}"));
     }
     for file in ["log", "status"] {
-        let said = std::fs::read_to_string(base.path().join(file)).expect("text");
-        assert_contains!(said, "0.0.0.0:4000 can read", "quorate cert new");
+        let printed = std::fs::read_to_string(base.path().join(file)).expect("text");
+        assert_contains!(printed, "0.0.0.0:4000 can read", "quorate cert new");
     }
 }
 

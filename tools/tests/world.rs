@@ -44,10 +44,10 @@ fn run_in_one_country(more: &str) -> Value {
 }
 
 /// Returns the bytes carried by each link between two different clusters.
-fn bytes_abroad(report: &Value) -> Vec<u64> {
+fn bytes_between_clusters(report: &Value) -> Vec<u64> {
     let links = report["links"].as_array().expect("a list").iter();
-    let abroad = links.filter(|link| link["between"][0] != link["between"][1]);
-    abroad.filter_map(|link| link["bytes"].as_u64()).collect()
+    let remote = links.filter(|link| link["between"][0] != link["between"][1]);
+    remote.filter_map(|link| link["bytes"].as_u64()).collect()
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn only_reports_leave_a_region_whose_customers_pay_at_home() {
     let regions = TWO_REGIONS.replace("--rate 40", "--rate 40000");
     let report = run(&distances(), &regions, "--abroad 0 --duration 1s");
     // Each region has 5 MB of transfers, and a handshake or a report has a few kilobytes.
-    let abroad = bytes_abroad(&report);
+    let remote = bytes_between_clusters(&report);
     assert!(
-        abroad.len() == 3 && abroad.iter().all(|bytes| *bytes < 40_000),
-        "{abroad:?}"
+        remote.len() == 3 && remote.iter().all(|bytes| *bytes < 40_000),
+        "{remote:?}"
     );
 }
 
@@ -102,7 +102,7 @@ fn a_small_world_pays_and_proves_its_books() {
         TWO_REGIONS,
         "--cut we --kill-deciders --abroad 25 --duration 6s --picture world.svg",
     );
-    assert!(!bytes_abroad(&report).contains(&0));
+    assert!(!bytes_between_clusters(&report).contains(&0));
     assert_eq!(report["outages"][1]["paid"][0]["at_home"]["refused"], 0);
     let picture = std::fs::read_to_string(folder.path().join("world.svg")).expect("it was drawn");
     assert_contains!(

@@ -265,7 +265,7 @@ pub trait Archive {
         now_ns: u64,
         name: Name,
         piece: Vec<u8>,
-        place: Place,
+        position: Place,
     ) -> Result<(), Vec<u8>>;
 
     /// Queues a piece like `write`, but at low priority: it may wait for an idle processor. See
@@ -278,9 +278,9 @@ pub trait Archive {
         now_ns: u64,
         name: Name,
         piece: Vec<u8>,
-        place: Place,
+        position: Place,
     ) -> Result<(), Vec<u8>> {
-        self.write(now_ns, name, piece, place)
+        self.write(now_ns, name, piece, position)
     }
 
     /// Produces and writes a file in the background by calling `maker`. The completion `Finished`

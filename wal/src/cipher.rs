@@ -75,13 +75,13 @@ impl DataKeys {
     }
 }
 
-fn expand<'a, L: KeyType>(key: &'a Prk, place: &'a [&'a [u8]], kind: L) -> Okm<'a, L> {
-    key.expand(place, kind).expect("keys are short")
+fn expand<'a, L: KeyType>(key: &'a Prk, context: &'a [&'a [u8]], kind: L) -> Okm<'a, L> {
+    key.expand(context, kind).expect("keys are short")
 }
 
-/// Derives the AES key for one segment, file or keyring, which `place` identifies.
-fn derive(key: &Prk, place: &[&[u8]]) -> LessSafeKey {
-    LessSafeKey::new(UnboundKey::from(expand(key, place, &AES_256_GCM)))
+/// Derives the AES key for one segment, file or keyring, which `context` identifies.
+fn derive(key: &Prk, context: &[&[u8]]) -> LessSafeKey {
+    LessSafeKey::new(UnboundKey::from(expand(key, context, &AES_256_GCM)))
 }
 
 /// Returns random bytes from the kernel, which reseeds its generator when a virtual machine is

@@ -141,9 +141,9 @@ fn attempt(action: Action, slot: Option<u32>) -> String {
 
 #[test]
 fn an_error_names_its_file_in_words() {
-    let said = |slot| DeviceError::from_errno(Action::Read, slot, 5).to_string();
-    assert_eq!(said(Some(3)), "reading log file 3 failed");
-    assert_eq!(said(None), "reading the log's files failed");
+    let message = |slot| DeviceError::from_errno(Action::Read, slot, 5).to_string();
+    assert_eq!(message(Some(3)), "reading log file 3 failed");
+    assert_eq!(message(None), "reading the log's files failed");
 }
 
 const ENOSPC: i32 = 28;

@@ -19,7 +19,7 @@ use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// The location of a block on disk, with the checksum seeds that apply there.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct BlockLocation {
     pub(crate) slot: u32,
     pub(crate) segment: u64,
     pub(crate) offset: u32,
@@ -28,7 +28,7 @@ pub(crate) struct Place {
 
 /// The state of the log that a block's header records at the time of the write.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Facts {
+pub(crate) struct LogState {
     pub(crate) birth: u64,
     pub(crate) incarnation: u32,
     pub(crate) origin: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Filling {
     buffer: Buffer,
     /// The segment header, if this is the first block of its segment.
     prefix: Option<SegmentHeader>,
-    pub(crate) place: Place,
+    pub(crate) location: BlockLocation,
     /// The offset of the block in the buffer, which is the size of the segment header or zero.
     base: usize,
     cursor: usize,
@@ -77,11 +77,11 @@ pub(crate) struct Closed {
 }
 
 impl Filling {
-    /// Starts a block of at most `room` bytes at `place`. `prefix` is the segment header if this is
+    /// Starts a block of at most `room` bytes at `location`. `prefix` is the segment header if this is
     /// the first block of its segment.
     pub(crate) fn new(
         buffer: Buffer,
-        place: Place,
+        location: BlockLocation,
         prefix: Option<SegmentHeader>,
         room: usize,
         first_lsn: u64,
@@ -97,7 +97,7 @@ impl Filling {
         Self {
             buffer,
             prefix,
-            place,
+            location,
             base,
             cursor,
             limit,
@@ -145,17 +145,17 @@ impl Filling {
         let bytes =
             record::record_bytes(record.head.len(), record.payload.len()) + cipher.overhead();
         assert!(self.fits(bytes), "the caller asked before");
-        let offset = self.place.offset + (self.cursor - self.base) as u32;
+        let offset = self.location.offset + (self.cursor - self.base) as u32;
         let into = &mut self.buffer[self.cursor..self.cursor + bytes];
-        let crc = match cipher.writing(self.place.segment) {
-            None => record::encode(record, flags, self.place.seeds, offset, into),
-            Some(key) => key.encode(record, flags, self.place.seeds, offset, into),
+        let crc = match cipher.writing(self.location.segment) {
+            None => record::encode(record, flags, self.location.seeds, offset, into),
+            Some(key) => key.encode(record, flags, self.location.seeds, offset, into),
         };
         self.chain.add(crc);
         self.cursor += bytes;
         self.records += 1;
         Position {
-            segment: self.place.segment as u32,
+            segment: self.location.segment as u32,
             offset,
             bytes: bytes as u32,
         }
@@ -163,7 +163,7 @@ impl Filling {
 
     /// Closes the block, and returns it with the location of the next block. `upto` counts all
     /// records up to the end of this block.
-    pub(crate) fn close(mut self, upto: Tally) -> (Closed, Place) {
+    pub(crate) fn close(mut self, upto: Tally) -> (Closed, BlockLocation) {
         let end = self.cursor.next_multiple_of(ALIGNMENT);
         self.buffer[self.cursor..end].fill(0);
         let own = upto.since(self.before);
@@ -171,9 +171,9 @@ impl Filling {
             magic: BLOCK_MAGIC,
             header_crc: 0.into(),
             birth: 0.into(),
-            segment: self.place.segment.into(),
+            segment: self.location.segment.into(),
             incarnation: 0.into(),
-            offset: self.place.offset.into(),
+            offset: self.location.offset.into(),
             sequence: 0.into(),
             first_lsn: self.first_lsn.into(),
             durable: 0.into(),
@@ -192,21 +192,21 @@ impl Filling {
         let block_bytes = (end - self.base) as u32;
         let closed = Closed {
             buffer: Some(self.buffer),
-            slot: self.place.slot,
-            offset: u64::from(self.place.offset) - self.base as u64,
+            slot: self.location.slot,
+            offset: u64::from(self.location.offset) - self.base as u64,
             bytes: end,
             records: self.records,
             first_lsn: self.first_lsn,
             upto,
             prefix: self.prefix,
             header,
-            seeds: self.place.seeds,
+            seeds: self.location.seeds,
         };
         (
             closed,
-            Place {
-                offset: self.place.offset + block_bytes,
-                ..self.place
+            BlockLocation {
+                offset: self.location.offset + block_bytes,
+                ..self.location
             },
         )
     }
@@ -215,7 +215,7 @@ impl Filling {
 impl Closed {
     /// Writes the headers into the buffer with the log's latest state, just before the write
     /// starts. Returns the block's `header_crc`.
-    pub(crate) fn sign(&mut self, facts: &Facts) -> u32 {
+    pub(crate) fn sign(&mut self, facts: &LogState) -> u32 {
         let mut base = 0;
         if let Some(mut prefix) = self.prefix {
             prefix.first_block = facts.sequence.into();

@@ -16,7 +16,7 @@ use crate::mutants::{Mutant, is_planted};
 
 /// The state of the log that takes effect when a block and all earlier blocks are durable.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Landing {
+pub(crate) struct DurableState {
     pub(crate) last_lsn: u64,
     /// The oldest segment needed, as of this block.
     pub(crate) live: u64,
@@ -35,7 +35,7 @@ enum WriteState {
 
 #[derive(Debug)]
 struct Block {
-    landing: Landing,
+    landing: DurableState,
     begun_ns: u64,
     state: WriteState,
 }
@@ -87,7 +87,7 @@ impl Flight {
     }
 
     /// Records that the write of the next block has started.
-    pub(crate) fn begun(&mut self, landing: Landing, now_ns: u64) {
+    pub(crate) fn begun(&mut self, landing: DurableState, now_ns: u64) {
         self.blocks.push_back(Block {
             landing,
             begun_ns: now_ns,
@@ -156,7 +156,7 @@ impl Flight {
 
     /// Removes the first block from the queue if it is durable, and returns the state that it
     /// establishes.
-    pub(crate) fn next_landed(&mut self) -> Option<Landing> {
+    pub(crate) fn next_landed(&mut self) -> Option<DurableState> {
         let block = self
             .blocks
             .pop_front_if(|block| matches!(block.state, WriteState::Durable))?;

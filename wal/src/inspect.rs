@@ -15,7 +15,7 @@ use crate::device::{Action, DeviceError, Source};
 use crate::error::WalError;
 use crate::identity::Identity;
 use crate::limits::Options;
-use crate::marks::Marks;
+use crate::marks::Watermarks;
 use crate::recovery::{self, Opening, Recovered, ShownOnly};
 use crate::segment::{self, Read, SEGMENT_HEADER_BYTES};
 
@@ -226,12 +226,12 @@ fn shown(
     visit: &mut dyn FnMut(&Recovered<'_>),
 ) -> Result<Opening, InspectError> {
     let options = Options::new(identity);
-    let marks = Marks::default();
+    let watermarks = Watermarks::default();
     let recovery = recovery::recover(
         &mut source,
         &options,
         0,
-        &marks,
+        &watermarks,
         None,
         &mut ShownOnly(visit),
     )?;

@@ -50,7 +50,7 @@ struct MappedRange {
 /// A row of the registry of mappings. Rows are added but never moved or freed, so the signal
 /// handler can read them without a lock.
 struct Row {
-    places: [MappedRange; ROW],
+    entries: [MappedRange; ROW],
     next: OnceLock<Box<Self>>,
 }
 
@@ -69,7 +69,7 @@ static OWNERS: AtomicUsize = AtomicUsize::new(ANYBODY + 1);
 impl Row {
     const fn new() -> Self {
         Self {
-            places: [const {
+            entries: [const {
                 MappedRange {
                     start: AtomicUsize::new(0),
                     end: AtomicUsize::new(0),
@@ -83,9 +83,9 @@ impl Row {
     }
 }
 
-fn places() -> impl Iterator<Item = &'static MappedRange> {
+fn entries() -> impl Iterator<Item = &'static MappedRange> {
     let rows = std::iter::successors(Some(&REGISTER), |row| row.next.get().map(|next| &**next));
-    rows.flat_map(|row| &row.places)
+    rows.flat_map(|row| &row.entries)
 }
 
 impl MappedRange {
@@ -103,11 +103,11 @@ impl MappedRange {
         install();
         let end = start + bytes;
         let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-        for place in places() {
-            let (from, to) = (place.start.load(SeqCst), place.end.load(SeqCst));
+        for entry in entries() {
+            let (from, to) = (entry.start.load(SeqCst), entry.end.load(SeqCst));
             if from != 0 && from < end && start < to {
-                place.start.store(0, SeqCst);
-                free.push(place);
+                entry.start.store(0, SeqCst);
+                free.push(entry);
             }
         }
         if free.is_empty() {
@@ -118,21 +118,21 @@ impl MappedRange {
             // The static first row is either full or was never used. In the second case, use it
             // before allocating a row.
             let is_first = std::ptr::eq(last, &raw const REGISTER)
-                && last.places.iter().all(|place| place.end.load(SeqCst) == 0);
+                && last.entries.iter().all(|entry| entry.end.load(SeqCst) == 0);
             let row = if is_first {
                 last
             } else {
                 last.next.get_or_init(|| Box::new(Row::new()))
             };
-            free.extend(&row.places);
+            free.extend(&row.entries);
         }
-        let place = free.pop().expect("a row was added");
-        place.owner.store(owner, SeqCst);
-        place.is_written.store(is_written, SeqCst);
-        place.has_lost.store(false, SeqCst);
-        place.end.store(end, SeqCst);
-        place.start.store(start, SeqCst);
-        place
+        let entry = free.pop().expect("a row was added");
+        entry.owner.store(owner, SeqCst);
+        entry.is_written.store(is_written, SeqCst);
+        entry.has_lost.store(false, SeqCst);
+        entry.end.store(end, SeqCst);
+        entry.start.store(start, SeqCst);
+        entry
     }
 
     fn leave(&'static self, start: usize) {
@@ -155,13 +155,13 @@ pub struct Mapping {
     /// consists of full chunks.
     bytes: usize,
     encrypted: Option<Arc<Decryptor>>,
-    place: &'static MappedRange,
+    entry: &'static MappedRange,
 }
 
 impl std::fmt::Debug for Mapping {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mapping")
-            .field("has_lost", &self.place.has_lost)
+            .field("has_lost", &self.entry.has_lost)
             .finish_non_exhaustive()
     }
 }
@@ -231,7 +231,7 @@ impl Drop for Mapping {
         if self.encrypted.is_some() {
             decrypted::forget(&self.map);
         }
-        self.place.leave(self.map.as_ptr() as usize);
+        self.entry.leave(self.map.as_ptr() as usize);
     }
 }
 
@@ -269,12 +269,12 @@ impl Watch {
         if lost == self.seen {
             return false;
         }
-        let is_ours = |place: &MappedRange| {
-            place.start.load(SeqCst) != 0
-                && place.owner.load(SeqCst) == self.owner
-                && place.has_lost.load(SeqCst)
+        let is_ours = |entry: &MappedRange| {
+            entry.start.load(SeqCst) != 0
+                && entry.owner.load(SeqCst) == self.owner
+                && entry.has_lost.load(SeqCst)
         };
-        if LOST_OF_ANYBODY.load(SeqCst) != self.before || places().any(is_ours) {
+        if LOST_OF_ANYBODY.load(SeqCst) != self.before || entries().any(is_ours) {
             return true;
         }
         self.seen = lost;
@@ -314,12 +314,12 @@ fn register(
 ) -> Mapping {
     // No watch has the id `usize::MAX`, so nobody is notified.
     let owner = owner.unwrap_or(usize::MAX);
-    let place = MappedRange::enter(map.as_ptr() as usize, map.len(), owner, false);
+    let entry = MappedRange::enter(map.as_ptr() as usize, map.len(), owner, false);
     Mapping {
         map,
         bytes,
         encrypted,
-        place,
+        entry,
     }
 }
 
@@ -366,15 +366,15 @@ fn install() {
 /// mappings. The signal handler calls it, so it allocates nothing and takes no lock except that of
 /// [`decrypted`].
 fn provide(address: usize) -> bool {
-    let place = || places().find(|place| place.holds(address));
-    decrypted::bring(address).is_some() || place().is_some_and(|place| put_memory(place, address))
+    let entry = || entries().find(|entry| entry.holds(address));
+    decrypted::bring(address).is_some() || entry().is_some_and(|entry| put_memory(entry, address))
 }
 
 /// Replaces a faulting page of this mapping by a page of memory. Returns whether that succeeded.
-fn put_memory(place: &MappedRange, address: usize) -> bool {
+fn put_memory(entry: &MappedRange, address: usize) -> bool {
     let bytes = PAGE_BYTES.load(SeqCst);
     let page = (address - address % bytes) as *mut c_void;
-    let is_written = place.is_written.load(SeqCst);
+    let is_written = entry.is_written.load(SeqCst);
     let protection = if is_written {
         libc::PROT_READ | libc::PROT_WRITE
     } else {
@@ -405,8 +405,8 @@ fn put_memory(place: &MappedRange, address: usize) -> bool {
     let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // The flag is set before the page is replaced, so that any thread that reads the zeros also
     // sees the flag.
-    place.has_lost.store(true, SeqCst);
-    if place.owner.load(SeqCst) == ANYBODY {
+    entry.has_lost.store(true, SeqCst);
+    if entry.owner.load(SeqCst) == ANYBODY {
         LOST_OF_ANYBODY.fetch_add(1, SeqCst);
     }
     LOST.fetch_add(1, SeqCst);

@@ -14,7 +14,8 @@
 mod layout;
 
 use self::layout::{
-    GROUPS_AT, LOG_AT, MAGIC, MARK_BYTES, PEERS_AT, WireGroup, WireLog, WirePeer, checked, signed,
+    GROUPS_AT, LOG_AT, MAGIC, PEERS_AT, WATERMARK_BYTES, WireGroup, WireLog, WirePeer, checked,
+    signed,
 };
 use crate::block::tally::Tally;
 
@@ -60,7 +61,7 @@ pub trait MarkStore: Send {
 
 /// The watermark that records how far a log was durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogMark {
+pub(crate) struct LogWatermark {
     pub(crate) birth: u64,
     pub(crate) incarnation: u32,
     /// The sequence number of the last durable block.
@@ -150,7 +151,7 @@ pub enum Trust {
 
 /// The watermarks of one log.
 #[derive(Default)]
-pub(crate) struct Marks {
+pub(crate) struct Watermarks {
     store: Option<Box<dyn MarkStore>>,
     /// The content of the watermark file when the log was opened.
     found: Vec<u8>,
@@ -167,7 +168,7 @@ pub(crate) struct Marks {
     written_back_at: u64,
 }
 
-impl std::fmt::Debug for Marks {
+impl std::fmt::Debug for Watermarks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Marks")
             .field("is_kept", &self.store.is_some())
@@ -176,31 +177,37 @@ impl std::fmt::Debug for Marks {
     }
 }
 
-impl Marks {
+impl Watermarks {
     pub(crate) fn open(store: Option<Box<dyn MarkStore>>) -> Self {
-        let mut marks = Self {
+        let mut watermarks = Self {
             store,
             ..Self::default()
         };
-        if let Some(store) = &mut marks.store {
-            marks.epoch = store.epoch();
+        if let Some(store) = &mut watermarks.store {
+            watermarks.epoch = store.epoch();
             let found = store.load();
             if found.get(..8) == Some(&MAGIC) {
-                marks.found = found;
+                watermarks.found = found;
             }
         }
-        marks
+        watermarks
     }
 
     /// Returns the newest valid log watermark in the file. It may belong to another log than the
     /// one in the folder.
-    pub(crate) fn log(&self) -> Option<LogMark> {
-        let at = |nth: usize| checked::<WireLog>(&self.found, LOG_AT + nth * MARK_BYTES);
+    pub(crate) fn log(&self) -> Option<LogWatermark> {
+        let at = |nth: usize| checked::<WireLog>(&self.found, LOG_AT + nth * WATERMARK_BYTES);
         let newest = [at(0), at(1)]
             .into_iter()
             .flatten()
-            .max_by_key(|mark| (mark.incarnation.get(), mark.block.get(), mark.settled))?;
-        Some(LogMark {
+            .max_by_key(|watermark| {
+                (
+                    watermark.incarnation.get(),
+                    watermark.block.get(),
+                    watermark.settled,
+                )
+            })?;
+        Some(LogWatermark {
             birth: newest.birth.get(),
             incarnation: newest.incarnation.get(),
             block: newest.block.get(),
@@ -227,8 +234,8 @@ impl Marks {
 
     /// Returns whether the watermark covers all acknowledgements. That is certain if the machine
     /// has not restarted since and the watermarks are not a copy.
-    pub(crate) fn saw_all(&self, mark: &LogMark) -> bool {
-        mark.epoch == self.epoch && self.epoch != 0 && self.is_original()
+    pub(crate) fn saw_all(&self, watermark: &LogWatermark) -> bool {
+        watermark.epoch == self.epoch && self.epoch != 0 && self.is_original()
     }
 
     /// Returns whether the watermarks are the original file and not a copy.
@@ -241,7 +248,8 @@ impl Marks {
     pub(crate) fn begin(&mut self, birth: u64, incarnation: u32, is_settled: bool) {
         (self.birth, self.incarnation) = (birth, incarnation);
         self.is_settled = is_settled;
-        self.was_settled = (self.log()).is_some_and(|mark| mark.birth == birth && mark.was_settled);
+        self.was_settled =
+            (self.log()).is_some_and(|watermark| watermark.birth == birth && watermark.was_settled);
         if let Some(store) = &mut self.store {
             if store.reserve(GROUPS_AT.max(self.found.len())) {
                 store.store(0, &MAGIC);
@@ -270,7 +278,7 @@ impl Marks {
             reserved: [0; 11],
         };
         store.store(
-            LOG_AT + self.turn * MARK_BYTES,
+            LOG_AT + self.turn * WATERMARK_BYTES,
             &signed(zerocopy::transmute!(wire)),
         );
         self.turn ^= 1;
@@ -279,7 +287,7 @@ impl Marks {
 
     /// Reserves space for the watermarks of this many groups.
     pub(crate) fn reserve_groups(&mut self, groups: usize) {
-        let bytes = GROUPS_AT + groups * MARK_BYTES;
+        let bytes = GROUPS_AT + groups * WATERMARK_BYTES;
         let has_room = |store: &mut Box<dyn MarkStore>| store.reserve(bytes);
         self.groups = match self.store.as_mut().is_some_and(has_room) {
             true => groups,
@@ -287,10 +295,10 @@ impl Marks {
         };
     }
 
-    /// Returns the group watermark that was found at index `place`, if it belongs to this group and
+    /// Returns the group watermark that was found at index `index`, if it belongs to this group and
     /// this log.
-    pub(crate) fn group(&self, place: usize, group: u64) -> Option<GroupMark> {
-        let wire: WireGroup = checked(&self.found, GROUPS_AT + place * MARK_BYTES)?;
+    pub(crate) fn group(&self, index: usize, group: u64) -> Option<GroupMark> {
+        let wire: WireGroup = checked(&self.found, GROUPS_AT + index * WATERMARK_BYTES)?;
         let is_it = wire.group.get() == group && wire.birth.get() == self.birth;
         is_it.then(|| GroupMark {
             group,
@@ -307,23 +315,23 @@ impl Marks {
     }
 
     #[inline]
-    pub(crate) fn put_group(&mut self, place: usize, mark: &GroupMark) {
-        let Some(store) = self.store.as_mut().filter(|_| place < self.groups) else {
+    pub(crate) fn put_group(&mut self, index: usize, watermark: &GroupMark) {
+        let Some(store) = self.store.as_mut().filter(|_| index < self.groups) else {
             return;
         };
         let wire = WireGroup {
             crc: 0.into(),
-            vote: mark.vote.into(),
-            group: mark.group.into(),
-            term: mark.term.into(),
-            last_term: mark.last_term.into(),
-            last_index: mark.last_index.into(),
-            base: mark.base.into(),
-            loss: (mark.loss as u64).into(),
+            vote: watermark.vote.into(),
+            group: watermark.group.into(),
+            term: watermark.term.into(),
+            last_term: watermark.last_term.into(),
+            last_index: watermark.last_index.into(),
+            base: watermark.base.into(),
+            loss: (watermark.loss as u64).into(),
             birth: self.birth.into(),
         };
         store.store(
-            GROUPS_AT + place * MARK_BYTES,
+            GROUPS_AT + index * WATERMARK_BYTES,
             &signed(zerocopy::transmute!(wire)),
         );
         self.is_dirty = true;
@@ -331,8 +339,8 @@ impl Marks {
 
     /// Returns the other nodes' reports that were found when the log was opened.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
-        (0..PEER_MARKS_MAX).filter_map(|place| {
-            let wire: WirePeer = checked(&self.found, PEERS_AT + place * MARK_BYTES)?;
+        (0..PEER_MARKS_MAX).filter_map(|index| {
+            let wire: WirePeer = checked(&self.found, PEERS_AT + index * WATERMARK_BYTES)?;
             Some(PeerMark {
                 node: wire.node.get(),
                 birth: wire.birth.get(),
@@ -341,20 +349,20 @@ impl Marks {
         })
     }
 
-    pub(crate) fn put_peer(&mut self, place: usize, mark: &PeerMark) {
-        let Some(store) = self.store.as_mut().filter(|_| place < PEER_MARKS_MAX) else {
+    pub(crate) fn put_peer(&mut self, index: usize, watermark: &PeerMark) {
+        let Some(store) = self.store.as_mut().filter(|_| index < PEER_MARKS_MAX) else {
             return;
         };
         let wire = WirePeer {
             crc: 0.into(),
             reserved: [0; 4],
-            node: mark.node.into(),
-            birth: mark.birth.into(),
-            lsn: mark.lsn.into(),
+            node: watermark.node.into(),
+            birth: watermark.birth.into(),
+            lsn: watermark.lsn.into(),
             reserved_too: [0; 32],
         };
         store.store(
-            PEERS_AT + place * MARK_BYTES,
+            PEERS_AT + index * WATERMARK_BYTES,
             &signed(zerocopy::transmute!(wire)),
         );
         self.is_dirty = true;

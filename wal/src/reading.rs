@@ -24,7 +24,7 @@ const GAP_BYTES_MAX: u32 = 64 << 10;
 const READ_BIT: u64 = 1 << 63;
 
 /// The parts of the log's state that a read needs.
-pub(crate) struct Sight<'a> {
+pub(crate) struct LogView<'a> {
     pub(crate) index: &'a Index,
     pub(crate) space: &'a Space,
     pub(crate) life: &'a Life,
@@ -49,15 +49,15 @@ struct Active {
     upto: u64,
 }
 
-type Answer = (u64, Result<Vec<OwnedRecord>, ReadError>);
+type ReadResult = (u64, Result<Vec<OwnedRecord>, ReadError>);
 
 /// The read requests of a log: queued, in flight and completed.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadQueue {
     pub(crate) buffers: Vec<Buffer>,
     waiting: VecDeque<Request>,
     active: Vec<Active>,
-    answers: VecDeque<Answer>,
+    answers: VecDeque<ReadResult>,
     queued_max: usize,
     next_key: u64,
 }
@@ -74,7 +74,7 @@ enum ReadStep {
     End(Option<ReadError>),
 }
 
-impl Reading {
+impl ReadQueue {
     pub(crate) fn new(buffers: Vec<Buffer>, queued_max: usize) -> Self {
         Self {
             buffers,
@@ -117,12 +117,12 @@ impl Reading {
         Ok(())
     }
 
-    pub(crate) fn next_answer(&mut self) -> Option<Answer> {
+    pub(crate) fn next_answer(&mut self) -> Option<ReadResult> {
         self.answers.pop_front()
     }
 
     /// Starts reads for queued requests as long as buffers are free.
-    pub(crate) fn begin(&mut self, sight: &Sight<'_>, device: &mut impl Device, now_ns: u64) {
+    pub(crate) fn begin(&mut self, sight: &LogView<'_>, device: &mut impl Device, now_ns: u64) {
         while !self.buffers.is_empty() {
             let Some(request) = self.waiting.pop_front() else {
                 return;
@@ -175,7 +175,7 @@ impl Reading {
     /// read, returns its segment.
     pub(crate) fn have_read(
         &mut self,
-        sight: &Sight<'_>,
+        sight: &LogView<'_>,
         operation: Operation,
         result: Result<(), DeviceError>,
         cipher: &mut LogCipher,
@@ -194,8 +194,8 @@ impl Reading {
             .and_then(|()| gather(sight, &mut request, upto, &operation, cipher));
         self.buffers.push(operation.buffer);
         let stumbled = outcome.is_err().then(|| {
-            let place = sight.index.group(request.group)?.position(request.next)?;
-            Some(sight.space.segment(place.segment)?.sequence)
+            let position = sight.index.group(request.group)?.position(request.next)?;
+            Some(sight.space.segment(position.segment)?.sequence)
         });
         match outcome {
             Ok(()) if request.next <= request.last && request.bytes_left > 0 => {
@@ -209,7 +209,7 @@ impl Reading {
 }
 
 /// Returns whether the record at this position is durable.
-fn is_durable(sight: &Sight<'_>, position: Position) -> bool {
+fn is_durable(sight: &LogView<'_>, position: Position) -> bool {
     let Some(segment) = sight.space.segment(position.segment) else {
         return false;
     };
@@ -217,7 +217,7 @@ fn is_durable(sight: &Sight<'_>, position: Position) -> bool {
 }
 
 /// Finds the next range of the disk to read for the request.
-fn step(sight: &Sight<'_>, request: &Request, room: usize) -> ReadStep {
+fn step(sight: &LogView<'_>, request: &Request, room: usize) -> ReadStep {
     let damaged = ReadError::Damaged {
         group: request.group,
         index: request.next,
@@ -273,7 +273,7 @@ fn step(sight: &Sight<'_>, request: &Request, room: usize) -> ReadStep {
 
 /// Verifies the entries up to `upto` in the read buffer and adds them to the request's result.
 fn gather(
-    sight: &Sight<'_>,
+    sight: &LogView<'_>,
     request: &mut Request,
     upto: u64,
     operation: &Operation,

@@ -31,11 +31,11 @@ use crate::cipher::log::{LogCipher, LogKeys};
 use crate::damage::{Damage, DamageKind};
 use crate::device::Source;
 use crate::error::WalError;
-use crate::filling::Place;
+use crate::filling::BlockLocation;
 use crate::identity::Life;
 use crate::index::Index;
 use crate::limits::Options;
-use crate::marks::{Marks, Trust};
+use crate::marks::{Trust, Watermarks};
 use crate::mutants::{Mutant, is_planted};
 use crate::record::Record;
 use crate::recovery::walk::Walk;
@@ -164,7 +164,7 @@ pub(crate) struct Recovery {
     pub(crate) index: Index,
     pub(crate) space: Space,
     /// The location of the next block.
-    pub(crate) tail: Place,
+    pub(crate) tail: BlockLocation,
     /// True if writing may continue at `tail`. It is false if damage of unknown extent follows
     /// there.
     pub(crate) tail_is_sound: bool,
@@ -181,17 +181,17 @@ pub(crate) fn recover<D: Source>(
     device: &mut D,
     options: &Options,
     now_ns: u64,
-    marks: &Marks,
+    watermarks: &Watermarks,
     keys: Option<LogKeys>,
     visit: &mut dyn Visit,
 ) -> Result<Recovery, WalError> {
-    let (slots, mark) = (device.slots_now()?, marks.log());
+    let (slots, watermark) = (device.slots_now()?, watermarks.log());
     let mut window = Window::new(device);
-    let survey = survey::survey(&mut window, &slots, options, mark.is_some())?;
-    let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, marks));
+    let survey = survey::survey(&mut window, &slots, options, watermark.is_some())?;
+    let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, watermarks));
     // If the watermarks belong to a different log, the records that it acknowledged are lost.
-    let is_exchanged = mark.is_some_and(|mark| mark.birth != life.birth);
-    let mark = mark.filter(|_| !is_exchanged);
+    let is_exchanged = watermark.is_some_and(|watermark| watermark.birth != life.birth);
+    let watermark = watermark.filter(|_| !is_exchanged);
     let mut walk = Walk {
         window,
         life,
@@ -199,7 +199,7 @@ pub(crate) fn recover<D: Source>(
         origins: survey.origins,
         index: Index::default(),
         opening: Opening {
-            is_new: survey.life.is_none() && mark.is_none(),
+            is_new: survey.life.is_none() && watermark.is_none(),
             ..Opening::default()
         },
         expected: 1,
@@ -209,8 +209,8 @@ pub(crate) fn recover<D: Source>(
         incarnation: 0,
         live: survey.live,
         dropped: Vec::new(),
-        mark,
-        has_seen_all: mark.is_some_and(|mark| marks.saw_all(&mark)),
+        watermark,
+        has_seen_all: watermark.is_some_and(|watermark| watermarks.saw_all(&watermark)),
         visit,
         cipher: LogCipher::new(keys, life),
         space: Space::new(VecDeque::new(), VecDeque::new(), 0, 0),
@@ -223,12 +223,12 @@ pub(crate) fn recover<D: Source>(
     }
     let (tail, tail_is_sound) = walk.run();
     walk.window.shortage.map_or(Ok(()), Err)?;
-    walk.doubt_earlier_marks();
+    walk.distrust_old_watermarks();
     if is_exchanged {
         walk.visit.lost(Lost::End);
     }
     walk.judge_missing_files(survey.missing.len());
-    walk.finish(marks);
+    walk.finish(watermarks);
     let free = walk.free_with(survey.free);
     let used = std::mem::take(&mut walk.space.used);
     walk.opening.segments = used.len() as u64;
@@ -250,27 +250,29 @@ pub(crate) fn recover<D: Source>(
 
 /// Returns the identity and creation time for a log without segments. A log that lost all its
 /// segments keeps the creation time in its watermarks, so that it is not mistaken for a new log.
-fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
-    let mark = marks.log();
+fn new_life(options: &Options, now_ns: u64, watermarks: &Watermarks) -> Life {
+    let watermark = watermarks.log();
     Life {
         identity: options.identity,
-        birth: mark.map_or_else(|| marks.birth(now_ns), |mark| mark.birth),
+        birth: watermark.map_or_else(|| watermarks.birth(now_ns), |watermark| watermark.birth),
     }
 }
 
 impl<D: Source> Walk<'_, D> {
     /// Distrusts watermarks that are older than the newest incarnation, because a version that
     /// keeps no watermarks may have continued the log.
-    fn doubt_earlier_marks(&mut self) {
+    fn distrust_old_watermarks(&mut self) {
         let newest = self.origins.newest();
-        self.has_seen_all &= self.mark.is_some_and(|mark| mark.incarnation >= newest);
+        self.has_seen_all &= self
+            .watermark
+            .is_some_and(|watermark| watermark.incarnation >= newest);
     }
 
     /// Waits for outstanding reads and completes the report.
-    fn finish(&mut self, marks: &Marks) {
+    fn finish(&mut self, watermarks: &Watermarks) {
         self.window.finish();
         self.opening.is_marked = self.has_seen_all;
-        self.opening.trust = self.trust(marks);
+        self.opening.trust = self.trust(watermarks);
         self.opening.incarnation = self.next_incarnation();
         self.opening.bytes_read = self.window.bytes_read;
     }
@@ -278,17 +280,17 @@ impl<D: Source> Walk<'_, D> {
     /// Returns an incarnation number that is higher than all numbers in the log and in its
     /// watermarks.
     fn next_incarnation(&self) -> u32 {
-        let marked = self.mark.map_or(0, |mark| mark.incarnation);
+        let marked = self.watermark.map_or(0, |watermark| watermark.incarnation);
         self.origins.newest().max(marked) + 1
     }
 
     /// Returns how certain it is that the log still holds all acknowledged records.
-    fn trust(&self, marks: &Marks) -> Trust {
-        match self.mark {
+    fn trust(&self, watermarks: &Watermarks) -> Trust {
+        match self.watermark {
             _ if self.opening.is_new => Trust::New,
             Some(_) if is_planted(Mutant::CopyTrusted) => Trust::Proven,
-            Some(mark) if self.has_seen_all && mark.is_settled => Trust::Proven,
-            Some(_) if !marks.is_original() => Trust::Copied,
+            Some(watermark) if self.has_seen_all && watermark.is_settled => Trust::Proven,
+            Some(_) if !watermarks.is_original() => Trust::Copied,
             _ => Trust::Likely,
         }
     }

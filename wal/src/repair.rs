@@ -183,7 +183,7 @@ impl Repair {
         &mut self,
         mut operation: Operation,
         is_read: bool,
-        sight: &mut Sight<'_>,
+        sight: &mut LogView<'_>,
         cipher: &LogCipher,
     ) {
         let job = self.job.as_mut().expect("only what is worked on completes");
@@ -201,7 +201,7 @@ impl Repair {
         &mut self,
         operation: Operation,
         result: Result<(), DeviceError>,
-        sight: &mut Sight<'_>,
+        sight: &mut LogView<'_>,
     ) -> Result<(), DeviceError> {
         self.repaired += u64::from(result.is_ok());
         self.end(operation, result.is_ok(), sight);
@@ -211,7 +211,7 @@ impl Repair {
         }
     }
 
-    fn end(&mut self, operation: Operation, is_whole: bool, sight: &mut Sight<'_>) {
+    fn end(&mut self, operation: Operation, is_whole: bool, sight: &mut LogView<'_>) {
         let job = self.job.take().expect("one is worked on");
         if !job.is_large {
             sight.buffers.push(operation.buffer);
@@ -222,7 +222,7 @@ impl Repair {
 }
 
 /// The parts of the log's state that a repair needs.
-pub(crate) struct Sight<'a> {
+pub(crate) struct LogView<'a> {
     pub(crate) index: &'a Index,
     pub(crate) space: &'a mut Space,
     pub(crate) life: &'a Life,
@@ -235,7 +235,7 @@ enum Patched {
 }
 
 /// Encodes the records into the block in memory. Returns `None` if the block is still not intact.
-fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> Option<Patched> {
+fn patch(job: &Job, bytes: &mut [u8], sight: &LogView<'_>, cipher: &LogCipher) -> Option<Patched> {
     let corrupt = &job.corrupt;
     let header = block::decode_header(bytes, sight.life, corrupt.offset as u32, usize::MAX)?;
     if header.segment.get() != corrupt.segment || header.block_bytes() as u64 != corrupt.bytes {
@@ -248,18 +248,18 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> 
     // All records of a block were written during one opening, so they share one key.
     let key = cipher.written(corrupt.segment, (corrupt.offset + corrupt.bytes - 1) as u32);
     let overhead = key.as_ref().map_or(0, |_| OVERHEAD_BYTES);
-    let mut places = Vec::with_capacity(job.records.len());
+    let mut offsets = Vec::with_capacity(job.records.len());
     for record in &job.records {
-        let offset = place(record, overhead, &header, bytes.len(), sight.index)?;
+        let offset = indexed_offset(record, overhead, &header, bytes.len(), sight.index)?;
         let from = (offset - header.offset.get()) as usize;
         let known = record::decode(&bytes[from..], seeds, offset).map(|found| found.flags());
-        places.push((record, offset, from, known));
+        offsets.push((record, offset, from, known));
     }
     // The flags of records with lost headers are unknown. Only the first of them is assumed to have
     // a flag, and each value is tried.
-    let nameless = places.iter().position(|(.., known)| known.is_none());
+    let nameless = offsets.iter().position(|(.., known)| known.is_none());
     for first in [0, FLAG_SUPERSEDES, FLAG_RESTART] {
-        for (nth, &(record, offset, from, known)) in places.iter().enumerate() {
+        for (nth, &(record, offset, from, known)) in offsets.iter().enumerate() {
             let guess = if nameless == Some(nth) { first } else { 0 };
             let flags = known.unwrap_or(guess);
             let (record, into) = (record.lent(), &mut bytes[from..]);
@@ -280,7 +280,7 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &Sight<'_>, cipher: &LogCipher) -> 
 
 /// Returns the record's offset according to the index, if the record lies in this block and has the
 /// indexed length.
-fn place(
+fn indexed_offset(
     record: &OwnedRecord,
     overhead: usize,
     header: &BlockHeader,

@@ -106,9 +106,9 @@ impl Scrub {
         let bucket = self.bucket.get_or_insert(empty);
         bucket.set_capacity(2 * piece);
         let allowance = bucket.available(now_ns);
-        let place = self.place(space, durable_end);
-        let bytes = place.map_or(0, |(_, end)| (end - self.offset).min(piece));
-        let Some((slot, _)) = place.filter(|_| i128::from(bytes) <= allowance) else {
+        let next_range = self.next_range(space, durable_end);
+        let bytes = next_range.map_or(0, |(_, end)| (end - self.offset).min(piece));
+        let Some((slot, _)) = next_range.filter(|_| i128::from(bytes) <= allowance) else {
             self.buffer = Some(buffer);
             return;
         };
@@ -137,7 +137,7 @@ impl Scrub {
 
     /// Returns the file to read and the offset at which its durable blocks end. Moves to the next
     /// segment when the current one is finished, and returns `None` at the end of a pass.
-    fn place(&mut self, space: &Space, durable_end: (u64, u32)) -> Option<(u32, u64)> {
+    fn next_range(&mut self, space: &Space, durable_end: (u64, u32)) -> Option<(u32, u64)> {
         let is_there =
             |segment: &&Segment| segment.slot != NO_SLOT && segment.sequence <= durable_end.0;
         for segment in space.used.iter().filter(is_there) {

@@ -18,17 +18,17 @@ use crate::cipher::log::LogCipher;
 use crate::damage::Damage;
 use crate::device::{ALIGNMENT, Completion, Device, DeviceError, Operation};
 use crate::error::{AppendError, Failure, ReadError, WalError};
-use crate::filling::{Closed, Facts, Filling, Place};
-use crate::flight::{Flight, Landing, Written};
+use crate::filling::{BlockLocation, Closed, Filling, LogState};
+use crate::flight::{DurableState, Flight, Written};
 use crate::identity::Life;
 use crate::index::{Fit, Index, Position};
 use crate::limits::{
     HEAD_BYTES_MAX, LATENCY_SAMPLES_MAX, META_BYTES_MAX, Options, RECORD_PAYLOAD_MAX,
     RELOCATIONS_PER_SUBMIT_MAX, SEGMENT_BYTES_MAX, SEGMENTS_MIN, record_block_bytes,
 };
-use crate::marks::{GroupMark, Marks, PeerMark, Trust};
+use crate::marks::{GroupMark, PeerMark, Trust, Watermarks};
 use crate::mutants::{Mutant, is_planted};
-use crate::reading::Reading;
+use crate::reading::ReadQueue;
 use crate::record::{self, FLAG_RESTART, FLAG_SUPERSEDES, Kind, OwnedRecord, Record};
 use crate::recovery::{self, Opening, Recovered, Recovery, ShownOnly, Visit};
 use crate::repair::{self, CorruptBlock, REPAIR_TOKEN, Repair};
@@ -49,13 +49,13 @@ pub struct Wal<D: Device> {
     pub(crate) life: Life,
     pub(crate) index: Index,
     pub(crate) space: Space,
-    pub(crate) reading: Reading,
+    pub(crate) reading: ReadQueue,
     pub(crate) scrub: Scrub,
     repair: Repair,
     cipher: LogCipher,
     incarnation: u32,
     origin: u64,
-    place: Place,
+    next_location: BlockLocation,
     filling: Option<Filling>,
     ready: VecDeque<Closed>,
     flight: Flight,
@@ -81,7 +81,7 @@ pub struct Wal<D: Device> {
     latencies: Vec<u64>,
     completions: Vec<Completion>,
     relocating: Vec<u32>,
-    marks: Marks,
+    watermarks: Watermarks,
     /// The counts, by kind, of all durable records.
     durable_tally: Tally,
     pub(crate) stats: Stats,
@@ -137,13 +137,13 @@ impl<D: Device> Wal<D> {
         visit: &mut dyn Visit,
     ) -> Result<(Self, Opening), WalError> {
         check_sizes(device.segment_bytes(), &options)?;
-        let marks = Marks::open(device.marks());
+        let watermarks = Watermarks::open(device.marks());
         let keys = device.keys();
-        let recovered = recovery::recover(&mut device, &options, now_ns, &marks, keys, visit)?;
+        let recovered = recovery::recover(&mut device, &options, now_ns, &watermarks, keys, visit)?;
         if recovered.cipher.lacks_key {
             return Err(WalError::KEY_MISSING);
         }
-        Self::continue_from(recovered, device, options, marks, now_ns)
+        Self::continue_from(recovered, device, options, watermarks, now_ns)
     }
 
     /// Builds the log from the recovered state, so that appends continue after the last recovered
@@ -152,11 +152,11 @@ impl<D: Device> Wal<D> {
         recovered: Recovery,
         mut device: D,
         options: Options,
-        mut marks: Marks,
+        mut watermarks: Watermarks,
         now_ns: u64,
     ) -> Result<(Self, Opening), WalError> {
         let is_settled = recovered.opening.trust == Trust::Proven;
-        marks.begin(recovered.life.birth, recovered.incarnation, is_settled);
+        watermarks.begin(recovered.life.birth, recovered.incarnation, is_settled);
         let scrubbers = usize::from(options.scrub_bytes_per_second > 0);
         let mut buffers = device.allocate(
             options.blocks.max(2) + options.reads_in_flight_max + scrubbers,
@@ -166,7 +166,7 @@ impl<D: Device> Wal<D> {
         let scrubs = reads.split_off(reads.len() - scrubbers).pop();
         let tail = recovered.tail;
         let mut wal = Self {
-            reading: Reading::new(reads, options.reads_queued_max),
+            reading: ReadQueue::new(reads, options.reads_queued_max),
             scrub: Scrub::new(scrubs, options.scrub_bytes_per_second),
             repair: Repair::default(),
             cipher: recovered.cipher,
@@ -175,7 +175,7 @@ impl<D: Device> Wal<D> {
             space: recovered.space,
             incarnation: recovered.incarnation,
             origin: recovered.next_block,
-            place: tail,
+            next_location: tail,
             filling: None,
             ready: VecDeque::with_capacity(options.blocks),
             flight: Flight::new(recovered.next_block + 1, options.blocks * 2),
@@ -195,7 +195,7 @@ impl<D: Device> Wal<D> {
             latencies: Vec::with_capacity(LATENCY_SAMPLES_MAX),
             completions: Vec::with_capacity(64),
             relocating: Vec::new(),
-            marks,
+            watermarks,
             durable_tally: recovered.tally,
             stats: Stats {
                 device: device.traits(),
@@ -205,9 +205,10 @@ impl<D: Device> Wal<D> {
             options,
         };
         wal.resume(recovered.tail_is_sound)?;
-        wal.cipher.begin(wal.place.segment, wal.place.offset);
-        (wal.marks).put_log(wal.durable_block, wal.next_lsn, wal.tally);
-        wal.marks.settle();
+        wal.cipher
+            .begin(wal.next_location.segment, wal.next_location.offset);
+        (wal.watermarks).put_log(wal.durable_block, wal.next_lsn, wal.tally);
+        wal.watermarks.settle();
         Ok((wal, recovered.opening))
     }
 
@@ -231,27 +232,29 @@ impl<D: Device> Wal<D> {
         for segment in self.space.used.iter().filter(|used| used.slot != NO_SLOT) {
             self.device.sync_now(segment.slot)?;
         }
-        let room = self.device.segment_bytes() - u64::from(self.place.offset);
+        let room = self.device.segment_bytes() - u64::from(self.next_location.offset);
         let fits = tail_is_sound
             && !self.space.used.is_empty()
-            && self.place.slot != NO_SLOT
+            && self.next_location.slot != NO_SLOT
             && room >= ALIGNMENT as u64;
         let buffer = self
             .free
             .pop()
             .expect("the options ask for at least two blocks");
         let filling = if fits {
-            self.place.seeds = self.life.seeds(self.place.segment, self.incarnation);
+            self.next_location.seeds = self
+                .life
+                .seeds(self.next_location.segment, self.incarnation);
             let tail = self
                 .space
                 .used
                 .back_mut()
                 .expect("there is a tail to resume");
             tail.incarnations
-                .push((self.place.offset, self.incarnation));
+                .push((self.next_location.offset, self.incarnation));
             Filling::new(
                 buffer,
-                self.place,
+                self.next_location,
                 None,
                 room as usize,
                 self.next_lsn,
@@ -259,15 +262,15 @@ impl<D: Device> Wal<D> {
             )
         } else {
             let previous_end = if tail_is_sound {
-                self.place.offset
+                self.next_location.offset
             } else {
                 self.device.segment_bytes() as u32
             };
             let slot = self.slot_to_open()?;
             self.begin_segment(buffer, slot, previous_end)
         };
-        let (mut closed, place) = filling.close(self.tally);
-        self.place = place;
+        let (mut closed, next_location) = filling.close(self.tally);
+        self.next_location = next_location;
         let facts = self.facts();
         let crc = closed.sign(&facts);
         let buffer = closed.take_buffer();
@@ -278,7 +281,7 @@ impl<D: Device> Wal<D> {
         self.durable_block = self.next_block;
         self.next_block += 1;
         self.confirmed_live = facts.live;
-        self.durable_end = (self.place.segment, self.place.offset);
+        self.durable_end = (self.next_location.segment, self.next_location.offset);
         Ok(())
     }
 
@@ -295,8 +298,8 @@ impl<D: Device> Wal<D> {
         self.space.take_free(true).ok_or(DeviceError::Full)
     }
 
-    fn facts(&self) -> Facts {
-        Facts {
+    fn facts(&self) -> LogState {
+        LogState {
             birth: self.life.birth,
             incarnation: self.incarnation,
             origin: self.origin,
@@ -310,11 +313,11 @@ impl<D: Device> Wal<D> {
     /// Starts the next segment in the file of `slot`. Returns its first block, which is written
     /// together with the segment header.
     fn begin_segment(&mut self, buffer: Buffer, slot: u32, previous_end: u32) -> Filling {
-        let sequence = self.place.segment + 1;
+        let sequence = self.next_location.segment + 1;
         let segment_bytes = self.device.segment_bytes();
         let identity = self.life.identity;
         if let Some(before) = self.space.used.back_mut() {
-            before.end = self.place.offset;
+            before.end = self.next_location.offset;
         }
         let mut segment = Segment::new(sequence, slot);
         segment.incarnations.push((0, self.incarnation));
@@ -342,7 +345,7 @@ impl<D: Device> Wal<D> {
             created_ns: self.now_ns.into(),
         };
         let seeds = self.life.seeds(sequence, self.incarnation);
-        self.place = Place {
+        self.next_location = BlockLocation {
             slot,
             segment: sequence,
             offset: SEGMENT_HEADER_BYTES as u32,
@@ -350,7 +353,7 @@ impl<D: Device> Wal<D> {
         };
         Filling::new(
             buffer,
-            self.place,
+            self.next_location,
             Some(prefix),
             self.room(),
             self.next_lsn,
@@ -361,7 +364,7 @@ impl<D: Device> Wal<D> {
     /// Returns the bytes left for blocks in the current segment. The last 4 KiB are reserved for an
     /// empty block.
     fn room(&self) -> usize {
-        (self.device.segment_bytes() - u64::from(self.place.offset))
+        (self.device.segment_bytes() - u64::from(self.next_location.offset))
             .saturating_sub(ALIGNMENT as u64) as usize
     }
 
@@ -494,14 +497,19 @@ impl<D: Device> Wal<D> {
                 return Err(AppendError::Busy);
             };
             let slot = self.space.take_free(true).expect("more than one is free");
-            self.filling = Some(self.begin_segment(buffer, slot, self.place.offset));
+            self.filling = Some(self.begin_segment(buffer, slot, self.next_location.offset));
             self.close_filling();
         }
         let memory = needed.max(self.options.block_bytes_max + ALIGNMENT);
         let buffer = Buffer::row(1, memory).pop().expect("one was asked for");
         let (room, lsn) = (self.room(), self.next_lsn);
         self.filling = Some(Filling::new(
-            buffer, self.place, None, room, lsn, self.tally,
+            buffer,
+            self.next_location,
+            None,
+            room,
+            lsn,
+            self.tally,
         ));
         Ok(())
     }
@@ -620,7 +628,7 @@ impl<D: Device> Wal<D> {
         if needed <= room {
             self.filling = Some(Filling::new(
                 buffer,
-                self.place,
+                self.next_location,
                 None,
                 room,
                 self.next_lsn,
@@ -633,7 +641,7 @@ impl<D: Device> Wal<D> {
             return Err(self.refuse());
         };
         self.starved = false;
-        self.filling = Some(self.begin_segment(buffer, slot, self.place.offset));
+        self.filling = Some(self.begin_segment(buffer, slot, self.next_location.offset));
         Ok(())
     }
 
@@ -653,8 +661,8 @@ impl<D: Device> Wal<D> {
         let Some(filling) = self.filling.take() else {
             return;
         };
-        let (closed, place) = filling.close(self.tally);
-        self.place = place;
+        let (closed, next_location) = filling.close(self.tally);
+        self.next_location = next_location;
         self.ready.push_back(closed);
     }
 
@@ -688,7 +696,7 @@ impl<D: Device> Wal<D> {
         self.scrub
             .begin(&self.space, self.durable_end, &mut self.device, now_ns);
         self.device.submit(now_ns);
-        self.marks.write_back(now_ns);
+        self.watermarks.write_back(now_ns);
         begun
     }
 
@@ -723,7 +731,7 @@ impl<D: Device> Wal<D> {
         }
         self.previous_crc = crc;
         self.next_block += 1;
-        let landing = Landing {
+        let landing = DurableState {
             last_lsn,
             live: facts.live,
             end,
@@ -750,12 +758,12 @@ impl<D: Device> Wal<D> {
         let Some(buffer) = self.free.pop() else {
             return false;
         };
-        let whole = (self.device.segment_bytes() - u64::from(self.place.offset)) as usize;
+        let whole = (self.device.segment_bytes() - u64::from(self.next_location.offset)) as usize;
         let room = if may_use_reserve { whole } else { self.room() };
         if room >= ALIGNMENT {
             let filling = Filling::new(
                 buffer,
-                self.place,
+                self.next_location,
                 None,
                 ALIGNMENT,
                 self.next_lsn,
@@ -763,7 +771,7 @@ impl<D: Device> Wal<D> {
             );
             self.filling = Some(filling);
         } else if let Some(slot) = self.space.take_free(may_use_reserve) {
-            self.filling = Some(self.begin_segment(buffer, slot, self.place.offset));
+            self.filling = Some(self.begin_segment(buffer, slot, self.next_location.offset));
         } else {
             self.free.push(buffer);
             return false;
@@ -916,7 +924,7 @@ impl<D: Device> Wal<D> {
         }
         if let Some(tally) = newest {
             self.durable_tally = tally;
-            (self.marks).put_log(self.durable_block, self.durable.0 + 1, tally);
+            (self.watermarks).put_log(self.durable_block, self.durable.0 + 1, tally);
         }
         self.space.retire(self.durable.0);
         self.space.confirmed(self.confirmed_live);
@@ -943,61 +951,61 @@ impl<D: Device> Wal<D> {
 
     /// Reserves space in the watermark file for this many groups.
     pub fn reserve_marks(&mut self, groups: usize) {
-        self.marks.reserve_groups(groups);
+        self.watermarks.reserve_groups(groups);
     }
 
-    /// Returns the watermark that was found for a group when the log was opened. `place` is the
+    /// Returns the watermark that was found for a group when the log was opened. `index` is the
     /// group's index in the watermark file.
     #[must_use]
-    pub fn marked(&self, place: usize, group: u64) -> Option<GroupMark> {
-        self.marks.group(place, group)
+    pub fn marked(&self, index: usize, group: u64) -> Option<GroupMark> {
+        self.watermarks.group(index, group)
     }
 
     /// Returns what other nodes had reported about their logs, as found in the watermarks when this
     /// log was opened.
     pub fn marked_peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
-        self.marks.peers()
+        self.watermarks.peers()
     }
 
     /// Returns whether it was ever confirmed that this log held all acknowledged records, for
     /// example by `adopt_marks`.
     #[must_use]
     pub const fn was_settled(&self) -> bool {
-        self.marks.was_settled()
+        self.watermarks.was_settled()
     }
 
     /// Frees the copy of the watermarks that was loaded at opening. Call it after reading them.
     pub fn forget_marks(&mut self) {
-        self.marks.forget_found();
+        self.watermarks.forget_found();
     }
 
-    /// Stores the state that a group must not forget, at index `place` of the watermark file. Call
+    /// Stores the state that a group must not forget, at index `index` of the watermark file. Call
     /// [`Wal::settle_marks`] before anything is acknowledged.
     #[inline]
-    pub fn mark(&mut self, place: usize, mark: &GroupMark) {
-        self.marks.put_group(place, mark);
+    pub fn mark(&mut self, index: usize, watermark: &GroupMark) {
+        self.watermarks.put_group(index, watermark);
     }
 
-    /// Stores what another node reports about its log. `place` is that node's index in the
+    /// Stores what another node reports about its log. `index` is that node's index in the
     /// watermark file.
-    pub fn mark_peer(&mut self, place: usize, mark: &PeerMark) {
-        self.marks.put_peer(place, mark);
+    pub fn mark_peer(&mut self, index: usize, watermark: &PeerMark) {
+        self.watermarks.put_peer(index, watermark);
     }
 
     /// Makes the stored watermarks survive a crash of this process. They survive a power failure
     /// only a little later.
     #[inline]
     pub fn settle_marks(&mut self) {
-        self.marks.settle();
+        self.watermarks.settle();
     }
 
     /// Records that the log holds all acknowledged records, so that the next start need not check
     /// this with the peers. If the log and its watermarks are copies, they count as the originals
     /// afterwards.
     pub fn adopt_marks(&mut self) {
-        self.marks.adopt();
-        (self.marks).put_log(self.durable_block, self.durable.0 + 1, self.durable_tally);
-        self.marks.settle();
+        self.watermarks.adopt();
+        (self.watermarks).put_log(self.durable_block, self.durable.0 + 1, self.durable_tally);
+        self.watermarks.settle();
     }
 
     /// Returns why the log has failed, if it has.
@@ -1252,7 +1260,7 @@ impl<D: Device> Wal<D> {
     }
 
     fn repair_read(&mut self, operation: Operation, is_read: bool) {
-        let mut sight = repair::Sight {
+        let mut sight = repair::LogView {
             index: &self.index,
             space: &mut self.space,
             life: &self.life,
@@ -1263,7 +1271,7 @@ impl<D: Device> Wal<D> {
     }
 
     fn repair_written(&mut self, operation: Operation, result: Result<(), DeviceError>) {
-        let mut sight = repair::Sight {
+        let mut sight = repair::LogView {
             index: &self.index,
             space: &mut self.space,
             life: &self.life,
@@ -1282,7 +1290,7 @@ impl<D: Device> Wal<D> {
     }
 
     fn begin_reads(&mut self, now_ns: u64) {
-        let sight = crate::reading::Sight {
+        let sight = crate::reading::LogView {
             index: &self.index,
             space: &self.space,
             life: &self.life,
@@ -1292,7 +1300,7 @@ impl<D: Device> Wal<D> {
     }
 
     fn have_read(&mut self, operation: Operation, result: Result<(), DeviceError>) {
-        let sight = crate::reading::Sight {
+        let sight = crate::reading::LogView {
             index: &self.index,
             space: &self.space,
             life: &self.life,

@@ -20,7 +20,7 @@ const SILENCE_SECONDS_MAX: i64 = 10;
 /// Returns the system's error, `FileTooLarge`, or `TimedOut` for a pipe or a device that delivers
 /// no data for ten seconds.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    read_patiently(&open(path)?, bytes_max, Some(SILENCE_SECONDS_MAX))
+    read_with_timeout(&open(path)?, bytes_max, Some(SILENCE_SECONDS_MAX))
 }
 
 /// Acts as [`read`], but waits while a writer holds the file's lock.
@@ -31,7 +31,7 @@ pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let file = open(path)?;
     // Where the file system has no locks, no writer can take one either.
     let _ = file.lock_shared();
-    read_patiently(&file, bytes_max, Some(SILENCE_SECONDS_MAX))
+    read_with_timeout(&file, bytes_max, Some(SILENCE_SECONDS_MAX))
 }
 
 /// Acts as [`read`] for the input of a command, which another program may take any time to produce. Without
@@ -44,7 +44,7 @@ pub fn read_input(path: Option<&Path>, bytes_max: u64) -> io::Result<Vec<u8>> {
         Some(path) => open(path)?,
         None => io::stdin().as_fd().try_clone_to_owned()?.into(),
     };
-    read_patiently(&file, bytes_max, None)
+    read_with_timeout(&file, bytes_max, None)
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -53,7 +53,7 @@ fn open(path: &Path) -> io::Result<File> {
     Ok(File::from(rustix::fs::open(path, flags, Mode::empty())?))
 }
 
-fn read_patiently(file: &File, bytes_max: u64, seconds: Option<i64>) -> io::Result<Vec<u8>> {
+fn read_with_timeout(file: &File, bytes_max: u64, seconds: Option<i64>) -> io::Result<Vec<u8>> {
     let about = file.metadata()?;
     let known = if about.is_file() { about.len() } else { 0 };
     if known > bytes_max {
@@ -113,7 +113,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &path, Mode::RWXU).expect("a pipe");
-        let silent = read_patiently(&open(&path).expect("a pipe"), 1 << 20, Some(0));
+        let silent = read_with_timeout(&open(&path).expect("a pipe"), 1 << 20, Some(0));
         let silent = silent.expect_err("nobody writes");
         assert_eq!(silent.kind(), ErrorKind::TimedOut);
         // This is more than a pipe holds, so the reader has to wait in between.

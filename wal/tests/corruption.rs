@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{Damage, DamageKind, Identity, Kind, Lost, Options, ReadError, WalError};
 
-use crate::support::{Made, Opened, identity, payload_place, put, settle, tell, try_open};
+use crate::support::{
+    Made, Opened, identity, payload_location, put, report_cases, settle, try_open,
+};
 
 const SEGMENT_BYTES: u64 = 24 << 10;
 const PAGE: usize = 4096;
@@ -53,16 +55,19 @@ fn sample() -> (MemoryDisk, BTreeMap<u64, Made>, BTreeMap<u64, (u32, u64)>) {
         opened.wal.write_end_marker();
         settle(&mut opened.wal);
     }
-    let places = places(&disk, &appended);
-    (disk, appended, places)
+    let locations = payload_locations(&disk, &appended);
+    (disk, appended, locations)
 }
 
 /// Returns the slot and offset of each record's payload, by LSN.
-fn places(disk: &MemoryDisk, appended: &BTreeMap<u64, Made>) -> BTreeMap<u64, (u32, u64)> {
+fn payload_locations(
+    disk: &MemoryDisk,
+    appended: &BTreeMap<u64, Made>,
+) -> BTreeMap<u64, (u32, u64)> {
     let image = disk.image();
     appended
         .iter()
-        .map(|(&lsn, made)| (lsn, payload_place(&image, made)))
+        .map(|(&lsn, made)| (lsn, payload_location(&image, made)))
         .collect()
 }
 
@@ -71,14 +76,14 @@ fn shown_by_lsn(opened: &Opened<MemoryDevice>) -> BTreeMap<u64, &Made> {
     shown.map(|(lsn, made)| (lsn.0, made)).collect()
 }
 
-fn names(damage: &Damage, made: &Made, place: (u32, u64)) -> bool {
+fn names(damage: &Damage, made: &Made, location: (u32, u64)) -> bool {
     let by_name = damage.group == Some(made.group)
         && damage.first.is_some_and(|first| first <= made.index)
         && damage.last.is_some_and(|last| last >= made.index);
-    let by_place = damage.slot == Some(place.0)
-        && damage.offset <= place.1
-        && place.1 < damage.offset + damage.bytes;
-    by_name || by_place
+    let by_location = damage.slot == Some(location.0)
+        && damage.offset <= location.1
+        && location.1 < damage.offset + damage.bytes;
+    by_name || by_location
 }
 
 /// Checks the invariants for any damage: every returned record was appended, and every missing
@@ -86,7 +91,7 @@ fn names(damage: &Damage, made: &Made, place: (u32, u64)) -> bool {
 fn check(
     opened: &Opened<MemoryDevice>,
     appended: &BTreeMap<u64, Made>,
-    places: &BTreeMap<u64, (u32, u64)>,
+    locations: &BTreeMap<u64, (u32, u64)>,
     context: &str,
 ) {
     let shown = shown_by_lsn(opened);
@@ -112,7 +117,7 @@ fn check(
                 .report
                 .damage
                 .iter()
-                .any(|damage| names(damage, made, places[lsn]));
+                .any(|damage| names(damage, made, locations[lsn]));
             assert!(
                 named,
                 "{context}: number {lsn} is gone and not named: {:?}",
@@ -131,14 +136,14 @@ fn check_losses(
     context: &str,
 ) -> u64 {
     let shown: Vec<u64> = opened.shown.iter().map(|(lsn, _)| lsn.0).collect();
-    let mut told = 0;
+    let mut reported = 0;
     let first_entry = appended.iter().find(|(_, made)| made.kind == Kind::Entry);
     for (lsn, made) in appended
         .iter()
         .filter(|(lsn, _)| shown.binary_search(lsn).is_err())
     {
-        let place = shown.partition_point(|shown| shown < lsn);
-        let here = || opened.lost.iter().filter(|(at, _)| *at == place);
+        let position = shown.partition_point(|shown| shown < lsn);
+        let here = || opened.lost.iter().filter(|(at, _)| *at == position);
         let name = match made.kind {
             Kind::Entry => Lost::Entry {
                 group: made.group,
@@ -149,7 +154,7 @@ fn check_losses(
         if here().any(|(_, lost)| *lost == name) {
             continue;
         }
-        told += 1;
+        reported += 1;
         let is_turn = first_entry.is_some_and(|(first, _)| first == lsn);
         let covers = |lost: &Lost| match *lost {
             Lost::Unnamed {
@@ -168,14 +173,14 @@ fn check_losses(
         _ => None,
     });
     if let Some(count) = counts.sum::<Option<u64>>() {
-        assert_eq!(count, told, "{context}: {:?}", opened.lost);
+        assert_eq!(count, reported, "{context}: {:?}", opened.lost);
     }
-    told
+    reported
 }
 
 #[test]
 fn every_byte_flipped_once() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let image = disk.image();
     let (mut harmless, mut without_loss, mut with_loss) = (0, 0, 0);
     for (&slot, bytes) in &image {
@@ -192,7 +197,7 @@ fn every_byte_flipped_once() {
             damaged.flip(slot, offset as u64, (offset % 8) as u8);
             let opened = open(&damaged);
             let context = format!("slot {slot}, byte {offset}");
-            check(&opened, &appended, &places, &context);
+            check(&opened, &appended, &locations, &context);
             // One flipped bit destroys at most one record.
             assert!(
                 opened.shown.len() + 1 >= appended.len(),
@@ -209,7 +214,7 @@ fn every_byte_flipped_once() {
             }
         }
     }
-    tell("one byte flipped", harmless + without_loss + with_loss);
+    report_cases("one byte flipped", harmless + without_loss + with_loss);
     assert!(
         harmless > 100 && without_loss > 1_000 && with_loss > 1_000,
         "{harmless} {without_loss} {with_loss}"
@@ -218,7 +223,7 @@ fn every_byte_flipped_once() {
 
 #[test]
 fn every_sector_and_page_wiped() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let image = disk.image();
     for wiped in [512, PAGE] {
         for (&slot, bytes) in &image {
@@ -227,7 +232,7 @@ fn every_sector_and_page_wiped() {
                     let damaged = MemoryDisk::from_image(SEGMENT_BYTES, image.clone());
                     damaged.edit(slot, |bytes| bytes[offset..offset + wiped].fill(byte));
                     let context = format!("slot {slot}, {wiped} at {offset}");
-                    check(&open(&damaged), &appended, &places, &context);
+                    check(&open(&damaged), &appended, &locations, &context);
                 }
             }
         }
@@ -236,28 +241,28 @@ fn every_sector_and_page_wiped() {
 
 #[test]
 fn every_page_unreadable() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     for slot in 0..disk.image().len() as u32 {
         for offset in (0..SEGMENT_BYTES).step_by(PAGE) {
             disk.fail_reads(slot, offset, 512);
             let copy = MemoryDisk::from_image(SEGMENT_BYTES, disk.image());
             copy.fail_reads(slot, offset, 512);
             let context = format!("slot {slot}, page at {offset}");
-            check(&open(&copy), &appended, &places, &context);
+            check(&open(&copy), &appended, &locations, &context);
         }
     }
 }
 
 #[test]
 fn every_pair_of_pages_exchanged() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let image = disk.image();
     let pages: Vec<(u32, usize)> = image
         .keys()
         .flat_map(|&slot| (0..SEGMENT_BYTES as usize / PAGE).map(move |nth| (slot, nth * PAGE)))
         .collect();
     // The end marker is spared. Without it, a damaged last record would look like a torn write.
-    let (slot, offset) = places[appended.keys().next_back().expect("records were appended")];
+    let (slot, offset) = locations[appended.keys().next_back().expect("records were appended")];
     let write_end_marker = (slot, offset as usize / PAGE * PAGE + PAGE);
     let pages: Vec<_> = pages
         .into_iter()
@@ -276,7 +281,7 @@ fn every_pair_of_pages_exchanged() {
             // open.
             if let Ok(opened) = try_open(damaged.device(), options()) {
                 let context = format!("{one:?} and {other:?}");
-                check(&opened, &appended, &places, &context);
+                check(&opened, &appended, &locations, &context);
             }
         }
     }
@@ -284,7 +289,7 @@ fn every_pair_of_pages_exchanged() {
 
 #[test]
 fn every_file_missing_or_under_another_name() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let image = disk.image();
     for &slot in image.keys() {
         let mut fewer = image.clone();
@@ -321,7 +326,7 @@ fn every_file_missing_or_under_another_name() {
             );
         }
     }
-    check(&open(&disk), &appended, &places, "untouched");
+    check(&open(&disk), &appended, &locations, "untouched");
 }
 
 #[test]
@@ -381,7 +386,7 @@ fn stray(disk: &MemoryDisk, hit: (u32, u64, u64), before: &[u8], over: Option<(u
 
 #[test]
 fn every_settled_write_astray_over_every_other() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let image = disk.image();
     let settled = (0..256).filter_map(|roll| disk.settled_write(roll));
     let settled: BTreeSet<_> = settled.collect();
@@ -391,11 +396,11 @@ fn every_settled_write_astray_over_every_other() {
             let damaged = MemoryDisk::from_image(SEGMENT_BYTES, image.clone());
             stray(&damaged, hit, &disk.before(hit.0, hit.1, hit.2), Some(over));
             let context = format!("{hit:?} over {over:?}");
-            check(&open(&damaged), &appended, &places, &context);
+            check(&open(&damaged), &appended, &locations, &context);
             cases += 1;
         }
     }
-    tell("a settled write astray", cases);
+    report_cases("a settled write astray", cases);
     assert!(cases > 100, "{cases}");
 }
 
@@ -423,7 +428,7 @@ fn a_settled_write_is_missed_though_the_front_was_given_up() {
         drop(opened);
         check_settled(&disk, given_up, &format!("{count} entries"), &mut found);
     }
-    tell("a settled write wiped", found.cases);
+    report_cases("a settled write wiped", found.cases);
     assert!(
         found.with_first_write > 20 && found.cases > 100,
         "{found:?}"
@@ -468,7 +473,7 @@ fn a_settled_write_is_missed_where_an_older_one_lies() {
         let what = format!("{count} entries, {lives} lives");
         check_settled(&disk, given_up, &what, &mut found);
     }
-    tell("a settled write under an older one", found.cases);
+    report_cases("a settled write under an older one", found.cases);
     assert!(
         found.with_first_write > 20 && found.with_older > 1_000,
         "{found:?}"
@@ -492,7 +497,7 @@ fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found
         .into_iter()
         .map(|(lsn, made)| (lsn.0, made))
         .collect();
-    let places = places(disk, &all);
+    let locations = payload_locations(disk, &all);
     let settled = (0..256).filter_map(|roll| disk.settled_write(roll));
     let settled: BTreeSet<_> = settled.collect();
     for &hit in &settled {
@@ -519,7 +524,9 @@ fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found
                 |lsn: u64, made: &Made| made.index > given_up && !shown.contains_key(&lsn);
             for (lsn, made) in all.iter().filter(|(lsn, made)| is_missing(**lsn, made)) {
                 let found = &opened.report.damage;
-                let named = found.iter().any(|damage| names(damage, made, places[lsn]));
+                let named = found
+                    .iter()
+                    .any(|damage| names(damage, made, locations[lsn]));
                 let report = &opened.report;
                 assert!(
                     named && !opened.lost.is_empty(),
@@ -578,11 +585,11 @@ fn a_write_forgotten_by_a_file_that_was_used_before_is_missed() {
 
 #[test]
 fn a_damaged_payload_is_named_and_never_read() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let entries = appended.iter().filter(|(_, made)| made.kind == Kind::Entry);
     for (lsn, made) in entries {
         let damaged = MemoryDisk::from_image(SEGMENT_BYTES, disk.image());
-        let (slot, offset) = places[lsn];
+        let (slot, offset) = locations[lsn];
         damaged.flip(slot, offset + 5, 3);
         let mut opened = open(&damaged);
         let damage: Vec<_> = opened
@@ -623,13 +630,13 @@ fn a_damaged_payload_is_named_and_never_read() {
 
 #[test]
 fn corruption_under_a_running_log_is_found_by_the_read() {
-    let (disk, appended, places) = sample();
+    let (disk, appended, locations) = sample();
     let mut opened = open(&disk);
     let (lsn, made) = appended
         .iter()
         .find(|(_, made)| made.kind == Kind::Entry && made.index == 5)
         .expect("it is there");
-    let (slot, offset) = places[lsn];
+    let (slot, offset) = locations[lsn];
     disk.flip(slot, offset, 1);
     opened
         .wal

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Kind, Lsn, Options, Wal};
 
-use crate::support::{Made, Opened, identity, settle, tell, try_open};
+use crate::support::{Made, Opened, identity, report_cases, settle, try_open};
 
 const SEGMENT_BYTES: u64 = 24 << 10;
 
@@ -28,9 +28,9 @@ fn open(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     try_open(disk.device(), options()).expect("a crash never makes a log unreadable")
 }
 
-struct Dice(u64);
+struct Random(u64);
 
-impl Dice {
+impl Random {
     fn roll(&mut self, sides: u64) -> u64 {
         self.0 = self
             .0
@@ -157,16 +157,16 @@ fn append(
     wal: &mut Wal<MemoryDevice>,
     model: &mut Model,
     next: &mut [u64; 3],
-    dice: &mut Dice,
+    random: &mut Random,
     term: u64,
 ) {
-    let group = dice.roll(3);
-    let bytes = 30 + dice.roll(560) as usize;
+    let group = random.roll(3);
+    let bytes = 30 + random.roll(560) as usize;
     let end = next[group as usize];
-    let made = match dice.roll(8) {
+    let made = match random.roll(8) {
         0 => Made::meta(group, term, term, 40),
-        1 if end > 3 => Made::entry(group, end - 1 - dice.roll(2), term, bytes),
-        2 if dice.roll(4) == 0 => Made::entry(group, end + 5, term, bytes),
+        1 if end > 3 => Made::entry(group, end - 1 - random.roll(2), term, bytes),
+        2 if random.roll(4) == 0 => Made::entry(group, end + 5, term, bytes),
         _ => Made::entry(group, end, term, bytes),
     };
     if let Ok(lsn) = wal.append(&made.record()) {
@@ -188,21 +188,21 @@ fn step(
     disk: &MemoryDisk,
     model: &mut Model,
     next: &mut [u64; 3],
-    dice: &mut Dice,
+    random: &mut Random,
     term: u64,
 ) {
-    match dice.roll(8) {
-        0..=3 => append(wal, model, next, dice, term),
+    match random.roll(8) {
+        0..=3 => append(wal, model, next, random, term),
         4 | 5 => {
             wal.submit(1);
         }
         6 => {
             let in_flight = disk.writes_in_flight().max(1) as u64;
-            disk.release_write(dice.roll(in_flight) as usize);
+            disk.release_write(random.roll(in_flight) as usize);
             wal.poll(1);
         }
         _ => {
-            let group = dice.roll(3);
+            let group = random.roll(3);
             let upto = next[group as usize].saturating_sub(4);
             model.release(group, upto);
             wal.release(group, upto);
@@ -234,7 +234,7 @@ fn check_crash(disk: &MemoryDisk, rule: Crash, model: &Model, durable: u64, cont
     let mut opened = open(&crashed);
     let mut after = model.check(&opened, durable, &context);
     crashed.hold(true);
-    let mut dice = Dice(durable ^ 77);
+    let mut random = Random(durable ^ 77);
     let mut next = next_indexes(&opened.wal);
     for _ in 0..10 {
         step(
@@ -242,7 +242,7 @@ fn check_crash(disk: &MemoryDisk, rule: Crash, model: &Model, durable: u64, cont
             &crashed,
             &mut after,
             &mut next,
-            &mut dice,
+            &mut random,
             50,
         );
     }
@@ -266,7 +266,7 @@ fn crash_everywhere(seed: u64, steps: usize) -> (u64, u64) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, seed);
     let mut opened = open(&disk);
     disk.hold(true);
-    let mut dice = Dice(seed);
+    let mut random = Random(seed);
     let (mut model, mut next) = (Model::default(), [1; 3]);
     for nth in 0..steps {
         step(
@@ -274,7 +274,7 @@ fn crash_everywhere(seed: u64, steps: usize) -> (u64, u64) {
             &disk,
             &mut model,
             &mut next,
-            &mut dice,
+            &mut random,
             1 + nth as u64 / 10,
         );
         let durable = opened.wal.durable().0;
@@ -302,7 +302,7 @@ fn a_crash_at_every_step_of_short_runs() {
         syncs += synced;
         crashes += crashed;
     }
-    tell("a crash at every step", crashes);
+    report_cases("a crash at every step", crashes);
     assert!(syncs > 20 && crashes > 1_000, "the runs were not idle");
 }
 
@@ -311,7 +311,7 @@ fn crashes_of_long_runs_with_rotation_and_recycling() {
     let mut recycled = 0;
     for seed in seeds(100, 200) {
         let disk = MemoryDisk::new(SEGMENT_BYTES, seed);
-        let mut dice = Dice(seed);
+        let mut random = Random(seed);
         let mut model = Model::default();
         let mut durable = 0;
         for life in 0..6 {
@@ -319,20 +319,20 @@ fn crashes_of_long_runs_with_rotation_and_recycling() {
             model = model.check(&opened, durable, &format!("seed {seed}, life {life}"));
             disk.hold(true);
             let mut next = next_indexes(&opened.wal);
-            for _ in 0..100 + dice.roll(200) {
+            for _ in 0..100 + random.roll(200) {
                 step(
                     &mut opened.wal,
                     &disk,
                     &mut model,
                     &mut next,
-                    &mut dice,
+                    &mut random,
                     life + 1,
                 );
             }
             durable = opened.wal.durable().0;
             recycled += opened.wal.stats().segments_recycled;
             disk.hold(false);
-            disk.crash(Crash::Seeded(dice.roll(1 << 30)));
+            disk.crash(Crash::Seeded(random.roll(1 << 30)));
         }
     }
     assert!(recycled > 1_000, "files were used again: {recycled} times");
@@ -350,12 +350,12 @@ fn seeds(first: u64, count: u64) -> std::ops::Range<u64> {
 /// other seeds keep random ones.
 fn torn(write: &(u32, u64, Vec<u8>), seed: u64, image: &mut BTreeMap<u32, Vec<u8>>) {
     let (slot, offset, bytes) = write;
-    let mut dice = Dice(seed);
+    let mut random = Random(seed);
     for (nth, sector) in bytes.chunks(512).enumerate() {
         let kept = if seed < 17 {
             (nth as u64) < seed
         } else {
-            dice.roll(2) == 1
+            random.roll(2) == 1
         };
         if let (true, Some(into)) = (kept, image.get_mut(slot)) {
             let at = *offset as usize + nth * 512;
@@ -369,17 +369,17 @@ fn a_crash_while_opening_loses_nothing_and_is_no_damage() {
     let mut cases = 0;
     for seed in seeds(0, 60) {
         let disk = MemoryDisk::new(SEGMENT_BYTES, seed);
-        let mut dice = Dice(seed);
+        let mut random = Random(seed);
         let (mut model, mut next) = (Model::default(), [1; 3]);
         let mut opened = open(&disk);
         disk.hold(true);
-        for nth in 0..30 + dice.roll(150) {
+        for nth in 0..30 + random.roll(150) {
             step(
                 &mut opened.wal,
                 &disk,
                 &mut model,
                 &mut next,
-                &mut dice,
+                &mut random,
                 nth / 10,
             );
         }
@@ -401,8 +401,8 @@ fn a_crash_while_opening_loses_nothing_and_is_no_damage() {
                 let again = open(&MemoryDisk::from_image(SEGMENT_BYTES, partial));
                 model.check(&again, durable, &format!("{context}, torn by {half}"));
             }
-            torn(&writes[0], dice.roll(40), &mut image);
+            torn(&writes[0], random.roll(40), &mut image);
         }
     }
-    tell("a crash while opening", cases);
+    report_cases("a crash while opening", cases);
 }

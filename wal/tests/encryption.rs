@@ -17,7 +17,7 @@ use wal::identity::Life;
 use wal::{DamageKind, Options, RECORD_PAYLOAD_MAX, WalError};
 
 use crate::support::{
-    Made, Opened, SEGMENT_BYTES, identity, open_as_it_is, options, put, settle, shown, tell,
+    Made, Opened, SEGMENT_BYTES, identity, open_as_it_is, options, put, report_cases, settle, shown,
 };
 
 fn keys(salt: u8) -> LogKeys {
@@ -254,7 +254,7 @@ fn no_key_stream_covers_two_texts_in_restored_images_and_cloned_processes() {
         repeated_key_streams(records / RECORDS_OF_A_LIFE, |life| life / 4, false),
         0
     );
-    tell("key streams", records);
+    report_cases("key streams", records);
     assert_eq!(repeated_key_streams(2, |life| life, true), 0);
     let planted = repeated_key_streams(2, |_| 0, true);
     assert_eq!(

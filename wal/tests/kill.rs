@@ -80,7 +80,7 @@ fn child() {
 /// Opens a device, and retries while its folder is locked. A killed process's io_uring instance
 /// keeps the lock until its writes have ended, so that none lands in a log that another process has
 /// read.
-fn open_patiently<D: Device + 'static>(open: impl Fn() -> Result<D, DeviceError>) -> D {
+fn open_with_retries<D: Device + 'static>(open: impl Fn() -> Result<D, DeviceError>) -> D {
     for _ in 0..200_000 {
         match open() {
             Err(DeviceError::Locked) => std::thread::yield_now(),
@@ -107,7 +107,7 @@ fn kill_again_and_again<D: Device + 'static>(
             .spawn()
             .expect("the child starts");
         let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        let mut heard = 0;
+        let mut received = 0;
         for line in lines {
             let line = line.expect("the child speaks");
             let numbers: Vec<u64> = line
@@ -119,14 +119,14 @@ fn kill_again_and_again<D: Device + 'static>(
                 continue;
             };
             ends[group as usize] = index;
-            heard += 1;
-            if heard == 200 + round * 150 {
+            received += 1;
+            if received == 200 + round * 150 {
                 child.kill().expect("the child is there to be killed");
             }
         }
         child.wait().expect("the child has ended");
         let opened =
-            try_open(open_patiently(|| open(folder.path())), options()).expect("the log opens");
+            try_open(open_with_retries(|| open(folder.path())), options()).expect("the log opens");
         assert_eq!(opened.report.damage, [], "{device}, round {round}");
         for group in 0..3 {
             let indexes = shown_indexes(&opened, group);

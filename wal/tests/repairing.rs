@@ -5,7 +5,8 @@ use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{CorruptBlock, Options, OwnedRecord, Record};
 
 use crate::support::{
-    Made, Opened, SEGMENT_BYTES, open, options, payload_place, put, settle, shown_indexes, try_open,
+    Made, Opened, SEGMENT_BYTES, open, options, payload_location, put, settle, shown_indexes,
+    try_open,
 };
 
 const BYTES: usize = 2_000;
@@ -34,13 +35,13 @@ fn filled(disk: &MemoryDisk) -> Opened<MemoryDevice> {
 }
 
 /// Returns the slot and offset of a record's payload.
-fn place_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
-    payload_place(&disk.image(), made)
+fn location_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
+    payload_location(&disk.image(), made)
 }
 
 /// Returns the slot and offset of a record's header.
 fn record_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
-    let (slot, payload) = place_of(disk, made);
+    let (slot, payload) = location_of(disk, made);
     let before = HEADER + made.head.len().next_multiple_of(8);
     (slot, payload - before as u64)
 }
@@ -76,7 +77,7 @@ fn scrubbed(
 fn with_flipped_bit(index: u64) -> (MemoryDisk, Opened<MemoryDevice>, CorruptBlock) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     let mut opened = filled(&disk);
-    let (slot, at) = place_of(&disk, &made(index));
+    let (slot, at) = location_of(&disk, &made(index));
     disk.flip(slot, at + 1_000, 4);
     let (_, mut corrupt) = scrubbed(&mut opened, 10_000_000_000);
     (disk, opened, corrupt.remove(0).0)
@@ -129,7 +130,7 @@ fn outlives(corrupt: impl Fn(&MemoryDisk), entries: &[u64]) {
 fn a_corrupt_payload_is_written_again_where_it_lies() {
     outlives(
         |disk| {
-            let (slot, at) = place_of(disk, &made(40));
+            let (slot, at) = location_of(disk, &made(40));
             disk.flip(slot, at + 1_000, 4);
         },
         &[40],
@@ -154,7 +155,7 @@ fn a_corrupt_header_or_head_is_written_again_where_it_lies() {
 fn records_side_by_side_are_written_again_together() {
     outlives(
         |disk| {
-            let (slot, at) = place_of(disk, &made(32));
+            let (slot, at) = location_of(disk, &made(32));
             disk.edit(slot, |bytes| bytes[at as usize + 1_500..][..1_000].fill(0));
         },
         &[32, 33],
@@ -165,7 +166,7 @@ fn records_side_by_side_are_written_again_together() {
 fn the_newest_metadata_comes_out_of_memory() {
     outlives(
         |disk| {
-            let (slot, at) = place_of(disk, &Made::meta(1, COUNT + 1_000, 1, 100));
+            let (slot, at) = location_of(disk, &Made::meta(1, COUNT + 1_000, 1, 100));
             disk.flip(slot, at + 3, 1);
         },
         &[],
@@ -311,7 +312,7 @@ fn a_crash_in_the_middle_takes_nothing_more() {
         let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
         let mut opened = filled(&disk);
         let whole = disk.image();
-        let (slot, at) = place_of(&disk, &made(32));
+        let (slot, at) = location_of(&disk, &made(32));
         disk.edit(slot, |bytes| bytes[at as usize + 1_500..][..1_000].fill(0));
         let (_, corrupt) = scrubbed(&mut opened, 10_000_000_000);
         let records = [owned(&made(32)), owned(&made(33))];

@@ -4,7 +4,9 @@
 use wal::device::memory::{MemoryDevice, MemoryDisk};
 use wal::{DamageKind, Options};
 
-use crate::support::{Made, Opened, SEGMENT_BYTES, options, payload_place, put, settle, try_open};
+use crate::support::{
+    Made, Opened, SEGMENT_BYTES, options, payload_location, put, settle, try_open,
+};
 
 const RATE: u64 = 1 << 20;
 
@@ -57,7 +59,7 @@ fn corruption_is_named_on_the_next_pass() {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     let mut opened = filled(&disk);
     let wanted = Made::entry(1, 40, 1, 2_000);
-    let (slot, offset) = payload_place(&disk.image(), &wanted);
+    let (slot, offset) = payload_location(&disk.image(), &wanted);
     disk.flip(slot, offset + 1_000, 4);
     let found = pass_time(&mut opened, 0, 2);
     assert!(!found.is_empty());

@@ -200,7 +200,7 @@ pub(crate) fn try_open<D: Device + 'static>(
 
 /// Returns the slot and offset of a record's payload, by searching the image for the record's
 /// header.
-pub(crate) fn payload_place(image: &BTreeMap<u32, Vec<u8>>, made: &Made) -> (u32, u64) {
+pub(crate) fn payload_location(image: &BTreeMap<u32, Vec<u8>>, made: &Made) -> (u32, u64) {
     let stored = made.payload.len() + KEYS.as_ref().map_or(0, |_| OVERHEAD_BYTES);
     let header = [made.group, made.index, made.term, stored as u64].map(u64::to_le_bytes);
     let found = image.iter().find_map(|(&slot, bytes)| {
@@ -230,7 +230,7 @@ pub(crate) fn open<K: Disk>(disk: &K) -> Opened<K::Device> {
 }
 
 /// Prints the number of cases that a test tried, bypassing the test runner's capture of output.
-pub(crate) fn tell(search: &str, cases: u64) {
+pub(crate) fn report_cases(search: &str, cases: u64) {
     let line = format!("{search}: {cases} cases\n");
     std::io::stderr()
         .write_all(line.as_bytes())

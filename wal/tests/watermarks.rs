@@ -54,8 +54,8 @@ fn an_end_that_was_erased_is_missed() {
         assert!(again.report.is_marked);
         assert!(!again.report.is_new, "part {part}: a log was there");
         assert!(!again.report.damage.is_empty(), "part {part}");
-        let told: Vec<Lost> = again.lost.iter().map(|(_, lost)| *lost).collect();
-        assert_eq!(told, [Lost::End], "part {part}");
+        let reported: Vec<Lost> = again.lost.iter().map(|(_, lost)| *lost).collect();
+        assert_eq!(reported, [Lost::End], "part {part}");
         assert!(shown(&again).len() < 8, "part {part}");
         // The lost end is reported only once, and the log continues after it.
         let mut again = again;
@@ -158,7 +158,7 @@ fn the_newest_file_is_missed_when_it_is_gone() {
 #[test]
 fn groups_are_marked_and_found_again_on_a_real_disk() {
     let disk = FileDisk::new();
-    let mark = GroupMark {
+    let watermark = GroupMark {
         group: 9,
         term: 3,
         vote: 2,
@@ -169,13 +169,13 @@ fn groups_are_marked_and_found_again_on_a_real_disk() {
     };
     let mut opened = open(&disk);
     opened.wal.reserve_marks(100);
-    opened.wal.mark(99, &mark);
+    opened.wal.mark(99, &watermark);
     opened.wal.settle_marks();
     write(&mut opened.wal, 1, 3);
     drop(opened);
     let again = open(&disk);
     assert!(again.report.is_marked);
-    assert_eq!(again.wal.marked(99, 9), Some(mark));
+    assert_eq!(again.wal.marked(99, 9), Some(watermark));
     assert_eq!(again.wal.marked(98, 9), None);
     drop(again);
     // A copied folder is recognized as a copy.

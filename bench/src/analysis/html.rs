@@ -3,7 +3,7 @@
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::SavedReport;
-use super::plot::{Axis, Line, bars, lines};
+use super::plot::{Axis, PlotLine, bars, lines};
 use crate::basics::text::{duration, short};
 use crate::measurement::stages::{CHAIN, are_enough};
 use crate::throughput::sweep::{Step, Sweep};
@@ -115,7 +115,7 @@ fn rates(report: &SavedReport) -> Vec<(f64, f64)> {
         .collect()
 }
 
-fn curves(report: &SavedReport) -> impl Iterator<Item = Line> {
+fn curves(report: &SavedReport) -> impl Iterator<Item = PlotLine> {
     report.histograms().map(|(name, histogram)| {
         let steps =
             (0..=6).flat_map(|power| [2.0, 5.0, 10.0].map(|times| times * 10_f64.powi(power)));

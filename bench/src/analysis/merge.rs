@@ -9,7 +9,7 @@ use std::fmt;
 
 use hdrhistogram::Histogram;
 
-use super::{Claim, Latency, Run, SECONDS_MAX, SavedReport, encode};
+use super::{Latency, SECONDS_MAX, SavedReport, SavedRun, SavedThroughput, encode};
 use crate::basics::text::{grouped, short};
 use crate::measurement::report::Summary;
 use crate::measurement::stages::{CLIENT_E2E, latencies};
@@ -32,8 +32,8 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
     all.sort_by_key(|report| report.details.window_unix_ms);
     let (seconds, tx_by_second) = timeline(&all)?;
     let histograms = sum_histograms(&all);
-    let claim = merge_claims(&all, seconds, tx_by_second);
-    let (tx_per_s, offered) = (claim.tx_per_s, claim.offered_tx_per_s);
+    let throughput = merge_throughputs(&all, seconds, tx_by_second);
+    let (tx_per_s, offered) = (throughput.tx_per_s, throughput.offered_tx_per_s);
     let at_once = all.iter().map(|report| report.run.duration_s).sum::<f64>() / seconds;
     let client_e2e = histograms
         .get(CLIENT_E2E)
@@ -54,19 +54,19 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
         all.iter().all(|report| report.passed),
         all.iter().find_map(|report| report.latency.why_not.clone()),
     );
-    let (mark, count) = (if passed { "" } else { "FAILED: " }, all.len());
+    let (prefix, count) = (if passed { "" } else { "FAILED: " }, all.len());
     let reads = histograms.iter().filter(|(name, _)| **name != CLIENT_E2E);
     Ok(SavedReport {
         headline: format!(
-            "{mark}{} tx/s ({count} reports merged, {at_once:.1} at a time, over {seconds:.1} s)",
+            "{prefix}{} tx/s ({count} reports merged, {at_once:.1} at a time, over {seconds:.1} s)",
             short(tx_per_s)
         ),
         passed,
-        run: Run {
+        run: SavedRun {
             id: Vec::from_iter(ids).join(","),
             duration_s: seconds,
         },
-        claim,
+        claim: throughput,
         latency: Latency {
             valid: why_not.is_none(),
             why_not,
@@ -103,17 +103,21 @@ fn sum_histograms<'a>(reports: &[&'a SavedReport]) -> BTreeMap<&'a str, Histogra
 
 /// Returns the throughput of reports that cover `seconds` together. Each counts by the part that it
 /// covers.
-fn merge_claims(reports: &[&SavedReport], seconds: f64, tx_by_second: Vec<u64>) -> Claim {
-    let over_time = |rate: fn(&Claim) -> Option<f64>| {
+fn merge_throughputs(
+    reports: &[&SavedReport],
+    seconds: f64,
+    tx_by_second: Vec<u64>,
+) -> SavedThroughput {
+    let over_time = |rate: fn(&SavedThroughput) -> Option<f64>| {
         let parts = reports
             .iter()
             .map(|report| Some(rate(&report.claim)? * report.run.duration_s / seconds));
         parts.sum::<Option<f64>>()
     };
     let accepted = reports.iter().map(|report| report.claim.accepted);
-    Claim {
-        tx_per_s: over_time(|claim| Some(claim.tx_per_s)).unwrap_or(0.0),
-        offered_tx_per_s: over_time(|claim| claim.offered_tx_per_s),
+    SavedThroughput {
+        tx_per_s: over_time(|throughput| Some(throughput.tx_per_s)).unwrap_or(0.0),
+        offered_tx_per_s: over_time(|throughput| throughput.offered_tx_per_s),
         accepted: accepted.fold(0, u64::saturating_add),
         tx_by_second,
         batch: reports[0].claim.batch,

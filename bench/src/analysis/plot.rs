@@ -45,7 +45,7 @@ impl Axis {
     }
 
     /// Returns the coordinate of a value, on an axis with these ticks that runs between two coordinates.
-    fn place(&self, value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
+    fn coordinate(&self, value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
         let scaled = |value: f64| {
             if self.is_log {
                 value.max(1.0).log10()
@@ -59,10 +59,10 @@ impl Axis {
 }
 
 /// The name of a line, and its points.
-pub(super) type Line = (String, Vec<(f64, f64)>);
+pub(super) type PlotLine = (String, Vec<(f64, f64)>);
 
 /// Draws lines with a legend, or nothing if they have no points. They differ in colour and in their dashes.
-pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[Line]) -> Markup {
+pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[PlotLine]) -> Markup {
     let points = lines.iter().flat_map(|(_, points)| points);
     if points.clone().next().is_none() {
         return html! {};
@@ -71,8 +71,8 @@ pub(super) fn lines(title: &str, across: &Axis, up: &Axis, lines: &[Line]) -> Ma
         across.ticks(points.clone().map(|point| point.0)),
         up.ticks(points.map(|point| point.1)),
     );
-    let x = |value| across.place(value, &columns, LEFT, RIGHT);
-    let y = |value| up.place(value, &rows, BOTTOM, TOP);
+    let x = |value| across.coordinate(value, &columns, LEFT, RIGHT);
+    let y = |value| up.coordinate(value, &rows, BOTTOM, TOP);
     html! {
         h2 { (title) }
         svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img" aria-label=(title) {

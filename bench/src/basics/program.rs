@@ -16,8 +16,8 @@ pub fn locate(given: Option<&Path>) -> Result<PathBuf, String> {
         }
     };
     program.canonicalize().map_err(|error| {
-        let place = program.display();
-        format!("{place}: {error}; build it with `cargo build --release -p quorate`, or name another with --program")
+        let path = program.display();
+        format!("{path}: {error}; build it with `cargo build --release -p quorate`, or name another with --program")
     })
 }
 

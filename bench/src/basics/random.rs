@@ -6,9 +6,9 @@ use std::ops::Range;
 
 /// The seeded random number generator of one case.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice(ChaCha8Rng);
+pub(crate) struct SeededRandom(ChaCha8Rng);
 
-impl Dice {
+impl SeededRandom {
     /// Creates the generator for a seed. Each fault name selects a different sequence.
     pub(crate) fn new(seed: u64, fault: &str) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -32,26 +32,26 @@ impl Dice {
     }
 
     /// Returns a random permutation of the numbers below `count`.
-    pub(crate) fn order(&mut self, count: usize) -> Vec<usize> {
-        let mut order: Vec<usize> = (0..count).collect();
+    pub(crate) fn permutation(&mut self, count: usize) -> Vec<usize> {
+        let mut permutation: Vec<usize> = (0..count).collect();
         for last in (1..count).rev() {
-            order.swap(last, self.within(0..last + 1));
+            permutation.swap(last, self.within(0..last + 1));
         }
-        order
+        permutation
     }
 }
 
 #[test]
 fn choices_hang_on_seed_and_fault_and_reach_everything() {
-    let order = |seed, fault| Dice::new(seed, fault).order(9);
-    assert_eq!(order(1, "kill"), order(1, "kill"));
-    assert_ne!(order(1, "kill"), order(2, "kill"));
-    assert_ne!(order(1, "kill"), order(1, "pause"));
-    let mut sorted = order(1, "kill");
+    let permutation = |seed, fault| SeededRandom::new(seed, fault).permutation(9);
+    assert_eq!(permutation(1, "kill"), permutation(1, "kill"));
+    assert_ne!(permutation(1, "kill"), permutation(2, "kill"));
+    assert_ne!(permutation(1, "kill"), permutation(1, "pause"));
+    let mut sorted = permutation(1, "kill");
     sorted.sort_unstable();
     assert!(sorted.into_iter().eq(0..9));
-    let mut dice = Dice::new(1, "kill");
+    let mut random = SeededRandom::new(1, "kill");
     let mut seen = [false; 3];
-    (0..100).for_each(|_| seen[dice.one_of(&[0, 1, 2])] = true);
+    (0..100).for_each(|_| seen[random.one_of(&[0, 1, 2])] = true);
     assert_eq!(seen, [true; 3]);
 }

@@ -48,14 +48,14 @@ fn main() -> ExitCode {
         Some(seed) => seed..seed.saturating_add(1),
         None => 0..arguments.seeds,
     };
-    let is_asked = |fault: &&Fault| {
+    let is_selected = |fault: &&Fault| {
         let named = arguments
             .faults
             .iter()
-            .any(|asked| asked.name == fault.name);
+            .any(|selected| selected.name == fault.name);
         named || arguments.faults.is_empty()
     };
-    let faults: Vec<&Fault> = Fault::all().filter(is_asked).collect();
+    let faults: Vec<&Fault> = Fault::all().filter(is_selected).collect();
     let cases = seeds.flat_map(|seed| faults.iter().map(move |fault| (*fault, seed)));
     let cases: Vec<(&Fault, u64)> = cases.collect();
     let [next, failed, skipped] = [0; 3].map(AtomicUsize::new);

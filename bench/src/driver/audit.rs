@@ -91,17 +91,17 @@ impl Audit {
     pub(crate) fn check_requests(
         &self,
         session: &Session,
-        history: impl IntoIterator<Item = Sent>,
+        records: impl IntoIterator<Item = Sent>,
         mut go_on: impl FnMut() -> Result<(), BenchError>,
         mut found: impl FnMut(&Sent, &[Transfer]),
     ) -> Result<(), BenchError> {
-        let history = history.into_iter().filter(|one| !one.transfers.is_empty());
-        let mut history = history.peekable();
-        while history.peek().is_some() {
+        let records = records.into_iter().filter(|one| !one.transfers.is_empty());
+        let mut records = records.peekable();
+        while records.peek().is_some() {
             go_on()?;
             let (mut requests, mut ids) = (Vec::new(), Vec::new());
             while let Some(one) =
-                history.next_if(|one| ids.is_empty() || ids.len() + one.transfers.len() <= CHUNK)
+                records.next_if(|one| ids.is_empty() || ids.len() + one.transfers.len() <= CHUNK)
             {
                 ids.extend(one.transfers.iter().map(|transfer| transfer.id.get()));
                 requests.push(one);

@@ -83,8 +83,8 @@ impl Script {
     }
 
     /// Generates the recorded requests again.
-    pub(crate) fn replay(&self, history: &[Record]) -> impl Iterator<Item = Sent> {
-        (history.iter()).map(|record| Sent::of(record, self.transfers(record.number)))
+    pub(crate) fn replay(&self, records: &[Record]) -> impl Iterator<Item = Sent> {
+        (records.iter()).map(|record| Sent::of(record, self.transfers(record.number)))
     }
 }
 

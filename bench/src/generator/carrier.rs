@@ -8,7 +8,7 @@ use crate::basics::clock::Clock;
 use crate::basics::error::ProtocolFault;
 use crate::generator::acks::StreamLog;
 use crate::generator::connection::Pool;
-use crate::generator::line::{Line, Requests};
+use crate::generator::line::{LeaderConnection, Requests};
 use crate::generator::wire::Outbox;
 use crate::generator::workload::{BatchKey, RECORD_SIZE, Workload};
 use crate::measurement::tally::{Departure, Tally};
@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 
 /// The state that all connections of one load thread share.
 #[derive(Debug)]
-pub(crate) struct Shared<'a> {
+pub(crate) struct ThreadState<'a> {
     pub(crate) target: Access<'a>,
     pub(crate) workload: &'a Workload,
     pub(crate) clock: Clock,
@@ -64,7 +64,7 @@ pub(crate) struct Party {
 /// A connection and its sessions.
 #[derive(Debug)]
 pub(crate) struct Carrier {
-    line: Line,
+    line: LeaderConnection,
     sessions: Sessions,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Carrier {
 #[derive(Debug)]
 struct Sessions {
     group: u32,
-    /// The index of this connection's stream in `Shared::logs`.
+    /// The index of this connection's stream in `ThreadState::logs`.
     stream: usize,
     /// The requests in flight, ordered by sequence number.
     flights: VecDeque<Flight>,
@@ -87,7 +87,7 @@ impl Carrier {
         let sessions = party.first..party.first + party.count;
         let free: Vec<u32> = (0..party.window).flat_map(|_| sessions.clone()).collect();
         Self {
-            line: Line::new(token, group, node),
+            line: LeaderConnection::new(token, group, node),
             sessions: Sessions {
                 group,
                 stream,
@@ -148,7 +148,7 @@ impl Carrier {
     }
 
     /// Connects if necessary and sends the queued requests, without blocking.
-    pub(crate) fn pump(&mut self, now: u64, shared: &mut Shared) -> Result<(), ProtocolFault> {
+    pub(crate) fn pump(&mut self, now: u64, shared: &mut ThreadState) -> Result<(), ProtocolFault> {
         self.line.pump(now, &mut self.sessions, shared)
     }
 
@@ -157,7 +157,7 @@ impl Carrier {
         &mut self,
         readiness: Readiness,
         now: u64,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
         self.line.ready(readiness, now, &mut self.sessions, shared)
     }
@@ -172,9 +172,9 @@ impl Requests for Sessions {
         self.find(sequence).is_some()
     }
 
-    fn write(&mut self, sequence: u32, now: u64, outbox: &mut Outbox, shared: &mut Shared) {
-        let place = self.find(sequence).expect("only flights wait to be sent");
-        let flight = &mut self.flights[place];
+    fn write(&mut self, sequence: u32, now: u64, outbox: &mut Outbox, shared: &mut ThreadState) {
+        let index = self.find(sequence).expect("only flights wait to be sent");
+        let flight = &mut self.flights[index];
         if flight.tries == 0 {
             shared.tally.departs(flight.departure, now);
         }
@@ -202,9 +202,9 @@ impl Requests for Sessions {
         sequence: u32,
         reply: &ReplyHead,
         results: &[u8],
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
-        let place = self.find(sequence).expect("it is open");
+        let index = self.find(sequence).expect("it is open");
         let (now, batch) = (shared.clock.now(), shared.workload.batch());
         let is_done = reply.status == Status::Ok;
         if is_done {
@@ -217,13 +217,13 @@ impl Requests for Sessions {
         } else {
             // The server did not execute this attempt. It may have executed an earlier one whose
             // reply was lost, so only a first attempt counts as refused.
-            if self.flights[place].tries == 1 {
+            if self.flights[index].tries == 1 {
                 shared.logs[self.stream].refused(sequence);
             }
             let status = reply.status as u8;
             shared.tally.refuses_request(status, batch.into(), now);
         }
-        let flight = self.flights.remove(place).expect("found above");
+        let flight = self.flights.remove(index).expect("found above");
         self.free.push(flight.client);
         if is_done {
             let server_ns = reply.replied_at.saturating_sub(reply.arrived_at);

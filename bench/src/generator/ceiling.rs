@@ -176,8 +176,8 @@ fn measure(name: &str, options: &Options) {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).expect("a port");
     let base = listener.local_addr().expect("bound");
     let server_cpu = Arc::new(AtomicU64::new(0));
-    let told = Arc::clone(&server_cpu);
-    std::thread::spawn(move || serve(listener, &told));
+    let reported_cpu = Arc::clone(&server_cpu);
+    std::thread::spawn(move || serve(listener, &reported_cpu));
     let node = Node {
         id: 1,
         base,

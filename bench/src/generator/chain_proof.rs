@@ -14,7 +14,7 @@ use crate::basics::progress::{Phase, Progress};
 use crate::basics::ticker::Ticker;
 use crate::basics::worker::check_cancelled;
 use crate::generator::chains::{ChainFate, ChainLog};
-use crate::generator::inquiry::{Inquiry, NodeTally, Sums, ask, records_of};
+use crate::generator::inquiry::{Inquiry, NodeTally, Sums, read_locally, records_of};
 use crate::generator::proof::Case;
 use crate::generator::workload::{BatchKey, CHAIN_EVENTS, ID_SIZE, Move};
 use crate::measurement::across::Atomicity;
@@ -107,7 +107,7 @@ impl Inquiry<'_> {
         };
         let node = control.node();
         let bulk = parts.len() * ROWS * ID_SIZE;
-        let found = ask(control, group, LOOKUP_TRANSFERS, bulk, fill)?;
+        let found = read_locally(control, group, LOOKUP_TRANSFERS, bulk, fill)?;
         let mut rows = records_of::<Transfer>(node, found)?;
         for part in parts {
             let found = ids(part).map(|id| rows.next_if(|row| row.id.get() == id));
@@ -223,7 +223,7 @@ fn are_reserved(case: &Case) -> Result<bool, BenchError> {
         for group in 0..case.target.groups {
             let core = case.target.core_of(group);
             let mut control = Control::connect(case.target, node, core)?;
-            if !ask(&mut control, group, GET_OPEN_TRANSACTIONS, bytes, fill)?.is_empty() {
+            if !read_locally(&mut control, group, GET_OPEN_TRANSACTIONS, bytes, fill)?.is_empty() {
                 return Ok(true);
             }
         }

@@ -7,8 +7,8 @@
 //! - A chain occupies one slot in a session's window until it has ended.
 
 use crate::basics::error::ProtocolFault;
-use crate::generator::carrier::{Readiness, Shared};
-use crate::generator::line::{Line, Requests};
+use crate::generator::carrier::{Readiness, ThreadState};
+use crate::generator::line::{LeaderConnection, Requests};
 use crate::generator::wire::Outbox;
 use crate::generator::workload::{BatchKey, CHAIN_EVENTS, mix};
 use crate::measurement::tally::Departure;
@@ -54,7 +54,7 @@ impl ChainLog {
 }
 
 /// A slot in a session's window: the index of the connection, and the number of the session.
-pub(crate) type Place = (usize, u32);
+pub(crate) type WindowSlot = (usize, u32);
 
 /// A protocol violation, with the index of the node that committed it.
 pub(crate) type Fault = (usize, ProtocolFault);
@@ -65,9 +65,9 @@ pub(crate) struct Chains {
     seed: u64,
     drawn: u64,
     /// The leader connection and the open sub-requests of each group.
-    lines: Vec<(Line, Questions)>,
+    lines: Vec<(LeaderConnection, SubRequests)>,
     /// The chains in progress, by sequence number.
-    running: BTreeMap<u32, Running>,
+    running: BTreeMap<u32, OpenChain>,
     /// The chains that found a group busy, ordered by the time of their next attempt.
     waiting: BinaryHeap<Reverse<(u64, u32)>>,
     /// The highest timestamp in any reply so far. New chains are ordered after it.
@@ -75,31 +75,31 @@ pub(crate) struct Chains {
     /// False once the cluster has rejected intents.
     has_intents: bool,
     log: ChainLog,
-    ended: Vec<Place>,
+    ended: Vec<WindowSlot>,
 }
 
 /// A chain in progress.
-struct Running {
+struct OpenChain {
     coordinator: ChainCoordinator,
-    place: Place,
+    slot: WindowSlot,
     departure: Departure,
     /// The replies to the current round of sub-requests, in the order of those sub-requests.
     answers: Vec<Option<Reply>>,
 }
 
 /// The sub-requests to one group.
-struct Questions {
+struct SubRequests {
     group: u32,
     next: u32,
-    open: BTreeMap<u32, Question>,
+    open: BTreeMap<u32, SubRequest>,
     /// New replies, each after the chain's sequence number and the sub-request's index in its round.
     answered: Vec<(u32, usize, Reply)>,
 }
 
-struct Question {
+struct SubRequest {
     /// The chain that waits for the reply. Nobody waits for that to a notification.
     chain: Option<u32>,
-    place: usize,
+    index: usize,
     operation: u8,
     body: Vec<u8>,
 }
@@ -116,13 +116,13 @@ impl Chains {
     ) -> Self {
         let line = |(group, &node): (u32, &usize)| {
             let token = Token(first + group as usize);
-            let questions = Questions {
+            let sub_requests = SubRequests {
                 group,
                 next: 0,
                 open: BTreeMap::new(),
                 answered: Vec::new(),
             };
-            (Line::new(token, group, node), questions)
+            (LeaderConnection::new(token, group, node), sub_requests)
         };
         Self {
             per_thousand,
@@ -164,26 +164,31 @@ impl Chains {
     }
 
     /// Returns the window slots of the chains that have ended since the last call.
-    pub(crate) fn take_ended(&mut self) -> Vec<Place> {
+    pub(crate) fn take_ended(&mut self) -> Vec<WindowSlot> {
         std::mem::take(&mut self.ended)
     }
 
     /// Starts a chain, whose first sub-requests the next call of `pump` sends.
-    pub(crate) fn begin(&mut self, place: Place, departure: Departure, shared: &mut Shared) {
+    pub(crate) fn begin(
+        &mut self,
+        slot: WindowSlot,
+        departure: Departure,
+        shared: &mut ThreadState,
+    ) {
         let sequence = u32::try_from(self.log.fates.len()).expect("as with batches");
         self.log.fates.push(ChainFate::InDoubt);
         shared.tally.departs(departure, shared.clock.now());
-        let running = Running {
+        let running = OpenChain {
             coordinator: self.coordinator(sequence, shared),
-            place,
+            slot,
             departure,
             answers: Vec::new(),
         };
         self.running.insert(sequence, running);
-        self.ask(sequence, shared);
+        self.send_round(sequence, shared);
     }
 
-    fn coordinator(&self, sequence: u32, shared: &Shared) -> ChainCoordinator {
+    fn coordinator(&self, sequence: u32, shared: &ThreadState) -> ChainCoordinator {
         let stream = self.log.stream;
         let chain = Chain {
             number: number(shared.target.cluster, u32::from(stream) + 1, sequence, 0),
@@ -204,29 +209,29 @@ impl Chains {
     }
 
     /// Queues the next round of sub-requests of a chain. If there are none, the chain has ended.
-    fn ask(&mut self, sequence: u32, shared: &mut Shared) {
+    fn send_round(&mut self, sequence: u32, shared: &mut ThreadState) {
         let running = self.running.get_mut(&sequence).expect("it has not ended");
-        let (asks, news) = running.coordinator.next_round();
-        let count = asks.len();
+        let (requests, news) = running.coordinator.next_round();
+        let count = requests.len();
         running.answers = vec![None; count];
-        for (place, ask) in asks.into_iter().chain(news).enumerate() {
-            let (line, questions) = &mut self.lines[ask.group as usize];
-            let question = Question {
-                chain: (place < count).then_some(sequence),
-                place,
-                operation: ask.operation,
-                body: ask.body,
+        for (index, request) in requests.into_iter().chain(news).enumerate() {
+            let (line, sub_requests) = &mut self.lines[request.group as usize];
+            let sub_request = SubRequest {
+                chain: (index < count).then_some(sequence),
+                index,
+                operation: request.operation,
+                body: request.body,
             };
-            questions.open.insert(questions.next, question);
-            line.send(questions.next);
-            questions.next = questions.next.wrapping_add(1);
+            sub_requests.open.insert(sub_requests.next, sub_request);
+            line.send(sub_requests.next);
+            sub_requests.next = sub_requests.next.wrapping_add(1);
         }
         if count == 0 {
             self.end(sequence, shared);
         }
     }
 
-    fn end(&mut self, sequence: u32, shared: &mut Shared) {
+    fn end(&mut self, sequence: u32, shared: &mut ThreadState) {
         let ended = self.running.remove(&sequence).expect("it has not ended");
         let (now, results) = (shared.clock.now(), ended.coordinator.results());
         let created = CreateTransferStatus::Created.number();
@@ -245,20 +250,20 @@ impl Chains {
             shared.tally.refuses(status, now);
         }
         shared.tally.chain_ended(ended.departure, now, is_created);
-        self.ended.push(ended.place);
+        self.ended.push(ended.slot);
     }
 
     /// Retries the chains whose wait is over, and sends the queued sub-requests.
-    pub(crate) fn pump(&mut self, now: u64, shared: &mut Shared) -> Result<(), Fault> {
+    pub(crate) fn pump(&mut self, now: u64, shared: &mut ThreadState) -> Result<(), Fault> {
         while let Some(&Reverse((at, sequence))) = self.waiting.peek()
             && at <= now
         {
             self.waiting.pop();
-            self.ask(sequence, shared);
+            self.send_round(sequence, shared);
         }
-        for (line, questions) in &mut self.lines {
-            if !line.is_greeted() || !questions.open.is_empty() {
-                let pumped = line.pump(now, questions, shared);
+        for (line, sub_requests) in &mut self.lines {
+            if !line.is_greeted() || !sub_requests.open.is_empty() {
+                let pumped = line.pump(now, sub_requests, shared);
                 pumped.map_err(|fault| (line.node(), fault))?;
             }
         }
@@ -271,14 +276,14 @@ impl Chains {
         group: usize,
         readiness: Readiness,
         now: u64,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), Fault> {
-        let (line, questions) = &mut self.lines[group];
-        let served = line.ready(readiness, now, questions, shared);
+        let (line, sub_requests) = &mut self.lines[group];
+        let served = line.ready(readiness, now, sub_requests, shared);
         served.map_err(|fault| (line.node(), fault))?;
         let node = line.node();
-        for (sequence, place, answer) in std::mem::take(&mut questions.answered) {
-            let taken = self.answered(sequence, place, answer, now, shared);
+        for (sequence, index, answer) in std::mem::take(&mut sub_requests.answered) {
+            let taken = self.answered(sequence, index, answer, now, shared);
             taken.map_err(|fault| (node, fault))?;
         }
         self.pump(now, shared)
@@ -289,16 +294,16 @@ impl Chains {
     fn answered(
         &mut self,
         sequence: u32,
-        place: usize,
+        index: usize,
         answer: Reply,
         now: u64,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
         let running = self
             .running
             .get_mut(&sequence)
             .expect("it waits for its round");
-        running.answers[place] = Some(answer);
+        running.answers[index] = Some(answer);
         if running.answers.iter().any(Option::is_none) {
             return Ok(());
         }
@@ -316,27 +321,27 @@ impl Chains {
         if pause_ns > 0 {
             self.waiting.push(Reverse((now + pause_ns, sequence)));
         } else {
-            self.ask(sequence, shared);
+            self.send_round(sequence, shared);
         }
         Ok(())
     }
 
     /// Starts a chain again with reservations if its groups know no intents. Any other rejection
     /// abandons the chain, which stays in doubt until the nodes' resolver ends it.
-    fn rejected(&mut self, sequence: u32, status: Status, shared: &mut Shared) {
+    fn rejected(&mut self, sequence: u32, status: Status, shared: &mut ThreadState) {
         let mut running = self.running.remove(&sequence).expect("it has not ended");
         let has_intents = matches!(running.coordinator, ChainCoordinator::Intents(_));
         if has_intents && status == Status::UnknownOperation {
             self.has_intents = false;
             running.coordinator = self.coordinator(sequence, shared);
             self.running.insert(sequence, running);
-            return self.ask(sequence, shared);
+            return self.send_round(sequence, shared);
         }
         let now = shared.clock.now();
         shared
             .tally
             .refuses_request(status as u8, CHAIN_EVENTS as u64, now);
-        self.ended.push(running.place);
+        self.ended.push(running.slot);
     }
 
     /// Returns the time at which `pump` must be called next.
@@ -347,7 +352,7 @@ impl Chains {
     }
 }
 
-impl Requests for Questions {
+impl Requests for SubRequests {
     fn open(&self) -> impl Iterator<Item = u32> {
         self.open.keys().copied()
     }
@@ -356,12 +361,12 @@ impl Requests for Questions {
         self.open.contains_key(&number)
     }
 
-    fn write(&mut self, number: u32, now: u64, outbox: &mut Outbox, shared: &mut Shared) {
-        let question = &self.open[&number];
+    fn write(&mut self, number: u32, now: u64, outbox: &mut Outbox, shared: &mut ThreadState) {
+        let sub_request = &self.open[&number];
         let head = RequestHead {
             id: number.into(),
             group: self.group.into(),
-            operation: question.operation,
+            operation: sub_request.operation,
             consistency: Consistency::Linearizable,
             sent_at: now,
             // No session is needed, because a group recognises a repeated sub-request by its
@@ -369,7 +374,7 @@ impl Requests for Questions {
             client: 0,
             number: 0,
         };
-        let body = &question.body;
+        let body = &sub_request.body;
         outbox.push_request(shared.target.cluster, &head, body.len(), |records| {
             records.copy_from_slice(body);
         });
@@ -380,15 +385,18 @@ impl Requests for Questions {
         number: u32,
         reply: &ReplyHead,
         records: &[u8],
-        _: &mut Shared,
+        _: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
-        let question = self.open.remove(&number).expect("it is open");
+        let sub_request = self.open.remove(&number).expect("it is open");
         let answer = match reply.status {
             Status::Ok => Ok(records.to_vec()),
             status => Err(status),
         };
-        self.answered
-            .extend(question.chain.map(|chain| (chain, question.place, answer)));
+        self.answered.extend(
+            sub_request
+                .chain
+                .map(|chain| (chain, sub_request.index, answer)),
+        );
         Ok(())
     }
 }

@@ -42,7 +42,7 @@ impl From<io::Error> for Lost {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Greeting {
     Connecting,
-    Said,
+    Sent,
     Done,
 }
 
@@ -142,7 +142,7 @@ impl Connection {
                 Err(error) => return Err(error.into()),
             }
             stream.set_nodelay(true)?;
-            self.greeting = Greeting::Said;
+            self.greeting = Greeting::Sent;
             let mut hello = pool.take();
             hello.push_hello(self.cluster);
             return self.send(hello, pool);
@@ -214,7 +214,7 @@ impl Connection {
         }
         let head = &self.inbox[found.head];
         match found.kind {
-            Kind::WELCOME if self.greeting == Greeting::Said => {
+            Kind::WELCOME if self.greeting == Greeting::Sent => {
                 Welcome::decode(head).map_err(|_| Lost::Fault(ProtocolFault::Head))?;
                 self.greeting = Greeting::Done;
                 self.take()

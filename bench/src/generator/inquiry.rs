@@ -14,7 +14,7 @@ use crate::generator::chains::ChainLog;
 use crate::generator::workload::{BatchKey, ID_SIZE, Move, RECORD_SIZE, Workload, account_id};
 use crate::measurement::verdict::Finding;
 use crate::nodes::access::Access;
-use crate::nodes::control::{Control, Question};
+use crate::nodes::control::{Control, RequestKind};
 use ledger::audit::Audit;
 use ledger::id_index::id_hash;
 use ledger::instruction::operation::{AUDIT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
@@ -76,10 +76,10 @@ pub(crate) struct Sums {
 
 impl Inquiry<'_> {
     /// Verifies all groups of the replica. It counts the transfers that it has looked up in
-    /// `asked`, and returns an error early if `stop` is set.
+    /// `looked_up`, and returns an error early if `stop` is set.
     pub(crate) fn run(
         &self,
-        asked: &AtomicU64,
+        looked_up: &AtomicU64,
         stop: &AtomicBool,
     ) -> Result<NodeTally, BenchError> {
         let mut tally = NodeTally {
@@ -92,7 +92,7 @@ impl Inquiry<'_> {
         for group in 0..self.target.groups {
             let control = &mut controls[self.target.core_of(group) as usize];
             tally.doubtful.push(Vec::new());
-            let mut sums = self.transfers(group, control, &mut tally, asked, stop)?;
+            let mut sums = self.transfers(group, control, &mut tally, looked_up, stop)?;
             self.chains(group, control, &mut sums, &mut tally)?;
             self.accounts(group, control, &sums, &mut tally)?;
             self.audit(group, control, &sums, &mut tally)?;
@@ -106,7 +106,7 @@ impl Inquiry<'_> {
         group: u32,
         control: &mut Control,
         tally: &mut NodeTally,
-        asked: &AtomicU64,
+        looked_up: &AtomicU64,
         stop: &AtomicBool,
     ) -> Result<Sums, BenchError> {
         let mut sums = Sums {
@@ -126,7 +126,7 @@ impl Inquiry<'_> {
                     });
                     if expected.len() == BATCH_MAX as usize {
                         self.look_up(group, control, &mut expected, &mut sums, tally)?;
-                        asked.fetch_add(u64::from(BATCH_MAX), Ordering::Relaxed);
+                        looked_up.fetch_add(u64::from(BATCH_MAX), Ordering::Relaxed);
                         if stop.load(Ordering::Relaxed) {
                             return Err(BenchError::Cancelled {
                                 during: Phase::Proof,
@@ -161,7 +161,7 @@ impl Inquiry<'_> {
             }
         };
         let node = control.node();
-        let records = ask(
+        let records = read_locally(
             control,
             group,
             LOOKUP_TRANSFERS,
@@ -255,7 +255,8 @@ impl Inquiry<'_> {
                     *id = account_id(group, number).to_le_bytes();
                 }
             };
-            let records = ask(control, group, LOOKUP_ACCOUNTS, part.len() * ID_SIZE, fill)?;
+            let records =
+                read_locally(control, group, LOOKUP_ACCOUNTS, part.len() * ID_SIZE, fill)?;
             let mut records = records_of::<[u8; RECORD_SIZE]>(node, records)?;
             for (account, &(debits, credits)) in (from..).zip(part) {
                 let id = account_id(group, account).to_le_bytes();
@@ -283,7 +284,7 @@ impl Inquiry<'_> {
         tally: &mut NodeTally,
     ) -> Result<(), BenchError> {
         let node = control.node();
-        let answer = ask(control, group, AUDIT, 0, |_| {})?;
+        let answer = read_locally(control, group, AUDIT, 0, |_| {})?;
         let (found, wanted) = (answer.len(), size_of::<Audit>());
         let fault = BenchError::Protocol {
             node,
@@ -346,14 +347,14 @@ impl Sums {
 
 /// Sends a local read to this replica and returns the reply's body. It retries while the replica is
 /// busy.
-pub(crate) fn ask(
+pub(crate) fn read_locally(
     control: &mut Control,
     group: u32,
     operation: u8,
     bulk: usize,
     fill: impl Fn(&mut [u8]),
 ) -> Result<&[u8], BenchError> {
-    let question = Question {
+    let request = RequestKind {
         group,
         operation,
         consistency: Consistency::Local,
@@ -361,7 +362,7 @@ pub(crate) fn ask(
     let (ticker, node, what) = (Ticker::every(RETRY_NS)?, control.node(), "a local read");
     let refused = |status| BenchError::Refused { node, what, status };
     for _ in 0..RETRIES_MAX {
-        let reply = control.ask(question, bulk, &fill)?;
+        let reply = control.request(request, bulk, &fill)?;
         match reply.status {
             Status::Ok => return Ok(control.records()),
             Status::Busy | Status::Unavailable => {

@@ -5,7 +5,7 @@
 //!   lost connection. It is never assumed to have succeeded, and never given up.
 
 use crate::basics::error::ProtocolFault;
-use crate::generator::carrier::{Readiness, Shared};
+use crate::generator::carrier::{Readiness, ThreadState};
 use crate::generator::connection::{Connection, Lost};
 use crate::generator::wire::Outbox;
 use crate::generator::workload::mix;
@@ -21,7 +21,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 const PAUSE_NS_MIN: u64 = 100_000;
 const PAUSE_NS_MAX: u64 = 50_000_000;
 
-/// The source of the requests that a `Line` sends. Each request is identified by a number.
+/// The source of the requests that a `LeaderConnection` sends. Each request is identified by a number.
 pub(crate) trait Requests {
     /// Iterates over the numbers of the unanswered requests, in order.
     fn open(&self) -> impl Iterator<Item = u32>;
@@ -30,7 +30,7 @@ pub(crate) trait Requests {
     fn is_open(&self, number: u32) -> bool;
 
     /// Appends the frame of a request to `outbox`. The frame is sent at the time `now`.
-    fn write(&mut self, number: u32, now: u64, outbox: &mut Outbox, shared: &mut Shared);
+    fn write(&mut self, number: u32, now: u64, outbox: &mut Outbox, shared: &mut ThreadState);
 
     /// Handles the final reply to a request: a result, or a refusal that a retry would not change.
     fn answered(
@@ -38,13 +38,13 @@ pub(crate) trait Requests {
         number: u32,
         reply: &ReplyHead,
         records: &[u8],
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault>;
 }
 
 /// A connection to the current leader of a group.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct LeaderConnection {
     token: Token,
     group: u32,
     node: usize,
@@ -54,10 +54,10 @@ pub(crate) struct Line {
     failures: u32,
     /// The end of the current backoff. Before it, the line neither sends nor connects.
     paused_until: u64,
-    pause_told: u64,
+    reported_pause: u64,
 }
 
-impl Line {
+impl LeaderConnection {
     /// Creates a line that first connects to the node with index `node`.
     pub(crate) fn new(token: Token, group: u32, node: usize) -> Self {
         Self {
@@ -69,7 +69,7 @@ impl Line {
             unsent: VecDeque::new(),
             failures: 0,
             paused_until: 0,
-            pause_told: 0,
+            reported_pause: 0,
         }
     }
 
@@ -85,8 +85,8 @@ impl Line {
 
     /// Returns the time at which the current backoff ends. Each backoff is returned only once.
     pub(crate) fn take_pause(&mut self) -> Option<u64> {
-        let news = self.paused_until > self.pause_told;
-        self.pause_told = self.pause_told.max(self.paused_until);
+        let news = self.paused_until > self.reported_pause;
+        self.reported_pause = self.reported_pause.max(self.paused_until);
         news.then_some(self.paused_until)
     }
 
@@ -105,7 +105,7 @@ impl Line {
         &mut self,
         now: u64,
         requests: &mut impl Requests,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
         if now < self.paused_until {
             return Ok(());
@@ -128,7 +128,7 @@ impl Line {
         readiness: Readiness,
         now: u64,
         requests: &mut impl Requests,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
         let done = self.advance(readiness, requests, shared);
         self.settle(done, now, requests, shared)?;
@@ -139,7 +139,7 @@ impl Line {
         &mut self,
         readiness: Readiness,
         requests: &mut impl Requests,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), Lost> {
         if let Some(connection) = &mut self.connection
             && (readiness.writable || connection.is_securing())
@@ -168,7 +168,7 @@ impl Line {
         }
     }
 
-    fn connect(&mut self, now: u64, shared: &mut Shared) {
+    fn connect(&mut self, now: u64, shared: &mut ThreadState) {
         let core = shared.target.core_of(self.group);
         let address = shared.target.address(self.node, core);
         match Connection::open(address, shared.target, &shared.registry, self.token) {
@@ -182,7 +182,11 @@ impl Line {
     }
 
     /// Sends the queued requests until the socket is full. Small requests share a write.
-    fn write(&mut self, requests: &mut impl Requests, shared: &mut Shared) -> Result<(), Lost> {
+    fn write(
+        &mut self,
+        requests: &mut impl Requests,
+        shared: &mut ThreadState,
+    ) -> Result<(), Lost> {
         while !self.unsent.is_empty() {
             let Some(connection) = &mut self.connection else {
                 return Ok(());
@@ -212,7 +216,7 @@ impl Line {
         head: Range<usize>,
         bulk: Range<usize>,
         requests: &mut impl Requests,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), Lost> {
         let connection = self.connection.as_ref().expect("the reply lies in it");
         let head = &connection.bytes()[head];
@@ -241,13 +245,19 @@ impl Line {
     }
 
     /// Switches to the node that a reply has named as leader, or to the next node if it named none.
-    fn turn_to(&mut self, leader: u32, now: u64, requests: &impl Requests, shared: &mut Shared) {
-        let told = shared
+    fn turn_to(
+        &mut self,
+        leader: u32,
+        now: u64,
+        requests: &impl Requests,
+        shared: &mut ThreadState,
+    ) {
+        let named = shared
             .target
             .position(leader)
             .filter(|&node| node != self.node);
         self.disconnect(requests, shared);
-        match told {
+        match named {
             Some(node) => self.node = node,
             None => {
                 self.node = shared.target.next_node(self.node);
@@ -257,7 +267,7 @@ impl Line {
     }
 
     /// Closes the connection, and queues all unanswered requests to be sent again.
-    fn disconnect(&mut self, requests: &impl Requests, shared: &mut Shared) {
+    fn disconnect(&mut self, requests: &impl Requests, shared: &mut ThreadState) {
         if let Some(connection) = self.connection.take() {
             connection.close(&shared.registry, &mut shared.pool);
         }
@@ -270,7 +280,7 @@ impl Line {
         done: Result<(), Lost>,
         now: u64,
         requests: &impl Requests,
-        shared: &mut Shared,
+        shared: &mut ThreadState,
     ) -> Result<(), ProtocolFault> {
         match done {
             Ok(()) => Ok(()),

@@ -182,10 +182,10 @@ fn inquire(
         .sum();
     let total = each * u64::from(case.workload.batch()) * case.target.nodes.len() as u64;
     progress.begin(Phase::Proof, total);
-    let (asked, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let (looked_up, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let ticker = Ticker::every(POLL_NS)?;
     std::thread::scope(|scope| {
-        let ask = |node| {
+        let spawn_inquiry = |node| {
             let inquiry = Inquiry {
                 target: case.target,
                 workload: case.workload,
@@ -193,20 +193,20 @@ fn inquire(
                 chains,
                 node,
             };
-            let (asked, stop) = (&asked, &stop);
+            let (looked_up, stop) = (&looked_up, &stop);
             std::thread::Builder::new()
                 .name("bench-proof".to_owned())
-                .spawn_scoped(scope, move || inquiry.run(asked, stop))
+                .spawn_scoped(scope, move || inquiry.run(looked_up, stop))
                 .map_err(BenchError::io("starting a thread"))
         };
         let threads: Vec<_> = (0..case.target.nodes.len())
-            .map(ask)
+            .map(spawn_inquiry)
             .collect::<Result<_, _>>()?;
         while !threads.iter().all(ScopedJoinHandle::is_finished) {
             if progress.cancelled() {
                 stop.store(true, Ordering::Relaxed);
             }
-            progress.advance(asked.load(Ordering::Relaxed), 0);
+            progress.advance(looked_up.load(Ordering::Relaxed), 0);
             ticker.wait();
         }
         let died = |_| BenchError::Thread { thread: "proof" };
@@ -229,17 +229,17 @@ struct Doubtful {
 /// in the same order.
 fn compare_doubtful(case: &Case, tallies: &[NodeTally], findings: &mut Vec<Finding>) -> Doubtful {
     let mut doubtful = Doubtful::default();
-    let mut places = vec![0usize; case.target.groups as usize];
+    let mut next_indexes = vec![0usize; case.target.groups as usize];
     for log in case.logs {
         let group = log.group();
         for (key, _) in log.batches().filter(|(_, fate)| *fate == Fate::InDoubt) {
             for position in 0..case.workload.batch() {
                 debug_assert_eq!(log.due(key, Fate::InDoubt, position), Due::Either);
-                let place = places[group as usize];
-                places[group as usize] += 1;
+                let index = next_indexes[group as usize];
+                next_indexes[group as usize] += 1;
                 let mut found = tallies
                     .iter()
-                    .map(|tally| tally.doubtful[group as usize][place]);
+                    .map(|tally| tally.doubtful[group as usize][index]);
                 let first = found.next().unwrap_or(false);
                 doubtful.applied += u64::from(first);
                 if found.any(|other| other != first) {

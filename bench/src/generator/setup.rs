@@ -9,7 +9,7 @@ use crate::basics::ticker::Ticker;
 use crate::basics::worker::check_cancelled;
 use crate::generator::workload::{RECORD_SIZE, Workload};
 use crate::nodes::access::Access;
-use crate::nodes::control::{Control, Question};
+use crate::nodes::control::{Control, RequestKind};
 use crate::nodes::status;
 use crate::nodes::target::Target;
 use ledger::instruction::operation::CREATE_ACCOUNTS;
@@ -64,22 +64,22 @@ impl<'a> Observers<'a> {
         node: usize,
         core: u32,
     ) -> Result<&mut Control, BenchError> {
-        let place = &mut self.connections[node * self.target.cores as usize + core as usize];
-        match place {
+        let slot = &mut self.connections[node * self.target.cores as usize + core as usize];
+        match slot {
             Some(control) => Ok(control),
-            None => Ok(place.insert(Control::connect(self.target, node, core)?)),
+            None => Ok(slot.insert(Control::connect(self.target, node, core)?)),
         }
     }
 
-    /// Calls `ask` with the connection to a core. After an error it drops the connection, so that
+    /// Calls `with_connection` with the connection to a core. After an error it drops the connection, so that
     /// the next call opens a new one.
-    pub(crate) fn ask<T>(
+    pub(crate) fn with_connection<T>(
         &mut self,
         node: usize,
         core: u32,
-        ask: impl FnOnce(&mut Control) -> Result<T, BenchError>,
+        with_connection: impl FnOnce(&mut Control) -> Result<T, BenchError>,
     ) -> Result<T, BenchError> {
-        let answer = self.connection(node, core).and_then(ask);
+        let answer = self.connection(node, core).and_then(with_connection);
         if answer.is_err() {
             self.connections[node * self.target.cores as usize + core as usize] = None;
         }
@@ -89,7 +89,7 @@ impl<'a> Observers<'a> {
     /// Requests the status of each core of the node with this index.
     pub(crate) fn statuses(&mut self, node: usize) -> Result<Vec<status::Status>, BenchError> {
         (0..self.target.cores)
-            .map(|core| self.ask(node, core, Control::status))
+            .map(|core| self.with_connection(node, core, Control::status))
             .collect()
     }
 }
@@ -224,14 +224,14 @@ fn try_accounts(
     count: u32,
 ) -> Result<bool, BenchError> {
     let target = observers.target;
-    let question = Question {
+    let request = RequestKind {
         group,
         operation: CREATE_ACCOUNTS,
         consistency: Consistency::Linearizable,
     };
-    let asked = observers.ask(*leader, target.core_of(group), |control| {
+    let result = observers.with_connection(*leader, target.core_of(group), |control| {
         let bulk = count as usize * RECORD_SIZE;
-        let reply = control.ask(question, bulk, |records| {
+        let reply = control.request(request, bulk, |records| {
             workload.fill_accounts(group, from, records)
         })?;
         let is_done = reply.status == Status::Ok;
@@ -243,7 +243,7 @@ fn try_accounts(
         let refused = refused.map_err(|fault| control.fault(fault))?;
         Ok((reply, refused, control.node()))
     });
-    let (reply, refused, node) = match asked {
+    let (reply, refused, node) = match result {
         Ok(answer) => answer,
         Err(BenchError::Connection { .. }) => {
             *leader = target.next_node(*leader);

@@ -87,16 +87,16 @@ impl Snapshot {
             return Ok(snapshot);
         }
         let without_servers = snapshot.clone();
-        match snapshot.ask_servers(target, observers) {
+        match snapshot.query_servers(target, observers) {
             Err(_) if observers.sight == Sight::Optional => {
                 observers.sight = Sight::None;
                 Ok(without_servers)
             }
-            asked => asked.map(|()| snapshot),
+            result => result.map(|()| snapshot),
         }
     }
 
-    fn ask_servers(
+    fn query_servers(
         &mut self,
         target: &Target,
         observers: &mut Observers,
@@ -104,7 +104,7 @@ impl Snapshot {
         for (position, node) in self.nodes.iter_mut().enumerate() {
             node.note(&observers.statuses(position)?);
             for core in 0..target.cores {
-                let stages = observers.ask(position, core, Control::stages)?;
+                let stages = observers.with_connection(position, core, Control::stages)?;
                 node.long_turns.push(stages.get(TURN).map(long_turns));
                 self.stages.merge(&stages);
             }

@@ -41,9 +41,9 @@ pub(crate) struct Gate {
 impl Gate {
     pub(crate) fn pass(self) -> Result<Timeline, BenchError> {
         // The main thread waits until every load thread has sent this message or has ended.
-        let told = self.ready.send(());
+        let sent = self.ready.send(());
         drop(self.ready);
-        let timeline = told.ok().and_then(|()| self.started.recv().ok());
+        let timeline = sent.ok().and_then(|()| self.started.recv().ok());
         timeline.ok_or(BenchError::Cancelled {
             during: Phase::Load,
         })

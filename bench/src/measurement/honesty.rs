@@ -148,14 +148,14 @@ pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
 
 /// Returns the result in one line: the rate, and the conditions on which it depends.
 fn headline(report: &Report) -> String {
-    let mut marks = String::new();
+    let mut remarks = String::new();
     if !report.passed {
-        marks.push_str("FAILED: ");
+        remarks.push_str("FAILED: ");
     }
     if report.warnings.contains(&Warning::NotDurable)
         || report.warnings.contains(&Warning::InMemory)
     {
-        marks.push_str("NOT DURABLE: ");
+        remarks.push_str("NOT DURABLE: ");
     }
     let replication = &report.replication;
     let wan = match replication.wan {
@@ -199,7 +199,7 @@ fn headline(report: &Report) -> String {
         parts.insert(0, format!("falling, {last} at the end"));
     }
     format!(
-        "{marks}{} tx/s ({})",
+        "{remarks}{} tx/s ({})",
         short(report.claim.tx_per_s),
         parts.join(", ")
     )

@@ -26,7 +26,7 @@ pub type Certify<'a> = &'a dyn Fn(&Path, u64, u32) -> io::Result<()>;
 pub(crate) struct Keys {
     folder: PathBuf,
     pub(crate) load: Credentials,
-    pub(crate) questions: Credentials,
+    pub(crate) inspection: Credentials,
 }
 
 impl Keys {
@@ -40,7 +40,7 @@ impl Keys {
         certify(&folder, cluster, nodes).map_err(BenchError::io("making certificates"))?;
         Ok(Self {
             load: open(&folder.join("client-bench"))?,
-            questions: open(&folder.join("node-1"))?,
+            inspection: open(&folder.join("node-1"))?,
             folder,
         })
     }

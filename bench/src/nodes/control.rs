@@ -43,7 +43,7 @@ pub(crate) struct Caller {
 
 /// The target group, the operation and the consistency option of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Question {
+pub(crate) struct RequestKind {
     pub(crate) group: u32,
     pub(crate) operation: u8,
     pub(crate) consistency: Consistency,
@@ -74,7 +74,7 @@ impl Control {
         };
         let connection = match access.keys {
             None => ClientConnection::connect_with(address, options),
-            Some(keys) => ClientConnection::connect_secured(address, options, &keys.questions),
+            Some(keys) => ClientConnection::connect_secured(address, options, &keys.inspection),
         };
         let connection = connection.map_err(|source| BenchError::Connection {
             node,
@@ -98,29 +98,29 @@ impl Control {
 
     /// Sends a request with a body of `bulk` bytes, which `fill` writes, and returns the head of
     /// the reply. `records` then returns the reply's body.
-    pub(crate) fn ask(
+    pub(crate) fn request(
         &mut self,
-        question: Question,
+        kind: RequestKind,
         bulk: usize,
         fill: impl FnOnce(&mut [u8]),
     ) -> Result<ReplyHead, BenchError> {
-        self.ask_as(Caller::default(), question, bulk, fill)
+        self.request_as(Caller::default(), kind, bulk, fill)
     }
 
     /// Sends a request as `ask` does, with the client id and request number of `caller`.
-    pub(crate) fn ask_as(
+    pub(crate) fn request_as(
         &mut self,
         caller: Caller,
-        question: Question,
+        kind: RequestKind,
         bulk: usize,
         fill: impl FnOnce(&mut [u8]),
     ) -> Result<ReplyHead, BenchError> {
         self.requests += 1;
         let head = RequestHead {
             id: self.requests,
-            group: question.group.into(),
-            operation: question.operation,
-            consistency: question.consistency,
+            group: kind.group.into(),
+            operation: kind.operation,
+            consistency: kind.consistency,
             client: caller.client,
             number: caller.number,
             ..RequestHead::default()
@@ -225,7 +225,7 @@ impl Control {
 
 /// Returns whether a status report comes from a core that is still starting.
 fn is_starting(report: &[u8]) -> bool {
-    const SAID: &[u8] = br#""storage":"starting""#;
+    const STARTING: &[u8] = br#""storage":"starting""#;
     const BYTES_MAX: usize = 4 << 10;
-    report.len() <= BYTES_MAX && report.windows(SAID.len()).any(|part| part == SAID)
+    report.len() <= BYTES_MAX && report.windows(STARTING.len()).any(|part| part == STARTING)
 }

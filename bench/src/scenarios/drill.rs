@@ -15,7 +15,7 @@ mod proof;
 use crate::basics::clock::{Clock, nanos};
 use crate::basics::error::BenchError;
 use crate::basics::options::Options;
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use crate::driver::history::Record;
 use crate::driver::script::Script;
 use crate::scenarios::drill::load::Load;
@@ -34,14 +34,14 @@ const RATE: f64 = 50_000.0;
 const DISTURBANCES: u32 = 6;
 
 /// Erases a cluster under load, restores it, and compares loss and time with the targets. The store
-/// is a new part of `place`, or else a temporary folder. It ends early if `stopped` becomes true.
+/// is a new part of `location`, or else a temporary folder. It ends early if `stopped` becomes true.
 pub fn erase(
     options: &Options,
-    place: Option<&Location>,
+    location: Option<&Location>,
     targets: Targets,
     stopped: &AtomicBool,
 ) -> Result<DrillReport, BenchError> {
-    let drill = Drill::new(options, place, false, stopped)?;
+    let drill = Drill::new(options, location, false, stopped)?;
     let mut fleet = drill.found()?;
     let (mut report, load) = explained(&mut fleet, |fleet| {
         let load = drill.begin(fleet)?;
@@ -55,7 +55,7 @@ pub fn erase(
     fleet.nodes.close()?;
 
     let cluster = drill.cluster + 1;
-    let next_store = Store::new(place, options.data_dir.as_deref(), cluster)?;
+    let next_store = Store::new(location, options.data_dir.as_deref(), cluster)?;
     let cold = [format!("--cold={}", next_store.address())];
     let restored = drill.restore(options, cluster, None, &cold, &sent)?;
     let timestamps = sent.iter().filter_map(|one| one.outcome.timestamp());
@@ -67,20 +67,20 @@ pub fn erase(
     Ok(report)
 }
 
-/// Loads a cluster while its nodes are killed and its store fails, and then restores `moments`
+/// Loads a cluster while its nodes are killed and its store fails, and then restores `restores`
 /// random times of that run. The other arguments are those of [`erase`].
 pub fn travel(
     options: &Options,
-    place: Option<&Location>,
-    moments: u32,
+    location: Option<&Location>,
+    restores: u32,
     stopped: &AtomicBool,
 ) -> Result<DrillReport, BenchError> {
-    let drill = Drill::new(options, place, true, stopped)?;
-    let mut dice = Dice::new(options.seed, "drill");
+    let drill = Drill::new(options, location, true, stopped)?;
+    let mut random = SeededRandom::new(options.seed, "drill");
     let mut fleet = drill.found()?;
     let (mut report, sent) = explained(&mut fleet, |fleet| {
         let load = drill.begin(fleet)?;
-        let disturb = |nth| drill.disturb(fleet, nth, &mut dice);
+        let disturb = |nth| drill.disturb(fleet, nth, &mut random);
         let events = (0..DISTURBANCES).map(disturb).collect::<Result<_, _>>()?;
         let mut report = drill.report(&load);
         let mut sent = load.finish(fleet)?;
@@ -95,14 +95,14 @@ pub fn travel(
         drill.await_backup(fleet, last.saturating_sub(drill.clock.unix_ns(0)))?;
         Ok((report, sent))
     })?;
-    for nth in 0..moments {
-        let Some(time) = choose_time(&drill.script, &sent, nth, &mut dice) else {
+    for nth in 0..restores {
+        let Some(time) = choose_time(&drill.script, &sent, nth, &mut random) else {
             report.faults.push("too few requests succeeded".to_owned());
             break;
         };
         let shape = Options {
-            replicas: dice.one_of(&[1, options.replicas]),
-            cores: dice.one_of(&[1, 2]),
+            replicas: random.one_of(&[1, options.replicas]),
+            cores: random.one_of(&[1, 2]),
             ..options.clone()
         };
         let cluster = drill.cluster + 1 + u64::from(nth);
@@ -114,13 +114,18 @@ pub fn travel(
 
 /// Draws a time of the load. A uniform draw would hardly ever fall within a request, so three of
 /// four draws aim there.
-fn choose_time(script: &Script, sent: &[Record], nth: u32, dice: &mut Dice) -> Option<u64> {
+fn choose_time(
+    script: &Script,
+    sent: &[Record],
+    nth: u32,
+    random: &mut SeededRandom,
+) -> Option<u64> {
     let mut draw = |is_chain: bool| {
         let of_kind = sent
             .iter()
             .filter(|one| script.is_chain(one.number) == is_chain);
         let times: Vec<u64> = of_kind.filter_map(|one| one.outcome.timestamp()).collect();
-        (!times.is_empty()).then(|| dice.one_of(&times))
+        (!times.is_empty()).then(|| random.one_of(&times))
     };
     match nth % 4 {
         // The chain is decided, and its second group has only an intent.
@@ -131,7 +136,7 @@ fn choose_time(script: &Script, sent: &[Record], nth: u32, dice: &mut Dice) -> O
         2 => draw(false),
         _ => {
             let (one, other) = (draw(false)?, draw(false)?);
-            Some(one.min(other) + dice.within(0..one.abs_diff(other) as usize + 1) as u64)
+            Some(one.min(other) + random.within(0..one.abs_diff(other) as usize + 1) as u64)
         }
     }
 }
@@ -160,7 +165,7 @@ struct Drill<'a> {
 impl<'a> Drill<'a> {
     fn new(
         options: &'a Options,
-        place: Option<&Location>,
+        location: Option<&Location>,
         has_outages: bool,
         stopped: &'a AtomicBool,
     ) -> Result<Self, BenchError> {
@@ -174,7 +179,7 @@ impl<'a> Drill<'a> {
         }
         let clock = Clock::start();
         let cluster = unique_cluster(clock);
-        let mut store = Store::new(place, options.data_dir.as_deref(), cluster)?;
+        let mut store = Store::new(location, options.data_dir.as_deref(), cluster)?;
         if has_outages {
             store.allow_outages()?;
         }
@@ -215,7 +220,7 @@ impl<'a> Drill<'a> {
     }
 
     fn await_backup(&self, fleet: &mut Fleet, time: u64) -> Result<(), BenchError> {
-        (self.watcher).await_moment(time, self.options.settle_limit, || fleet.check())
+        (self.watcher).await_restore_point(time, self.options.settle_limit, || fleet.check())
     }
 
     /// Begins the report at the end of the load.
@@ -226,11 +231,16 @@ impl<'a> Drill<'a> {
     }
 
     /// After a calm period, kills a leader, takes the store away, or does both, for the same time.
-    fn disturb(&self, fleet: &mut Fleet, nth: u32, dice: &mut Dice) -> Result<String, BenchError> {
+    fn disturb(
+        &self,
+        fleet: &mut Fleet,
+        nth: u32,
+        random: &mut SeededRandom,
+    ) -> Result<String, BenchError> {
         let period = self.options.duration / (2 * DISTURBANCES);
         let (kills, is_away) = [(true, false), (false, true), (true, true)][nth as usize % 3];
         // The leader of group 0 makes the restore points, so it is the first victim.
-        let group = dice.within(0..self.options.groups as usize) as u64 * u64::from(nth > 0);
+        let group = random.within(0..self.options.groups as usize) as u64 * u64::from(nth > 0);
         fleet.wait(period)?;
         let victim = kills.then(|| fleet.leader_of(group)).transpose()?;
         let (began, mut what) = (self.clock.now(), Vec::new());

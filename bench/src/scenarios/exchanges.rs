@@ -155,14 +155,14 @@ fn measure(
     let histories = in_parallel(0..sessions.len(), |session| {
         let mut driver = Driver::new(clock, None);
         driver.period.end = window.end;
-        driver.history(&sessions[session], || true, |nth| request(session, nth))
+        driver.record_requests(&sessions[session], || true, |nth| request(session, nth))
     })?;
     let audit = Audit::new(books::accounts().map(|account| account.id.get()));
     let deposits = Sent::created(0, books::deposits().collect());
     audit.check_requests(first, [deposits], go_on, |_, _| ())?;
     let mut counts = Counts::default();
-    for (session, history) in histories.iter().enumerate() {
-        let sent = history.iter().map(|one| {
+    for (session, records) in histories.iter().enumerate() {
+        let sent = records.iter().map(|one| {
             let is_created = one.outcome.is_created();
             counts.sent += 1;
             counts.refused += u64::from(!is_created);

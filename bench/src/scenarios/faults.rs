@@ -46,7 +46,7 @@ mod writers;
 
 pub use trouble::Trouble;
 
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use bank::{Bank, Plan};
 use lab::{Lab, Shape};
 use std::fmt;
@@ -184,7 +184,7 @@ pub const FAULTS: &[Fault] = &[
 
 const ANY_DECIDER: Plan = Plan {
     deciders: &[0, 1],
-    patience: "2s",
+    payment_timeout: "2s",
     chains_max: 4,
     takes_snapshots: false,
 };
@@ -197,8 +197,8 @@ const TWO_DECIDERS: Plan = Plan {
     ..ANY_DECIDER
 };
 /// A plan whose payment timeout is so long that no payment expires, even on a busy machine.
-const PATIENT: Plan = Plan {
-    patience: "60s",
+const NO_EXPIRY: Plan = Plan {
+    payment_timeout: "60s",
     ..ANY_DECIDER
 };
 const LONG_REQUESTS: Plan = Plan {
@@ -216,7 +216,7 @@ pub const PROCEDURES: &[Fault] = &[
         name: "repeats",
         does: "Injects no fault. Clients repeat their requests from new sessions, some from two at once.",
         holds: "No valid payment is refused.",
-        strike: Strike::Procedure(PATIENT, regions::repeats),
+        strike: Strike::Procedure(NO_EXPIRY, regions::repeats),
     },
     Fault {
         name: "restore-region",
@@ -352,8 +352,8 @@ impl Fault {
     /// fault.
     pub fn run(&self, program: &Path, seed: u64) -> Result<Passed, Box<Failed>> {
         let mut evidence = Evidence::default();
-        let dice = Dice::new(seed, self.name);
-        let lab = |shape| Lab::new(program, shape, seed, dice.clone());
+        let random = SeededRandom::new(seed, self.name);
+        let lab = |shape| Lab::new(program, shape, seed, random.clone());
         let ended = match self.strike {
             Strike::Survived(shape, strike) => lab(shape).and_then(|lab| {
                 in_lab(lab, &mut evidence, |lab| {
@@ -364,7 +364,7 @@ impl Fault {
             Strike::Accepted(shape, strike) => {
                 lab(shape).and_then(|lab| in_lab(lab, &mut evidence, |lab| strike(lab).map(Some)))
             }
-            Strike::Procedure(plan, procedure) => Bank::new(program, plan, seed, dice)
+            Strike::Procedure(plan, procedure) => Bank::new(program, plan, seed, random)
                 .and_then(|bank| in_bank(bank, &mut evidence, procedure)),
         };
         match ended {

@@ -12,7 +12,7 @@ pub mod page;
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
 use crate::basics::options::Options;
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use crate::basics::worker::check_stopped;
 use crate::driver::script::Script;
 use crate::driver::session::{Session, failed};
@@ -70,7 +70,7 @@ fn operate<'a, T>(
         options,
         clock,
         script: Script::new(options, 0),
-        dice: Dice::new(options.seed, "roll"),
+        random: SeededRandom::new(options.seed, "roll"),
         events: Vec::new(),
         change_ms: 500,
     };
@@ -85,7 +85,7 @@ struct Operator<'a> {
     options: &'a Options,
     clock: Clock,
     script: Script,
-    dice: Dice,
+    random: SeededRandom,
     events: Vec<Event>,
     /// The milliseconds that the last membership change or upgrade took once it was left
     /// undisturbed.
@@ -115,8 +115,9 @@ impl Operator<'_> {
         let window = QUEUE_BYTES_MAX / 2 / (batch as usize * size_of::<Transfer>());
         driver.window = window.min(WINDOW_MAX);
         (driver.timeout, driver.tolerates_doubt) = (TIMEOUT, true);
-        let (changed, history) = std::thread::scope(|scope| {
-            let offer = || driver.history(&session, || true, |number| script.transfers(number));
+        let (changed, records) = std::thread::scope(|scope| {
+            let offer =
+                || driver.record_requests(&session, || true, |number| script.transfers(number));
             let offered = scope.spawn(offer);
             let changed = self.pause(3).and_then(|()| match older {
                 Some(older) => self.upgrade(older),
@@ -127,15 +128,15 @@ impl Operator<'_> {
             driver.finish();
             (changed, offered.join().expect("the load does not panic"))
         });
-        let (history, audit) = (changed.and(history)?, script.audit());
+        let (records, audit) = (changed.and(records)?, script.audit());
         let go_on = || check_stopped(self.fleet.stopped);
-        audit.check_requests(&session, script.replay(&history), go_on, |_, _| ())?;
+        audit.check_requests(&session, script.replay(&records), go_on, |_, _| ())?;
         audit.check_balances(&session)?;
         let faults = [audit.faults(), self.fleet.differences()?].concat();
         let events = std::mem::take(&mut self.events);
-        let transfers = history.len() as u64 * u64::from(batch);
+        let transfers = records.len() as u64 * u64::from(batch);
         Ok(RollReport::new(
-            capacity, rate, transfers, &history, events, faults,
+            capacity, rate, transfers, &records, events, faults,
         ))
     }
 
@@ -154,8 +155,9 @@ impl Operator<'_> {
         (driver.window, driver.timeout) = (self.options.clients as usize, TIMEOUT);
         // Even without a warm-up, the period must have room for the first requests.
         driver.period.end += 10_000_000;
-        let history = driver.history(&session, || true, |number| self.script.transfers(number))?;
-        let transfers = history.len().max(1) as f64 * f64::from(self.options.batch);
+        let records =
+            driver.record_requests(&session, || true, |number| self.script.transfers(number))?;
+        let transfers = records.len().max(1) as f64 * f64::from(self.options.batch);
         Ok(transfers * 1e9 / (self.fleet.await_chapters()? - driver.period.start) as f64)
     }
 
@@ -201,9 +203,9 @@ impl Operator<'_> {
     /// random times. Then runs the command again to its end.
     fn change_disturbed(&mut self, words: &[&str]) -> Result<(), BenchError> {
         self.fleet.begin_command(words)?;
-        for victim in self.dice.order(2) {
+        for victim in self.random.permutation(2) {
             self.fleet.wait(Duration::from_millis(
-                self.dice.within(0..self.change_ms / 2 + 1) as u64,
+                self.random.within(0..self.change_ms / 2 + 1) as u64,
             ))?;
             if victim == 0 {
                 if self.fleet.kill_command() {
@@ -212,7 +214,7 @@ impl Operator<'_> {
             } else {
                 let leader = self
                     .fleet
-                    .leader_of(self.dice.within(0..self.options.groups as usize) as u64)?;
+                    .leader_of(self.random.within(0..self.options.groups as usize) as u64)?;
                 self.note(
                     format!("node {leader}, a leader, is killed and started again"),
                     true,

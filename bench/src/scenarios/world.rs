@@ -30,7 +30,7 @@ use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
 use crate::basics::options::Io;
 use crate::scenarios::world::atlas::Atlas;
-use crate::scenarios::world::bank::{Bank, DECISIONS, Placed};
+use crate::scenarios::world::bank::{Bank, ClusterSites, DECISIONS};
 use crate::scenarios::world::dark::{ALL_SITES, DarkReport};
 use crate::scenarios::world::load::Payment;
 use crate::scenarios::world::loss::{Loss, LossReport};
@@ -83,7 +83,7 @@ impl WorldOptions {
 /// Runs the benchmark.
 pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
     let atlas = Atlas::read(&options.atlas)?;
-    Ok(run_with(options, &atlas, bank::place(options, &atlas)?, None)?.0)
+    Ok(run_with(options, &atlas, bank::choose_sites(options, &atlas)?, None)?.0)
 }
 
 /// Runs the benchmark like [`run`], and also reports the latency in each second. Returns `None` unless
@@ -92,7 +92,8 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
 pub fn run_with_dark_sites(options: &WorldOptions) -> Option<Result<DarkReport, BenchError>> {
     let run = || {
         let atlas = Atlas::read(&options.atlas)?;
-        let (world, _, payments) = run_with(options, &atlas, bank::place(options, &atlas)?, None)?;
+        let (world, _, payments) =
+            run_with(options, &atlas, bank::choose_sites(options, &atlas)?, None)?;
         Ok(DarkReport::new(world, payments))
     };
     options.has_dark_sites().then(run)
@@ -127,7 +128,12 @@ pub fn run_losing(options: &WorldOptions, name: &str) -> Result<LossReport, Benc
             wanted: "one of --regions, or \"decisions\" with --decision-nodes",
         })?;
     let atlas = Atlas::read(&options.atlas)?;
-    let (world, loss, _) = run_with(options, &atlas, bank::place(options, &atlas)?, Some(lost))?;
+    let (world, loss, _) = run_with(
+        options,
+        &atlas,
+        bank::choose_sites(options, &atlas)?,
+        Some(lost),
+    )?;
     let loss = loss.expect("the loss was planned");
     Ok(LossReport { world, loss })
 }
@@ -135,14 +141,14 @@ pub fn run_losing(options: &WorldOptions, name: &str) -> Result<LossReport, Benc
 fn run_with(
     options: &WorldOptions,
     atlas: &Atlas,
-    clusters: Vec<Placed>,
+    clusters: Vec<ClusterSites>,
     lost: Option<usize>,
 ) -> Result<(WorldReport, Option<Loss>, Vec<Payment>), BenchError> {
     let clock = Clock::start();
     let mut failures = match &options.cut {
         None => Vec::new(),
         Some(_) if options.has_dark_sites() => {
-            let sites = |(at, cluster): (usize, &Placed)| {
+            let sites = |(at, cluster): (usize, &ClusterSites)| {
                 let mut sites = cluster.sites.clone();
                 sites.dedup();
                 sites.into_iter().map(move |site| Failure::Dark(at, site))
@@ -150,8 +156,8 @@ fn run_with(
             clusters.iter().enumerate().flat_map(sites).collect()
         }
         Some(name) => {
-            let place = options.regions.iter().position(|region| region == name);
-            vec![Failure::Cut(place.ok_or_else(|| BenchError::Option {
+            let index = options.regions.iter().position(|region| region == name);
+            vec![Failure::Cut(index.ok_or_else(|| BenchError::Option {
                 option: "--cut",
                 given: name.clone(),
                 wanted: "one of --regions, or \"sites\"",

@@ -44,7 +44,7 @@ pub struct Check {
     pub does: &'static str,
     /// The number of transfers or accounts in a full run and in a quick one.
     sizes: [u64; 2],
-    run: fn(&mut Run<'_>) -> Result<(), BenchError>,
+    run: fn(&mut CheckRun<'_>) -> Result<(), BenchError>,
 }
 
 /// All checks.
@@ -97,7 +97,7 @@ impl Check {
     /// Runs the check, and passes each line of its report to `say`. Returns whether all figures kept
     /// to their bounds.
     pub fn run(&self, settings: &Settings, say: &dyn Fn(&str)) -> Result<bool, BenchError> {
-        let mut run = Run {
+        let mut run = CheckRun {
             settings,
             size: (settings.size).unwrap_or(self.sizes[usize::from(settings.is_quick)]),
             say,
@@ -108,14 +108,14 @@ impl Check {
 }
 
 /// A check in progress.
-struct Run<'a> {
+struct CheckRun<'a> {
     settings: &'a Settings,
     size: u64,
     say: &'a dyn Fn(&str),
     has_passed: bool,
 }
 
-impl Run<'_> {
+impl CheckRun<'_> {
     fn note(&self, text: &str) {
         (self.say)(&format!("        {text}"));
     }

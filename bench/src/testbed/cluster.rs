@@ -12,7 +12,7 @@ use crate::basics::error::BenchError;
 use crate::basics::host::Disk;
 use crate::basics::options::Options;
 use crate::basics::progress::Phase;
-use crate::nodes::control::{Control, Question};
+use crate::nodes::control::{Control, RequestKind};
 use crate::nodes::target::{Node, Target};
 use crate::testbed::relay::Links;
 use engine::Layout;
@@ -447,13 +447,15 @@ impl Cluster {
             let core = self.target.core_of(group);
             let mut control =
                 Control::connect_within(&self.target, node, core, STATUS_TIMEOUT).ok()?;
-            let question = Question {
+            let request = RequestKind {
                 group,
                 operation: GET_OPEN_TRANSACTIONS,
                 consistency: Consistency::Linearizable,
             };
             let fill = |body: &mut [u8]| body.copy_from_slice(filter.as_bytes());
-            let reply = control.ask(question, size_of::<OpenFilter>(), fill).ok()?;
+            let reply = control
+                .request(request, size_of::<OpenFilter>(), fill)
+                .ok()?;
             (reply.status == Status::Ok).then(|| control.records().is_empty())
         };
         (0..self.target.groups)

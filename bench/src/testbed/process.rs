@@ -73,8 +73,9 @@ pub fn report_of(command: &mut Command) -> Result<Value, BenchError> {
     let output = output(command.arg("--output=json"))?;
     let report = serde_json::from_slice(&output.stdout).ok();
     report.filter(|_| output.status.success()).ok_or_else(|| {
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        failed(command, format!("{}; it said:\n{said}", output.status))
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        failed(command, format!("{}; it said:\n{printed}", output.status))
     })
 }
 

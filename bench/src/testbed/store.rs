@@ -23,14 +23,14 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Chooses a folder or prefix for a cluster within `place`. The default is a folder in
+    /// Chooses a folder or prefix for a cluster within `location`. The default is a folder in
     /// `data_dir`.
     pub(crate) fn new(
-        place: Option<&Location>,
+        location: Option<&Location>,
         data_dir: Option<&Path>,
         cluster: u64,
     ) -> Result<Self, BenchError> {
-        let parent = match place {
+        let parent = match location {
             None => data_dir,
             Some(Location::Folder(parent)) => Some(parent.as_path()),
             Some(Location::Bucket(bucket)) => {
@@ -132,9 +132,9 @@ impl Store {
 fn an_address_names_the_clusters_own_place() {
     let folder = tempfile::Builder::new().prefix("a #?%").tempdir().unwrap();
     let bucket = "s3://b/p?endpoint=http://127.0.0.1:9&region=r".parse().ok();
-    for place in [None, bucket] {
-        let store = Store::new(place.as_ref(), Some(folder.path()), 7).unwrap();
+    for location in [None, bucket] {
+        let store = Store::new(location.as_ref(), Some(folder.path()), 7).unwrap();
         assert_eq!(store.address().parse(), Ok(store.location.clone()));
-        assert_eq!(store.describe() == "s3://b/p/bench-7", place.is_some());
+        assert_eq!(store.describe() == "s3://b/p/bench-7", location.is_some());
     }
 }

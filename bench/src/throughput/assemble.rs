@@ -110,7 +110,7 @@ pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
         passed: measured.correctness.is_right() && measured.loaded.tally.accepted > 0,
         warnings: Vec::new(),
         run: run(options, measured),
-        claim: claim(options, measured),
+        claim: throughput(options, measured),
         durability: durability(measured),
         replication: replication(measured),
         prepared: None,
@@ -154,7 +154,7 @@ fn run(options: &Options, measured: &Measured) -> Run {
     }
 }
 
-fn claim(options: &Options, measured: &Measured) -> Claim {
+fn throughput(options: &Options, measured: &Measured) -> Claim {
     let tally = &measured.loaded.tally;
     let mut rejected_by_code: BTreeMap<String, u64> = BTreeMap::new();
     for (status, count) in &tally.refused {

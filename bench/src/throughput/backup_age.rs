@@ -54,7 +54,7 @@ impl fmt::Display for BackupAge {
 struct Seen {
     /// For each new restore point, the time when it was first listed and its own time, on the run's
     /// clock.
-    moments: Vec<(u64, u64)>,
+    restore_points: Vec<(u64, u64)>,
     /// The error of the last listing, if it failed.
     error: Option<String>,
 }
@@ -102,7 +102,7 @@ impl Watcher {
 
     /// Waits until the store has a restore point at or after `time`. The wait ends early if `check`
     /// fails.
-    pub(crate) fn await_moment(
+    pub(crate) fn await_restore_point(
         &self,
         time: u64,
         limit: Duration,
@@ -110,7 +110,12 @@ impl Watcher {
     ) -> Result<(), BenchError> {
         let limit = limit + IDLE;
         let deadline = self.clock.now().saturating_add(nanos(limit));
-        let newest = || lock(&self.seen).moments.last().map(|moment| moment.1);
+        let newest = || {
+            lock(&self.seen)
+                .restore_points
+                .last()
+                .map(|restore_point| restore_point.1)
+        };
         while newest() < Some(time) {
             if self.clock.now() > deadline {
                 let error = lock(&self.seen).error.clone();
@@ -139,18 +144,24 @@ impl Seen {
         if let Ok(Outcome::Listed(objects, _)) = listing
             && let Some(time) = objects.iter().find_map(|one| time_of_moment(&one.name))
             && let time = time.saturating_sub(clock.unix_ns(0))
-            && self.moments.last().is_none_or(|newest| newest.1 < time)
+            && self
+                .restore_points
+                .last()
+                .is_none_or(|newest| newest.1 < time)
         {
-            self.moments.push((clock.now(), time));
+            self.restore_points.push((clock.now(), time));
         }
     }
 
     /// Before the first restore point, the age counts from the start of the run.
     fn ages(&self, store: String, period: Range<u64>) -> BackupAge {
-        let listed_by = |now| self.moments.partition_point(|moment| moment.0 <= now);
+        let listed_by = |now| {
+            self.restore_points
+                .partition_point(|restore_point| restore_point.0 <= now)
+        };
         let age = |now: u64| {
-            let newest = self.moments[..listed_by(now)].last();
-            now.saturating_sub(newest.map_or(0, |moment| moment.1))
+            let newest = self.restore_points[..listed_by(now)].last();
+            now.saturating_sub(newest.map_or(0, |restore_point| restore_point.1))
         };
         let mut ages: Vec<u64> = period.clone().step_by(STEP_NS).map(age).collect();
         ages.sort_unstable();
@@ -168,7 +179,7 @@ impl Seen {
 fn the_age_grows_until_the_next_moment_is_listed() {
     const S: u64 = 1_000_000_000;
     let seen = Seen {
-        moments: vec![(2 * S, S), (4 * S, 3 * S), (20 * S, 19 * S)],
+        restore_points: vec![(2 * S, S), (4 * S, 3 * S), (20 * S, 19 * S)],
         error: None,
     };
     let figures = |period| {

@@ -77,13 +77,13 @@ impl Existing {
                 let sessions = native(options, || LedgerClient::discovered(discovery.clone()))?;
                 Ok((target, sessions))
             }
-            Self::Gateways(cluster, places) => {
-                let resolve = |place: &Place| {
-                    let first = place.resolve().ok().and_then(|all| all.first().copied());
-                    first.ok_or_else(|| failed(format!("the host of {place} is unknown")))
+            Self::Gateways(cluster, gateways) => {
+                let resolve = |gateway: &Place| {
+                    let first = gateway.resolve().ok().and_then(|all| all.first().copied());
+                    first.ok_or_else(|| failed(format!("the host of {gateway} is unknown")))
                 };
                 let addresses: Vec<SocketAddr> =
-                    places.iter().map(resolve).collect::<Result<_, _>>()?;
+                    gateways.iter().map(resolve).collect::<Result<_, _>>()?;
                 let nodes = (1..).zip(&addresses).map(|(id, base)| node(id, *base));
                 let target = Target {
                     cluster: *cluster,

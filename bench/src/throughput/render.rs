@@ -21,7 +21,7 @@ impl Report {
         for warning in &self.warnings {
             writeln!(out, "  ! {}", warning.sentence())?;
         }
-        self.write_claim(out)?;
+        self.write_throughput(out)?;
         self.write_latency(out, details)?;
         self.write_across(out)?;
         self.write_cpu(out)?;
@@ -33,16 +33,16 @@ impl Report {
         self.write_env(out)
     }
 
-    fn write_claim(&self, out: &mut String) -> fmt::Result {
-        let claim = &self.claim;
+    fn write_throughput(&self, out: &mut String) -> fmt::Result {
+        let throughput = &self.claim;
         heading(out, "Throughput")?;
-        let rate = grouped(claim.tx_per_s as u64);
+        let rate = grouped(throughput.tx_per_s as u64);
         row(
             out,
             "transfers/s",
             format!("{rate} (a transfer is one debit and one credit)"),
         )?;
-        if let Some(trend) = &claim.trend {
+        if let Some(trend) = &throughput.trend {
             let [first, last] =
                 [trend.first_tx_per_s, trend.last_tx_per_s].map(|rate| grouped(rate as u64));
             let change = match trend.falls_pct.round() {
@@ -58,20 +58,20 @@ impl Report {
         }
         let batches = format!(
             "{:.1} of {} transfers each",
-            claim.batches_per_s,
-            grouped(claim.batch.into())
+            throughput.batches_per_s,
+            grouped(throughput.batch.into())
         );
         row(out, "requests/s", batches)?;
-        if let Some(offered) = claim.offered_tx_per_s {
+        if let Some(offered) = throughput.offered_tx_per_s {
             row(out, "offered/s", grouped(offered as u64))?;
         }
         let counts = format!(
             "{} accepted, {} refused",
-            grouped(claim.accepted),
-            grouped(claim.rejected)
+            grouped(throughput.accepted),
+            grouped(throughput.rejected)
         );
         row(out, "transfers", counts)?;
-        for (code, count) in &claim.rejected_by_code {
+        for (code, count) in &throughput.rejected_by_code {
             row(out, "  refused", format!("{} {code}", grouped(*count)))?;
         }
         if self.repeats.n > 1 {

@@ -190,7 +190,7 @@ fn whole(
     let flags = scraper
         .as_ref()
         .map_or(&gateway_flags, |scraper| &scraper.flags);
-    let new_store = |place| Store::new(place, options.data_dir.as_deref(), id);
+    let new_store = |location| Store::new(location, options.data_dir.as_deref(), id);
     let store = extras.backup.map(new_store).transpose()?;
     let watcher = store.as_ref().map(|store| Watcher::start(store, clock));
     let watcher = watcher.transpose()?;
@@ -220,7 +220,7 @@ fn whole(
             let (timeline, during) = (measured.loaded.timeline, Phase::Settle);
             let check = || check_cancelled(progress, during).and_then(|()| watch(during));
             let last_second = timeline.close.saturating_sub(1_000_000_000);
-            watcher.await_moment(last_second, options.settle_limit, check)?;
+            watcher.await_restore_point(last_second, options.settle_limit, check)?;
             measured.backup = Some(watcher.ages(timeline.open..timeline.close));
         }
         Ok(measured)

@@ -204,12 +204,12 @@ impl fmt::Display for Sweep {
                 [*offered_tx_per_s, figures.tx_per_s].map(|rate| grouped(rate as u64));
             let [p50, p99] = [figures.p50_ns, figures.p99_ns]
                 .map(|nanos| nanos.map_or("-".to_owned(), duration));
-            let marks = figures.p99_ns.map_or(0, |p99| {
+            let bar_length = figures.p99_ns.map_or(0, |p99| {
                 1 + (4.0 * (p99 as f64 / lowest as f64).log2()) as usize
             });
             let line = format!(
                 "{offered:>11}{served:>11}{batch:>7}{p50:>10}{p99:>10}  {} {}",
-                "#".repeat(marks),
+                "#".repeat(bar_length),
                 missed.unwrap_or_default()
             );
             writeln!(f, "{}", line.trim_end())?;

@@ -31,10 +31,14 @@ impl State {
                 (body, answer.first_group) = (rest, head.first_group);
                 self.reserve(group, head.number.get(), event)
             } else {
-                let (asked, rest) = Resolve::read_from_prefix(body).expect("an end");
-                assert_eq!(asked.posts.get(), 1, "nothing speaks against a chain here");
+                let (request, rest) = Resolve::read_from_prefix(body).expect("an end");
+                assert_eq!(
+                    request.posts.get(),
+                    1,
+                    "nothing speaks against a chain here"
+                );
                 body = rest;
-                self.post(group, asked.number.get())
+                self.post(group, request.number.get())
             };
             answer.state = (state as u32).into();
             answers.extend_from_slice(answer.as_bytes());

@@ -55,7 +55,7 @@ pub struct Route {
     /// The store's identity, unless an earlier release has founded the store or the object is lost.
     pub identity: Option<Identity>,
     /// The time of the newest restore point that the search has seen, which may not be restorable.
-    pub(crate) newest_moment: u64,
+    pub(crate) newest_restore_point: u64,
 }
 
 /// The objects from which one group is restored.
@@ -132,13 +132,18 @@ pub(crate) fn check_cluster(
 }
 
 /// Reads a restore point, which counts as damaged if it is another cluster's.
-pub(crate) async fn own_moment(
+pub(crate) async fn own_restore_point(
     store: &Store,
     identity: Option<Identity>,
     time: u64,
 ) -> Result<StoredMoment, ObjectError> {
-    let moment = StoredMoment::get(store, time).await?;
-    check_cluster(identity, &name::moment(time), moment.source().cluster).map(|()| moment)
+    let restore_point = StoredMoment::get(store, time).await?;
+    check_cluster(
+        identity,
+        &name::moment(time),
+        restore_point.source().cluster,
+    )
+    .map(|()| restore_point)
 }
 
 /// One search of the store, which remembers the objects that it has looked at.
@@ -149,7 +154,7 @@ struct Survey<'a> {
     /// The store's identity, once it has been read.
     identity: Option<Option<Identity>>,
     /// The times of the restore points that turned out to be lost.
-    lost_moments: BTreeSet<u64>,
+    lost_restore_points: BTreeSet<u64>,
     passed_over: Vec<ObjectError>,
 }
 
@@ -160,7 +165,7 @@ impl<'a> Survey<'a> {
             lost,
             groups: Vec::new(),
             identity: None,
-            lost_moments: BTreeSet::new(),
+            lost_restore_points: BTreeSet::new(),
             passed_over: Vec::new(),
         }
     }
@@ -174,7 +179,10 @@ impl<'a> Survey<'a> {
     /// Reads a restore point. Returns `None` if it is lost.
     async fn read(&mut self, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
         let name = name::moment(time);
-        let read = match (self.lost_moments.contains(&time), self.lost.contains(&name)) {
+        let read = match (
+            self.lost_restore_points.contains(&time),
+            self.lost.contains(&name),
+        ) {
             (true, _) => return Ok(None),
             (false, true) => Err(ObjectError::unreadable(&name)),
             (false, false) => {
@@ -182,12 +190,12 @@ impl<'a> Survey<'a> {
                     Some(known) => known,
                     None => *self.identity.insert(identity_of(self.store).await?),
                 };
-                own_moment(self.store, identity, time).await
+                own_restore_point(self.store, identity, time).await
             }
         };
         match read {
             Err(error) if error.is_loss() => {
-                self.lost_moments.insert(time);
+                self.lost_restore_points.insert(time);
                 self.pass_over(error);
                 Ok(None)
             }
@@ -203,12 +211,19 @@ impl<'a> Survey<'a> {
         &mut self.groups[..count]
     }
 
-    async fn route_by(&mut self, moment: StoredMoment, time: u64) -> Result<Route, Obstacle> {
-        let (marks, cluster) = (Vec::from_iter(moment.marks()), moment.source().cluster);
+    async fn route_by(
+        &mut self,
+        restore_point: StoredMoment,
+        time: u64,
+    ) -> Result<Route, Obstacle> {
+        let (barriers, cluster) = (
+            Vec::from_iter(restore_point.marks()),
+            restore_point.source().cluster,
+        );
         let mut groups = Vec::new();
         {
-            let objects = self.groups(marks.len()).iter_mut().zip(marks);
-            let routes = objects.map(|(group, mark)| group.route(cluster, mark, time));
+            let objects = self.groups(barriers.len()).iter_mut().zip(barriers);
+            let routes = objects.map(|(group, barrier)| group.route(cluster, barrier, time));
             let mut routes = InOrder::new(routes, GROUPS_AT_ONCE);
             while let Some(route) = routes.next_result().await {
                 groups.push(route?);
@@ -219,8 +234,8 @@ impl<'a> Survey<'a> {
         Ok(Route {
             time,
             identity: self.identity.flatten(),
-            newest_moment: moment.time(),
-            moment,
+            newest_restore_point: restore_point.time(),
+            moment: restore_point,
             groups,
             passed_over,
         })
@@ -261,8 +276,8 @@ impl<'a> Survey<'a> {
         while let Some(earliest) = from
             && let Some(time) = oldest_moment(self.store, earliest).await?
         {
-            if let Some(moment) = self.read(time).await? {
-                let route = self.route_by(moment, at).await?;
+            if let Some(restore_point) = self.read(time).await? {
+                let route = self.route_by(restore_point, at).await?;
                 let is_first = route.groups.iter().all(|group| group.base.is_none())
                     && newest_moment(self.store, at).await?.is_none();
                 if is_first && at < self.beginning(route.groups.len()).await? {
@@ -289,10 +304,10 @@ impl<'a> Survey<'a> {
 
     async fn newest_route(&mut self) -> Result<Route, RouteError> {
         let (times, _) = restore_points::page(self.store, u64::MAX).await?;
-        let newest_moment = times.first().copied().unwrap_or(0);
+        let newest_restore_point = times.first().copied().unwrap_or(0);
         let route = self.newest_route_among(times).await?;
         Ok(Route {
-            newest_moment,
+            newest_restore_point,
             ..route
         })
     }
@@ -301,7 +316,7 @@ impl<'a> Survey<'a> {
         for time in times.into_iter().take(NEWEST_TRIED) {
             let obstacle = match self.read(time).await {
                 Ok(None) => continue,
-                Ok(Some(moment)) => match self.route_by(moment, time).await {
+                Ok(Some(restore_point)) => match self.route_by(restore_point, time).await {
                     Ok(route) => return Ok(route),
                     Err(obstacle) => obstacle,
                 },

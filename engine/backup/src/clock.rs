@@ -23,7 +23,7 @@ const PROBES_MAX: u32 = 3;
 
 /// A reading of the store's clock.
 #[derive(Clone, Copy)]
-pub(crate) struct Reading {
+pub(crate) struct ClockReading {
     /// The store's Unix time in seconds.
     second: u64,
     /// The node's monotonic time and Unix time, both in nanoseconds.
@@ -33,7 +33,7 @@ pub(crate) struct Reading {
     jumped_at: Option<u64>,
 }
 
-impl Reading {
+impl ClockReading {
     const fn second_at(&self, now: u64) -> u64 {
         (self.second).saturating_add(now.saturating_sub(self.now) / SECOND)
     }
@@ -86,7 +86,7 @@ impl Store {
         self.reading.set((written > 0).then(|| {
             let has_jumped =
                 last.is_some_and(|it| written.saturating_sub(GAIN_MAX) > it.second_at(now));
-            Reading {
+            ClockReading {
                 second: written,
                 now,
                 wall: self.wall(),
@@ -101,8 +101,8 @@ impl Store {
     /// Writes an empty object, deletes it, and returns the time at which the store says it wrote it.
     async fn probe(&self, attempt: u32) -> Result<u64, ObjectError> {
         let unique = [self.now(), self.wall(), attempt.into()].map(u64::to_le_bytes);
-        let place = Kind::ClockProbe.row().place;
-        let name = format!("{place}{:016x}", xxh3_64(unique.as_flattened()));
+        let location = Kind::ClockProbe.row().place;
+        let name = format!("{location}{:016x}", xxh3_64(unique.as_flattened()));
         let create = Task::Create {
             name: name.clone(),
             pieces: Vec::new(),

@@ -15,9 +15,9 @@ use shard::sessions::Sessions;
 /// not advance the ledger's clock, so a leader with a slower clock may have followed it with
 /// entries that belong to the part.
 #[must_use]
-pub fn first_timestamp(machine: &Sessions<Ledger>, asker: Asker, command: Command<'_>) -> u64 {
+pub fn first_timestamp(machine: &Sessions<Ledger>, request_id: Asker, command: Command<'_>) -> u64 {
     let mut first = 0;
-    machine.preview(asker, command, |operation, payload| {
+    machine.preview(request_id, command, |operation, payload| {
         if first == 0 {
             first = (machine.inner()).first_timestamp(command.time, operation, payload);
         }

@@ -17,10 +17,10 @@ use crate::state::{self, State};
 pub fn archives(archive: &[u8]) -> usize {
     let mut accepted = 0;
     if let Some(read) = Moment::access(&[&moment::MAGIC[..], archive].concat()) {
-        let moment = rkyv::deserialize::<Moment, Failure>(read).expect("it was validated");
-        let content = moment.encode();
+        let restore_point = rkyv::deserialize::<Moment, Failure>(read).expect("it was validated");
+        let content = restore_point.encode();
         let again = Moment::access(&content).map(rkyv::deserialize::<Moment, Failure>);
-        assert_eq!(again, Some(Ok(moment)));
+        assert_eq!(again, Some(Ok(restore_point)));
         accepted += 1;
     }
     if let Some(read) = State::access(&[&state::MAGIC[..], archive].concat()) {

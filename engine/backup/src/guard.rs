@@ -24,13 +24,13 @@ const REFUSAL_NS: u64 = 500_000_000;
 
 /// The object store, which the guard's checks share with the guard's owner. The lowest bit of a
 /// token is 1 in their requests, and 0 in those of the guard's owner.
-struct Shared<S> {
+struct SharedStore<S> {
     objects: S,
     /// The answers for the guard's owner.
     ended: Vec<Ended>,
 }
 
-impl<S: ObjectStore> ObjectStore for Shared<S> {
+impl<S: ObjectStore> ObjectStore for SharedStore<S> {
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
         self.objects.submit(2 * token + 1, task)
     }
@@ -54,7 +54,7 @@ impl<S: ObjectStore> ObjectStore for Shared<S> {
 
 /// An object store that takes requests only while it is the expected one.
 pub struct Guard<S> {
-    runner: Runner<Shared<S>>,
+    runner: Runner<SharedStore<S>>,
     expectation: Expectation,
     check: Option<Procedure<'static, Verdict>>,
     /// The time and the result of this guard's last check.
@@ -101,7 +101,7 @@ impl<S: ObjectStore> Guard<S> {
     pub fn new(objects: S, is_encrypted: bool, expectation: Expectation) -> Self {
         let ended = Vec::new();
         Self {
-            runner: Runner::new(Shared { objects, ended }, is_encrypted),
+            runner: Runner::new(SharedStore { objects, ended }, is_encrypted),
             expectation,
             check: None,
             checked: None,

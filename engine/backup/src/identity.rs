@@ -150,7 +150,7 @@ impl Expectation {
     }
 
     /// Records group 0's origin and whether its survey has passed. Returns true if the store must be checked again.
-    pub(crate) fn set_history(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
+    pub(crate) fn set_timeline(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
         let mut known = self.known();
         // A replica that installs a snapshot knows no origin meanwhile.
         let (origin, before) = (origin.or(known.origin), (known.origin, known.is_surveyed));

@@ -30,7 +30,7 @@ use cold::offload::Policy;
 use futures_lite::future::or;
 use transaction::Ask;
 
-use self::barrier_writer::Marker;
+use self::barrier_writer::BarrierWriter;
 use self::holdings::Summary;
 pub use self::report::{Obstacle, Report};
 use crate::catalog::group::GroupObjects;
@@ -88,7 +88,7 @@ impl Settings {
 
 /// A restore point whose entries the store may still lack.
 struct Draft {
-    moment: Moment,
+    restore_point: Moment,
     /// The body of each group's barrier, or 0 if an earlier maker wrote it.
     tags: Vec<u64>,
     /// The monotonic time before which the restore point has every change.
@@ -98,7 +98,7 @@ struct Draft {
 }
 
 /// The data that the barrier writer and the publisher share.
-struct Shared<'a> {
+struct MakerState<'a> {
     store: Store,
     settings: Settings,
     /// The drafts that wait for the store, oldest first.
@@ -115,7 +115,7 @@ struct Shared<'a> {
     on_report: &'a dyn Fn(&Report),
 }
 
-impl Shared<'_> {
+impl MakerState<'_> {
     fn report(&self, change: impl FnOnce(&mut Report)) {
         change(&mut self.report.borrow_mut());
         (self.on_report)(&self.report.borrow());
@@ -131,7 +131,7 @@ pub async fn make_moments(
     settings: Settings,
     on_report: impl Fn(&Report),
 ) -> Infallible {
-    let shared = Shared {
+    let shared = MakerState {
         store: store.with_attempts(ATTEMPTS),
         settings,
         drafts: RefCell::default(),
@@ -142,23 +142,30 @@ pub async fn make_moments(
         report: RefCell::default(),
         on_report: &on_report,
     };
-    let mut marker = Marker::new(&shared, groups);
-    while let Err(obstacle) = prepare(&shared, &mut marker).await {
-        shared.report(|report| report.of_marks = Some(obstacle));
+    let mut barrier_writer = BarrierWriter::new(&shared, groups);
+    while let Err(obstacle) = prepare(&shared, &mut barrier_writer).await {
+        shared.report(|report| report.of_barriers = Some(obstacle));
         store.pause(settings.every.min(2 * SECOND)).await;
     }
     let leaps = LeapWatch::after(shared.report.borrow().newest, store.now());
-    let chores = or(tend(&shared), check(&shared));
+    let maintenance = or(tend(&shared), check(&shared));
     // The publisher is polled after the barrier writer, so it sees a new draft in the same poll.
-    or(marker.run(), or(publisher::run(&shared, leaps), chores)).await
+    or(
+        barrier_writer.run(),
+        or(publisher::run(&shared, leaps), maintenance),
+    )
+    .await
 }
 
 /// Takes ownership of the store, and lets the barrier writer continue from the newest restore point in it.
-async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obstacle> {
-    let Shared {
+async fn prepare(
+    shared: &MakerState<'_>,
+    barrier_writer: &mut BarrierWriter<'_>,
+) -> Result<(), Obstacle> {
+    let MakerState {
         store, settings, ..
     } = shared;
-    marker.read_all().await?;
+    barrier_writer.read_all().await?;
     let claimed = claim(store, settings.source.cluster).await;
     claimed.map_err(|error| Obstacle::Store(error.to_string()))?;
     if let Some(time) = newest_moment(store, u64::MAX).await? {
@@ -167,16 +174,16 @@ async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obs
             report.inherit(i128::from(store.now()) - i128::from(age));
             report.newest = Some(time);
         });
-        let moment = match StoredMoment::get(store, time).await {
+        let restore_point = match StoredMoment::get(store, time).await {
             Err(error) if !error.is_loss() && !error.is_of_keys() => return Err(error.into()),
-            moment => moment.ok(),
+            restore_point => restore_point.ok(),
         };
-        marker.continue_from(time, moment.as_ref());
+        barrier_writer.continue_from(time, restore_point.as_ref());
     }
     Ok(())
 }
 
-async fn tend(shared: &Shared<'_>) -> Infallible {
+async fn tend(shared: &MakerState<'_>) -> Infallible {
     loop {
         let Some(own) = shared.published.get() else {
             shared.store.pause(SECOND).await;
@@ -190,7 +197,7 @@ async fn tend(shared: &Shared<'_>) -> Infallible {
 
 /// Applies the retention, if the store still has this maker's restore point at the time `own`. That
 /// restore point proves that the store has this cluster's timeline, which its number alone does not.
-async fn retain(shared: &Shared<'_>, own: u64) -> Result<(), ObjectError> {
+async fn retain(shared: &MakerState<'_>, own: u64) -> Result<(), ObjectError> {
     let (store, policy) = (&shared.store, shared.settings.policy);
     StoredMoment::get(store, own).await?;
     if let Policy::Lock(seconds) = policy {
@@ -199,7 +206,7 @@ async fn retain(shared: &Shared<'_>, own: u64) -> Result<(), ObjectError> {
     thin_moments(store, policy).await
 }
 
-async fn check(shared: &Shared<'_>) -> Infallible {
+async fn check(shared: &MakerState<'_>) -> Infallible {
     loop {
         // The publisher reports a store that fails, and the next pass checks again.
         let _ = find_broken_groups(shared).await;
@@ -209,16 +216,16 @@ async fn check(shared: &Shared<'_>) -> Infallible {
 
 /// Finds the groups for which the newest restore point lacks an object. The publisher reads only
 /// manifests and tables, so an idle group would otherwise never replace a lost segment or block.
-async fn find_broken_groups(shared: &Shared<'_>) -> Result<(), ObjectError> {
+async fn find_broken_groups(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     let (store, lost) = (&shared.store, BTreeSet::new());
     let Some(time) = newest_moment(store, u64::MAX).await? else {
         return Ok(());
     };
-    let moment = StoredMoment::get(store, time).await?;
+    let restore_point = StoredMoment::get(store, time).await?;
     let cluster = shared.settings.source.cluster;
-    for ((group, mark), is_broken) in (0..).zip(moment.marks()).zip(&shared.are_broken) {
+    for ((group, barrier), is_broken) in (0..).zip(restore_point.marks()).zip(&shared.are_broken) {
         let mut objects = GroupObjects::new(store, &lost, group);
-        is_broken.set(objects.is_broken(cluster, mark, time).await?);
+        is_broken.set(objects.is_broken(cluster, barrier, time).await?);
     }
     Ok(())
 }

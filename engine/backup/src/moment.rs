@@ -68,8 +68,9 @@ impl Moment {
     /// Validates the content of a restore point's object, and returns the archive within it.
     #[must_use]
     pub fn access(content: &[u8]) -> Option<&ArchivedMoment> {
-        let moment = rkyv::access::<ArchivedMoment, Failure>(content.strip_prefix(MAGIC)?).ok()?;
-        (!moment.marks.is_empty()).then_some(moment)
+        let restore_point =
+            rkyv::access::<ArchivedMoment, Failure>(content.strip_prefix(MAGIC)?).ok()?;
+        (!restore_point.marks.is_empty()).then_some(restore_point)
     }
 
     /// Stores the restore point and reads it back.
@@ -95,7 +96,7 @@ impl StoredMoment {
         let name = name::moment(time);
         let content = store.get(&name).await?;
         match Moment::access(&content) {
-            Some(moment) if moment.time == time => Ok(Self(content)),
+            Some(restore_point) if restore_point.time == time => Ok(Self(content)),
             _ => Err(ObjectError::damaged(&name, "it is not this restore point")),
         }
     }
@@ -120,7 +121,7 @@ impl StoredMoment {
 
     /// Returns the barrier of each group, in the order of the groups.
     pub fn marks(&self) -> impl ExactSizeIterator<Item = Mark> {
-        let read = |mark| rkyv::deserialize::<_, Failure>(mark).expect("it has only numbers");
+        let read = |barrier| rkyv::deserialize::<_, Failure>(barrier).expect("it has only numbers");
         self.archive().marks.iter().map(read)
     }
 }

@@ -394,15 +394,15 @@ impl<M: Machine> Replay<M> {
                 return Err(self.gap());
             }
             let entry = parse(entry).map_err(damaged)?;
-            let is_mark = entry.index.0 == route.mark.index;
-            if is_mark {
+            let is_barrier = entry.index.0 == route.mark.index;
+            if is_barrier {
                 self.check_digest(route)?;
             }
             if !self.apply(&entry, &mut room, &mut reply) {
                 return Ok(true);
             }
             self.write_chapters(files).await?;
-            if is_mark || self.chapters.end() > self.last_chapter {
+            if is_barrier || self.chapters.end() > self.last_chapter {
                 return Ok(true);
             }
         }

@@ -52,7 +52,7 @@ pub(crate) const fn period_of(policy: Policy) -> Option<u64> {
 /// The oldest time that must stay restorable, and the restore point that restores it.
 struct Horizon {
     time: u64,
-    moment: StoredMoment,
+    restore_point: StoredMoment,
 }
 
 /// Returns the horizon, or `None` if nothing may expire.
@@ -61,7 +61,7 @@ async fn horizon(
     ages: &Ages,
     policy: Policy,
 ) -> Result<Option<Horizon>, ObjectError> {
-    let Some((period, newest)) = period_of(policy).zip(ages.newest_moment) else {
+    let Some((period, newest)) = period_of(policy).zip(ages.newest_restore_point) else {
         return Ok(None);
     };
     let time = ages.time_of(period).min(newest);
@@ -70,7 +70,12 @@ async fn horizon(
         && let Some(found) = oldest_moment(store, earliest).await?
     {
         match StoredMoment::get(store, found).await {
-            Ok(moment) => return Ok(Some(Horizon { time, moment })),
+            Ok(restore_point) => {
+                return Ok(Some(Horizon {
+                    time,
+                    restore_point,
+                }));
+            }
             Err(error) if error.is_loss() => from = found.checked_add(1),
             // Millions of later restore points may have the same key, so none of them is tried.
             Err(error) if error.is_of_keys() => break,
@@ -81,7 +86,7 @@ async fn horizon(
 }
 
 /// Reads a restore point. Returns `None` if it is lost or its key is.
-async fn read_moment(store: &Store, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
+async fn read_restore_point(store: &Store, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
     match StoredMoment::get(store, time).await {
         Err(error) if error.is_permanent() => Ok(None),
         read => read.map(Some),
@@ -92,11 +97,14 @@ async fn read_moment(store: &Store, time: u64) -> Result<Option<StoredMoment>, O
 async fn remove(store: &Store, name: String, policy: Policy) -> Result<bool, ObjectError> {
     // A bucket with versions accepts the deletion of a locked object, and then hides the object.
     let is_locking = matches!(policy, Policy::Lock(_));
-    let asking = match is_locking {
+    let lock_query = match is_locking {
         true => store.clone(),
         false => store.with_attempts(1),
     };
-    match asking.perform(Task::LockOf { name: name.clone() }).await {
+    match lock_query
+        .perform(Task::LockOf { name: name.clone() })
+        .await
+    {
         Ok(Outcome::LockedUntil(until)) if until > store.second() => return Ok(false),
         Err(error) if is_locking && error.is_passing() => {
             return Err(ObjectError::of_task(&name, error));

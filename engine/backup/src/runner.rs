@@ -17,7 +17,7 @@ use cold::retry::ATTEMPTS_MAX;
 use cold::store::{Ended, ObjectStore, Outcome, StoreError, Task};
 use foundation::executor;
 
-use crate::clock::Reading;
+use crate::clock::ClockReading;
 
 /// The bytes that a job of the cold tier processes in one step.
 const STEP_BYTES: usize = 8 << 20;
@@ -64,7 +64,7 @@ pub struct Store {
     pub(crate) port: StorePort,
     wall: Rc<Cell<u64>>,
     /// The last reading of the store's clock.
-    pub(crate) reading: Rc<Cell<Option<Reading>>>,
+    pub(crate) reading: Rc<Cell<Option<ClockReading>>>,
     is_encrypted: bool,
 }
 
@@ -216,11 +216,11 @@ impl<S: ObjectStore> Runner<S> {
 /// Runs a bounded number of futures at once, and returns their results in their original order.
 pub struct InOrder<I: Iterator<Item: Future>> {
     rest: I,
-    running: VecDeque<Running<I::Item>>,
+    running: VecDeque<FutureState<I::Item>>,
     at_once: usize,
 }
 
-enum Running<F: Future> {
+enum FutureState<F: Future> {
     Pending(Pin<Box<F>>),
     Done(F::Output),
 }
@@ -238,18 +238,18 @@ impl<I: Iterator<Item: Future>> InOrder<I> {
     /// Returns the result of the next future, or `None` after the last.
     pub async fn next_result(&mut self) -> Option<<I::Item as Future>::Output> {
         let more = self.rest.by_ref().take(self.at_once - self.running.len());
-        (self.running).extend(more.map(|future| Running::Pending(Box::pin(future))));
+        (self.running).extend(more.map(|future| FutureState::Pending(Box::pin(future))));
         poll_fn(|context| {
             for running in &mut self.running {
-                if let Running::Pending(future) = running
+                if let FutureState::Pending(future) = running
                     && let Poll::Ready(output) = future.as_mut().poll(context)
                 {
-                    *running = Running::Done(output);
+                    *running = FutureState::Done(output);
                 }
             }
             match self.running.pop_front() {
                 None => Poll::Ready(None),
-                Some(Running::Done(output)) => Poll::Ready(Some(output)),
+                Some(FutureState::Done(output)) => Poll::Ready(Some(output)),
                 Some(pending) => {
                     self.running.push_front(pending);
                     Poll::Pending

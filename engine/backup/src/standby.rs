@@ -13,8 +13,8 @@ use cold::manifest::Manifest;
 use cold::name::Segment;
 
 use crate::catalog::group::GroupObjects;
-use crate::catalog::newest::time_of_mark;
-use crate::catalog::{GroupRoute, Route, identity_of, newest_moment, own_moment};
+use crate::catalog::newest::time_of_barrier;
+use crate::catalog::{GroupRoute, Route, identity_of, newest_moment, own_restore_point};
 use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::name;
@@ -57,14 +57,15 @@ pub async fn route_onward(
         return Ok(None);
     };
     let identity = identity_of(store).await?;
-    let moment = own_moment(store, identity, time).await?;
-    let marks = Vec::from_iter(moment.marks());
-    if marks.len() != applied.len() {
+    let restore_point = own_restore_point(store, identity, time).await?;
+    let barriers = Vec::from_iter(restore_point.marks());
+    if barriers.len() != applied.len() {
         return Ok(None);
     }
-    manifests.extend((manifests.len() as u64..marks.len() as u64).map(Manifest::empty));
-    let routes = manifests.iter_mut().zip(applied).zip(marks);
-    let routes = routes.map(|((manifest, applied), mark)| onward(store, manifest, *applied, mark));
+    manifests.extend((manifests.len() as u64..barriers.len() as u64).map(Manifest::empty));
+    let routes = manifests.iter_mut().zip(applied).zip(barriers);
+    let routes =
+        routes.map(|((manifest, applied), barrier)| onward(store, manifest, *applied, barrier));
     let (mut routes, mut groups) = (InOrder::new(routes, GROUPS_AT_ONCE), Vec::new());
     while let Some(route) = routes.next_result().await {
         groups.push(route?);
@@ -72,11 +73,11 @@ pub async fn route_onward(
     let groups: Option<Vec<GroupRoute>> = groups.into_iter().collect();
     Ok(groups.map(|groups| Route {
         time,
-        moment,
+        moment: restore_point,
         groups,
         passed_over: Vec::new(),
         identity,
-        newest_moment: time,
+        newest_restore_point: time,
     }))
 }
 
@@ -84,21 +85,23 @@ async fn onward(
     store: &Store,
     manifest: &mut Manifest,
     applied: u64,
-    mark: Mark,
+    barrier: Mark,
 ) -> Result<Option<GroupRoute>, ObjectError> {
     let (mut segments, mut next) = (Vec::<Segment>::new(), applied + 1);
-    if next <= mark.index {
-        *manifest = store.manifest(manifest.clone(), next..=mark.index).await?;
-        while let Some(stored) = manifest.holding(next).filter(|_| next <= mark.index) {
+    if next <= barrier.index {
+        *manifest = store
+            .manifest(manifest.clone(), next..=barrier.index)
+            .await?;
+        while let Some(stored) = manifest.holding(next).filter(|_| next <= barrier.index) {
             segments.push(stored.segment);
             next = stored.segment.last + 1;
         }
     }
     let is_short = segments.iter().map(|one| one.bytes).sum::<u64>() <= LOG_BYTES_MAX;
-    let is_whole = applied <= mark.index && next > mark.index;
+    let is_whole = applied <= barrier.index && next > barrier.index;
     Ok((is_whole && is_short).then_some(GroupRoute {
         base: None,
-        mark,
+        mark: barrier,
         segments,
     }))
 }
@@ -114,7 +117,7 @@ pub struct Pace {
     /// The group that has changed last, and the number of probes that went to the groups in turn.
     busy_group: usize,
     turns: usize,
-    marks: Vec<Mark>,
+    barriers: Vec<Mark>,
 }
 
 impl Pace {
@@ -128,8 +131,8 @@ impl Pace {
         });
         let pause = (listed_at.saturating_sub(self.changed_at)).clamp(LIST_NS_MIN, LIST_NS_MAX);
         let mut is_due = self.listed_at.is_none() || now >= listed_at + pause;
-        if !is_due && now >= listed_at.max(self.probed_at) + PROBE_NS && !self.marks.is_empty() {
-            let groups = self.marks.len();
+        if !is_due && now >= listed_at.max(self.probed_at) + PROBE_NS && !self.barriers.is_empty() {
+            let groups = self.barriers.len();
             manifests.extend((manifests.len() as u64..groups as u64).map(Manifest::empty));
             let is_quiet = now >= self.changed_at + LIST_NS_MAX;
             (self.probed_at, self.turns) = (now, self.turns + usize::from(is_quiet));
@@ -151,11 +154,11 @@ impl Pace {
 
     /// Takes note of the route that the last look has found.
     pub fn saw(&mut self, route: &Route) {
-        let marks = Vec::from_iter(route.groups.iter().map(|group| group.mark));
-        let has_changed = |group: &usize| self.marks.get(*group) != marks.get(*group);
-        if let Some(group) = (0..marks.len()).find(has_changed) {
+        let barriers = Vec::from_iter(route.groups.iter().map(|group| group.mark));
+        let has_changed = |group: &usize| self.barriers.get(*group) != barriers.get(*group);
+        if let Some(group) = (0..barriers.len()).find(has_changed) {
             self.busy_group = group;
-            (self.marks, self.changed_at) = (marks, self.listed_at.unwrap_or(0));
+            (self.barriers, self.changed_at) = (barriers, self.listed_at.unwrap_or(0));
         }
     }
 }
@@ -172,7 +175,7 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
 }
 
 /// Returns false if a route to a later restore point does not continue the timeline in which a standby has
-/// reached the restore point at `time`. `marks` has the index and the time of that restore point's barriers.
+/// reached the restore point at `time`. `barriers` has the index and the time of that restore point's barriers.
 ///
 /// A store that still has the restore point has its timeline. Otherwise the stored log must have
 /// the barriers. Where that log is gone too, the route is accepted.
@@ -182,11 +185,11 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
 #[doc(hidden)]
 pub async fn continues(
     store: &Store,
-    (time, marks): (u64, &[(u64, u64)]),
+    (time, barriers): (u64, &[(u64, u64)]),
     route: &Route,
 ) -> Result<bool, ObjectError> {
     let later = route.groups.iter().map(|group| group.mark);
-    let changed = (0..).zip(marks).zip(later);
+    let changed = (0..).zip(barriers).zip(later);
     let changed = changed.filter(|((_, own), later)| **own != (later.index, later.time));
     let changed = Vec::from_iter(changed);
     if changed.is_empty() || store.has(&name::moment(time)).await? {
@@ -199,7 +202,7 @@ pub async fn continues(
         }
         let entry = GroupObjects::new(store, &lost, group).entry(index).await?;
         let is_own = |own: u64| own <= time.saturating_add(ROUNDING_NS);
-        if entry.is_some_and(|entry| !time_of_mark(&entry.head).is_some_and(is_own)) {
+        if entry.is_some_and(|entry| !time_of_barrier(&entry.head).is_some_and(is_own)) {
             return Ok(false);
         }
     }

@@ -129,8 +129,12 @@ mod tests {
     fn every_entry_is_found_and_one_near_the_end_without_the_middle_of_its_segment() {
         let (segment, file) = sealed();
         for is_encrypted in [false, true] {
-            let keeper = FileKeeper::parse(&format!("key {}", "ab".repeat(32))).expect("a key");
-            let mut runner = Runner::new(Memory::new().with_keeper(Box::new(keeper)), is_encrypted);
+            let key_provider =
+                FileKeeper::parse(&format!("key {}", "ab".repeat(32))).expect("a key");
+            let mut runner = Runner::new(
+                Memory::new().with_keeper(Box::new(key_provider)),
+                is_encrypted,
+            );
             let store = runner.store();
             let upload = store.run(Upload::new(segment, file.clone(), is_encrypted, None));
             runner.finish(upload, |_| (0, 0)).expect("it is stored");

@@ -42,7 +42,7 @@ use crate::state::File;
 use crate::uploads::Files;
 
 /// The nanoseconds between turns while requests wait for an answer or for another attempt.
-const PATIENCE_NS: u64 = 50_000_000;
+const POLL_INTERVAL_NS: u64 = 50_000_000;
 /// The nanoseconds after which a refusal is no longer reported. A leader tries again within half that
 /// time, so a core that has not done so has stopped leading the group.
 const REFUSED_FOR_NS: u64 = 60_000_000_000;
@@ -111,7 +111,7 @@ struct Group {
     has_backup: bool,
     /// The Unix time in seconds at which retention and store maintenance are due, or the maximum
     /// while retention runs.
-    chores_at: u64,
+    maintenance_at: u64,
     /// The chapters that a failed upload of a stored snapshot has stored.
     stored_chapters: BTreeMap<u64, File>,
 }
@@ -125,7 +125,7 @@ pub struct Uploader<S> {
     files: Files,
     policy: Policy,
     page_sizes: PageSizes,
-    chores_every: u64,
+    maintenance_every: u64,
     grace: u64,
     expectation: Expectation,
     /// The groups for which cores have requested the store's status, each with the status that was last reported.
@@ -143,7 +143,7 @@ pub struct Uploader<S> {
     groups: BTreeMap<u64, Group>,
     /// The uploads and lookups that wait for room in the scheduler. The cores limit their number.
     uploads: VecDeque<SegmentUpload>,
-    questions: VecDeque<Question>,
+    queued_lookups: VecDeque<Question>,
     /// The group and the core's token of each lookup, by the scheduler's token.
     lookups: BTreeMap<u64, (u64, u64)>,
     last_lookup: u64,
@@ -175,7 +175,7 @@ impl<S: ObjectStore> Uploader<S> {
         let store = Store::new(tier.shared_port().clone(), settings.is_encrypted);
         let offloads = Offloads::new(tier, settings.policy).with_resumes(settings.resumes);
         Self {
-            chores_every: settings.plan.every,
+            maintenance_every: settings.plan.every,
             grace: settings.plan.grace,
             scheduler: RefCell::new(Scheduler::new(
                 offloads,
@@ -198,7 +198,7 @@ impl<S: ObjectStore> Uploader<S> {
             retentions: Queue::new(1),
             groups: BTreeMap::new(),
             uploads: VecDeque::new(),
-            questions: VecDeque::new(),
+            queued_lookups: VecDeque::new(),
             lookups: BTreeMap::new(),
             last_lookup: 0,
             answers: VecDeque::new(),
@@ -256,7 +256,7 @@ impl<S: ObjectStore> Uploader<S> {
     pub fn find(&mut self, token: u64, group: u64, index: u64) {
         (self.last_lookup, self.is_ready) = (self.last_lookup + 1, true);
         self.lookups.insert(self.last_lookup, (group, token));
-        self.questions.push_back(Question {
+        self.queued_lookups.push_back(Question {
             token: self.last_lookup,
             group,
             index,
@@ -264,8 +264,8 @@ impl<S: ObjectStore> Uploader<S> {
     }
 
     /// Advances all work. `now` is the monotonic time and `wall` the Unix time, both in nanoseconds.
-    /// Segments are processed up to `budget` bytes, and `dice` returns random numbers.
-    pub fn turn(&mut self, now: u64, wall: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
+    /// Segments are processed up to `budget` bytes, and `random` returns random numbers.
+    pub fn turn(&mut self, now: u64, wall: u64, budget: usize, random: &mut dyn FnMut() -> u64) {
         (self.now, self.second, self.is_ready) = (now, wall / 1_000_000_000, false);
         self.guard().set_time(now, wall);
         self.identify(now);
@@ -275,13 +275,13 @@ impl<S: ObjectStore> Uploader<S> {
                 break;
             }
         }
-        while let Some(&question) = self.questions.front()
-            && self.scheduler().ask(question).is_ok()
+        while let Some(&lookup) = self.queued_lookups.front()
+            && self.scheduler().ask(lookup).is_ok()
         {
-            self.questions.pop_front();
+            self.queued_lookups.pop_front();
         }
         let of_store = self.store.second_at(now, wall);
-        self.scheduler().turn(now, of_store, budget, dice);
+        self.scheduler().turn(now, of_store, budget, random);
         if let Some(error) = self.tier().next_trouble() {
             self.last_error.clone_from(&error);
             self.trouble = Some(error);
@@ -294,7 +294,7 @@ impl<S: ObjectStore> Uploader<S> {
         }
         self.run_procedures(now, wall);
         self.read_previous(now, wall);
-        self.tell_standing(now);
+        self.report_standing(now);
         self.refusals
             .retain(|_, (at, _)| now < *at + REFUSED_FOR_NS);
     }
@@ -366,8 +366,8 @@ impl<S: ObjectStore> Uploader<S> {
             && queues.into_iter().all(Queue::is_empty)
             && self.previous.as_ref().is_none_or(PreviousStore::is_idle)
             && self.uploads.is_empty()
-            && self.questions.is_empty();
-        (!is_idle).then_some(now + PATIENCE_NS)
+            && self.queued_lookups.is_empty();
+        (!is_idle).then_some(now + POLL_INTERVAL_NS)
     }
 
     /// Returns the text of the latest error, if there was one since the last call.
@@ -411,7 +411,7 @@ impl<S: ObjectStore> Uploader<S> {
     /// Returns the counters since the uploader was created.
     pub fn counts(&mut self) -> StoreCounts {
         let (counts, procedures) = (self.scheduler().counts(), &self.store.port);
-        let (tier, chores) = (&counts.tier, &counts.chores);
+        let (tier, maintenance) = (&counts.tier, &counts.chores);
         StoreCounts {
             requests: tier.tasks + procedures.submitted(),
             repeated: tier.repeated,
@@ -424,12 +424,12 @@ impl<S: ObjectStore> Uploader<S> {
             guessed_bytes: counts.guessed.fetched,
             guessed_used_bytes: counts.guessed.used,
             guessed_wasted_bytes: counts.guessed.wasted,
-            chores: chores.done,
-            chores_failed: chores.failed + self.retentions_failed,
-            expired_segments: chores.expired,
-            joined_segments: chores.joined,
-            swept_objects: chores.swept.deleted,
-            locked_objects: chores.swept.locked,
+            chores: maintenance.done,
+            chores_failed: maintenance.failed + self.retentions_failed,
+            expired_segments: maintenance.expired,
+            joined_segments: maintenance.joined,
+            swept_objects: maintenance.swept.deleted,
+            locked_objects: maintenance.swept.locked,
             uploads_given_up: counts.uploads_given_up,
         }
     }

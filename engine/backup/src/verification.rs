@@ -13,7 +13,7 @@ use ledger::limits::Limits;
 
 use self::old_history::OfStates;
 use crate::catalog::restore_points::page;
-use crate::catalog::{check_cluster, identity_of, own_moment};
+use crate::catalog::{check_cluster, identity_of, own_restore_point};
 use crate::error::ObjectError;
 use crate::identity;
 use crate::name::{self, Owner, StateName};
@@ -21,7 +21,7 @@ use crate::runner::{InOrder, Store};
 use crate::state::{self, StoredState};
 
 /// The numbers of restore points and of blocks that are read concurrently.
-const MOMENTS_AT_ONCE: usize = 32;
+const RESTORE_POINTS_AT_ONCE: usize = 32;
 const BLOCKS_AT_ONCE: usize = 8;
 
 /// A verification in progress, and its result so far.
@@ -122,7 +122,7 @@ impl<'a> Verification<'a> {
         self.note(identity.clone().map(drop))?;
         let identity = identity.unwrap_or_default();
         let check = |time| async move {
-            match own_moment(store, identity, time).await {
+            match own_restore_point(store, identity, time).await {
                 Err(error) if error.is_of_keys() && !has_keys => {
                     store.check_without_keys(&name::moment(time)).await
                 }
@@ -133,7 +133,7 @@ impl<'a> Verification<'a> {
             let (times, has_more) = page(store, newest).await?;
             let oldest = times.last().filter(|_| has_more);
             from = oldest.and_then(|oldest| oldest.checked_sub(1));
-            let mut checks = InOrder::new(times.into_iter().map(check), MOMENTS_AT_ONCE);
+            let mut checks = InOrder::new(times.into_iter().map(check), RESTORE_POINTS_AT_ONCE);
             while let Some(result) = checks.next_result().await {
                 if !matches!(result, Err(ObjectError::Missing(_))) {
                     self.moments += 1;

@@ -8,17 +8,17 @@ use backup::name::{self, StateName};
 use cold::jobs::publish::Change;
 use cold::store::{ObjectStore, Task};
 
-use crate::fake_backup::{DAY, HOUR, History, SECOND, START};
+use crate::fake_backup::{DAY, FakeBackup, HOUR, SECOND, START};
 
 /// Returns two groups with a restore point and an entry each in the hours 1 to 6, and the stored
 /// snapshots of group 0 in the hours 2 and 4.
-fn six_hours() -> (History, [StateName; 2]) {
-    let (mut history, mut states) = (History::new(2), Vec::new());
+fn six_hours() -> (FakeBackup, [StateName; 2]) {
+    let (mut fixture, mut states) = (FakeBackup::new(2), Vec::new());
     for hour in 1..=6 {
-        history.step(HOUR);
-        states.extend([2, 4].contains(&hour).then(|| history.state(0)));
+        fixture.step(HOUR);
+        states.extend([2, 4].contains(&hour).then(|| fixture.state(0)));
     }
-    (history, states.try_into().unwrap())
+    (fixture, states.try_into().unwrap())
 }
 
 const fn hour(number: u64) -> u64 {
@@ -27,9 +27,9 @@ const fn hour(number: u64) -> u64 {
 
 #[test]
 fn a_route_has_the_next_moment_the_newest_base_and_the_log_between_and_writes_nothing() {
-    let (mut history, [_, second]) = six_hours();
-    let created = history.runner.objects().tasks_done("create");
-    let route = history.route(Some(hour(4) + 1)).unwrap();
+    let (mut fixture, [_, second]) = six_hours();
+    let created = fixture.runner.objects().tasks_done("create");
+    let route = fixture.route(Some(hour(4) + 1)).unwrap();
     assert_eq!((route.time, route.moment.time()), (hour(4) + 1, hour(5)));
     let logs = route.groups.iter().map(|group| {
         let firsts = group.segments.iter().map(|segment| segment.first);
@@ -37,22 +37,22 @@ fn a_route_has_the_next_moment_the_newest_base_and_the_log_between_and_writes_no
     });
     let expected = [(Some(second), vec![5]), (None, vec![1, 2, 3, 4, 5])];
     assert_eq!(Vec::from_iter(logs), expected);
-    assert_eq!(history.route(None).unwrap().time, hour(6));
-    assert_eq!(history.periods(), [(hour(1), hour(6))]);
-    let objects = history.runner.objects();
+    assert_eq!(fixture.route(None).unwrap().time, hour(6));
+    assert_eq!(fixture.periods(), [(hour(1), hour(6))]);
+    let objects = fixture.runner.objects();
     assert_eq!(objects.tasks_done("create"), created);
     assert_eq!(objects.tasks_done("delete") + objects.tasks_done("lock"), 0);
 }
 
 #[test]
 fn a_time_that_is_not_kept_is_refused_with_the_nearest_that_is() {
-    let (mut history, _) = six_hours();
-    history.last[1] += 3;
-    history.wall = hour(9);
-    history.state(1);
-    history.step(HOUR);
-    assert_eq!(history.periods(), [(hour(1), hour(6)), (hour(9), hour(10))]);
-    let mut refusal = |at| history.route(Some(at)).unwrap_err();
+    let (mut fixture, _) = six_hours();
+    fixture.last[1] += 3;
+    fixture.wall = hour(9);
+    fixture.state(1);
+    fixture.step(HOUR);
+    assert_eq!(fixture.periods(), [(hour(1), hour(6)), (hour(9), hour(10))]);
+    let mut refusal = |at| fixture.route(Some(at)).unwrap_err();
     let (at, nearest) = (hour(1) - 1, hour(1));
     assert_eq!(refusal(at), RouteError::TooEarly { at, nearest });
     let (at, nearest) = (u64::MAX, hour(10));
@@ -65,41 +65,41 @@ fn a_time_that_is_not_kept_is_refused_with_the_nearest_that_is() {
         text.ends_with("2027-07-01T06:00:00Z and 2027-07-01T09:00:00Z"),
         "{text}"
     );
-    assert!(history.route(Some(after)).is_ok());
+    assert!(fixture.route(Some(after)).is_ok());
 }
 
 #[test]
 fn a_store_without_a_complete_moment_says_what_it_lacks() {
-    let mut history = History::new(2);
+    let mut fixture = FakeBackup::new(2);
     for at in [None, Some(START)] {
-        assert_eq!(history.route(at).unwrap_err(), RouteError::Empty);
+        assert_eq!(fixture.route(at).unwrap_err(), RouteError::Empty);
     }
-    history.log(0);
-    assert_eq!(history.route(None).unwrap_err(), RouteError::NoMoments);
-    history.last[1] = 4;
-    history.moment();
-    assert_eq!(history.route(None).unwrap_err(), RouteError::Incomplete);
-    assert_eq!(history.periods(), []);
+    fixture.log(0);
+    assert_eq!(fixture.route(None).unwrap_err(), RouteError::NoMoments);
+    fixture.last[1] = 4;
+    fixture.store_restore_point();
+    assert_eq!(fixture.route(None).unwrap_err(), RouteError::Incomplete);
+    assert_eq!(fixture.periods(), []);
 }
 
 #[test]
 fn a_damaged_moment_is_passed_over_for_the_next_and_a_lost_state_for_an_older_one() {
-    let (mut history, [first, second]) = six_hours();
-    history.damage(&name::moment(hour(5)));
-    let block = history.names(&name::blocks_of(0)).pop().unwrap();
-    history.runner.objects().lose(&block);
-    let route = history.route(Some(hour(5))).unwrap();
+    let (mut fixture, [first, second]) = six_hours();
+    fixture.damage(&name::moment(hour(5)));
+    let block = fixture.names(&name::blocks_of(0)).pop().unwrap();
+    fixture.runner.objects().lose(&block);
+    let route = fixture.route(Some(hour(5))).unwrap();
     assert_eq!(
         (route.moment.time(), route.groups[0].base),
         (hour(6), Some(first))
     );
     assert_eq!(route.passed_over[1..], [ObjectError::Missing(block)]);
     let lost = BTreeSet::from([first.object(), second.object()]);
-    let route = history.run(async |store| catalog::route_avoiding(store, None, &lost).await);
+    let route = fixture.run(async |store| catalog::route_avoiding(store, None, &lost).await);
     assert_eq!(route.unwrap().groups[0].base, None);
-    history.damage(&name::moment(hour(6)));
-    assert_eq!(history.route(None).unwrap().time, hour(4));
-    let refusal = history.route(Some(hour(5))).unwrap_err();
+    fixture.damage(&name::moment(hour(6)));
+    assert_eq!(fixture.route(None).unwrap().time, hour(4));
+    let refusal = fixture.route(Some(hour(5))).unwrap_err();
     assert!(matches!(refusal, RouteError::Lost { .. }), "{refusal}");
     assert_eq!(refusal.nearest(), Some(hour(4)));
 }
@@ -107,18 +107,18 @@ fn a_damaged_moment_is_passed_over_for_the_next_and_a_lost_state_for_an_older_on
 #[test]
 fn the_newest_moment_is_the_newest_whose_objects_have_all_arrived() {
     for has_manifest in [true, false] {
-        let (mut history, _) = six_hours();
+        let (mut fixture, _) = six_hours();
         for _ in 0..20 {
-            history.step(SECOND);
+            fixture.step(SECOND);
         }
-        let mut object = history.names(&cold::name::segments_of(1))[7].clone();
-        history.runner.objects().lose(&object);
+        let mut object = fixture.names(&cold::name::segments_of(1))[7].clone();
+        fixture.runner.objects().lose(&object);
         if !has_manifest {
             object = cold::name::edit(1, 8);
-            history.runner.objects().lose(&object);
+            fixture.runner.objects().lose(&object);
         }
-        assert_eq!(history.route(None).unwrap().time, hour(6) + SECOND);
-        let refusal = history.route(Some(hour(6) + 2 * SECOND)).unwrap_err();
+        assert_eq!(fixture.route(None).unwrap().time, hour(6) + SECOND);
+        let refusal = fixture.route(Some(hour(6) + 2 * SECOND)).unwrap_err();
         let (cause, nearest) = (ObjectError::Missing(object), Some(hour(6) + SECOND));
         assert_eq!(refusal, RouteError::Lost { cause, nearest });
     }
@@ -126,7 +126,7 @@ fn the_newest_moment_is_the_newest_whose_objects_have_all_arrived() {
 
 #[test]
 fn a_manifest_that_is_lost_damaged_or_emptied_changes_no_route_and_no_period() {
-    type Harm = fn(&mut History);
+    type Harm = fn(&mut FakeBackup);
     let harms: [(Harm, Option<u64>); 5] = [
         (|it| it.lose_manifest(1), Some(1)),
         (
@@ -144,14 +144,14 @@ fn a_manifest_that_is_lost_damaged_or_emptied_changes_no_route_and_no_period() {
         ),
     ];
     for (harm, edit) in harms {
-        let (mut history, _) = six_hours();
-        let routes = |history: &mut History| {
-            [None, Some(hour(1)), Some(hour(3) + 1)].map(|at| history.route(at).unwrap().groups)
+        let (mut fixture, _) = six_hours();
+        let routes = |fixture: &mut FakeBackup| {
+            [None, Some(hour(1)), Some(hour(3) + 1)].map(|at| fixture.route(at).unwrap().groups)
         };
-        let before = (routes(&mut history), history.periods());
-        harm(&mut history);
-        assert_eq!((routes(&mut history), history.periods()), before);
-        let passed_over = history.route(None).unwrap().passed_over;
+        let before = (routes(&mut fixture), fixture.periods());
+        harm(&mut fixture);
+        assert_eq!((routes(&mut fixture), fixture.periods()), before);
+        let passed_over = fixture.route(None).unwrap().passed_over;
         let edit = edit.map(|number| cold::name::edit(1, number));
         assert_eq!(
             passed_over.first().map(ObjectError::object),
@@ -162,36 +162,36 @@ fn a_manifest_that_is_lost_damaged_or_emptied_changes_no_route_and_no_period() {
 
 #[test]
 fn without_a_manifest_merged_segments_are_preferred_and_stray_or_damaged_ones_avoided() {
-    let (mut history, _) = six_hours();
-    let parts = history.route(None).unwrap().groups.remove(1).segments;
-    history.lose_manifest(1);
-    let merged = history.upload(1, 1, 3, 0x123);
+    let (mut fixture, _) = six_hours();
+    let parts = fixture.route(None).unwrap().groups.remove(1).segments;
+    fixture.lose_manifest(1);
+    let merged = fixture.upload(1, 1, 3, 0x123);
     // No segment begins after this one.
-    history.upload(1, 5, 9, 0);
-    let log = |history: &mut History| history.route(None).unwrap().groups.remove(1).segments;
-    assert_eq!(log(&mut history)[..3], [merged, parts[3], parts[4]]);
+    fixture.upload(1, 5, 9, 0);
+    let log = |fixture: &mut FakeBackup| fixture.route(None).unwrap().groups.remove(1).segments;
+    assert_eq!(log(&mut fixture)[..3], [merged, parts[3], parts[4]]);
     let flip = |object: &mut Vec<u8>| object[30] ^= 1;
-    history.runner.objects().damage(&merged.object(), flip);
-    assert_eq!(log(&mut history)[..5], parts[..5]);
-    history.runner.objects().damage(&parts[2].object(), flip);
-    let refusal = history.route(Some(hour(6))).unwrap_err();
+    fixture.runner.objects().damage(&merged.object(), flip);
+    assert_eq!(log(&mut fixture)[..5], parts[..5]);
+    fixture.runner.objects().damage(&parts[2].object(), flip);
+    let refusal = fixture.route(Some(hour(6))).unwrap_err();
     assert!(matches!(refusal, RouteError::Lost { .. }), "{refusal}");
     assert_eq!(refusal.nearest(), Some(hour(2)));
 }
 
 #[test]
 fn missing_and_wrong_keys_are_told_from_damage() {
-    let mut history = History::encrypted("first");
-    history.step(HOUR);
-    history.set_key("second", "cd");
-    history.step(HOUR);
+    let mut fixture = FakeBackup::encrypted("first");
+    fixture.step(HOUR);
+    fixture.set_key("second", "cd");
+    fixture.step(HOUR);
     for (name, digits, expected) in [
         ("first", "ab", Some(hour(1))),
         ("first", "ee", None),
         ("third", "ab", None),
     ] {
-        history.set_key(name, digits);
-        let refusal = history.route(None).unwrap_err();
+        fixture.set_key(name, digits);
+        let refusal = fixture.route(None).unwrap_err();
         assert!(matches!(refusal, RouteError::Keys { .. }), "{refusal}");
         assert_eq!(refusal.nearest(), expected);
     }
@@ -199,22 +199,22 @@ fn missing_and_wrong_keys_are_told_from_damage() {
 
 #[test]
 fn a_moment_is_found_among_many_with_few_listings() {
-    let mut history = History::new(1);
+    let mut fixture = FakeBackup::new(1);
     let times = (0..40_000).map(|nth| START + nth / 10_000 * DAY + nth * 2 * SECOND);
     let times = Vec::from_iter(times);
     for time in &times {
         let (name, pieces) = (name::moment(*time), Vec::new());
-        let objects = history.runner.objects();
+        let objects = fixture.runner.objects();
         objects.submit(0, Task::Create { name, pieces }).unwrap();
         objects.poll(&mut Vec::new());
     }
     for at in [0, times[9_999] + 1, times[23_456], times[39_999] + 1] {
-        let before = history.runner.objects().tasks_done("list");
-        let found = history.run(async |store| catalog::oldest_moment(store, at).await);
+        let before = fixture.runner.objects().tasks_done("list");
+        let found = fixture.run(async |store| catalog::oldest_moment(store, at).await);
         assert_eq!(found, Ok(times.iter().copied().find(|time| *time >= at)));
-        let found = history.run(async |store| catalog::newest_moment(store, at).await);
+        let found = fixture.run(async |store| catalog::newest_moment(store, at).await);
         assert_eq!(found, Ok(times.iter().copied().rfind(|time| *time <= at)));
-        let listings = history.runner.objects().tasks_done("list") - before;
+        let listings = fixture.runner.objects().tasks_done("list") - before;
         assert!(listings < 25, "{listings} listings");
     }
 }

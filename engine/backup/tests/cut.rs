@@ -47,15 +47,15 @@ fn an_entry_begins_where_it_was_predicted_and_a_repeated_request_nowhere() {
                 3 => (252, [batches(&account), vec![0; 4]].concat()),
                 _ => (250, batches(&account)),
             };
-            let asker = Asker {
+            let request_id = Asker {
                 client: below(3).into(),
                 number: number(below(3), index as u32 / 8 + below(3)),
             };
             // The leaders' clocks go back and forth.
             let time = 1_000 * index + u64::from(below(5_000));
             let command = command(index, time, operation, &payload);
-            let predicted = first_timestamp(&machine, asker, command);
-            machine.apply_for(asker, command, &mut Vec::new());
+            let predicted = first_timestamp(&machine, request_id, command);
+            machine.apply_for(request_id, command, &mut Vec::new());
             let created = machine.inner().account(account.id.get());
             let first = created.map_or(0, |account| account.timestamp.get());
             assert_eq!(predicted, first, "seed {seed}, entry {index}");

@@ -49,7 +49,7 @@ pub(crate) fn with_key(memory: Memory, name: &str, digits: &str) -> Memory {
     memory.with_keeper(Box::new(keys))
 }
 
-pub(crate) struct History {
+pub(crate) struct FakeBackup {
     pub(crate) runner: Runner<Memory>,
     pub(crate) store: Store,
     pub(crate) wall: u64,
@@ -58,7 +58,7 @@ pub(crate) struct History {
     manifests: Vec<Manifest>,
 }
 
-impl History {
+impl FakeBackup {
     pub(crate) fn new(groups: u64) -> Self {
         Self::on(Runner::new(Memory::new(), false), groups)
     }
@@ -174,13 +174,15 @@ impl History {
     }
 
     /// Stores a restore point with each group's last entry, and returns its time.
-    pub(crate) fn moment(&mut self) -> u64 {
-        let mut moment = Moment::default();
-        (moment.time, moment.marks) = (self.wall, vec![Mark::default(); self.last.len()]);
-        for (mark, last) in moment.marks.iter_mut().zip(&self.last) {
-            mark.index = *last;
+    pub(crate) fn store_restore_point(&mut self) -> u64 {
+        let mut restore_point = Moment::default();
+        (restore_point.time, restore_point.marks) =
+            (self.wall, vec![Mark::default(); self.last.len()]);
+        for (barrier, last) in restore_point.marks.iter_mut().zip(&self.last) {
+            barrier.index = *last;
         }
-        self.run(async |store| moment.put(store).await).unwrap();
+        self.run(async |store| restore_point.put(store).await)
+            .unwrap();
         self.wall
     }
 
@@ -190,7 +192,7 @@ impl History {
         for group in 0..self.last.len() {
             self.log(group as u64);
         }
-        self.moment()
+        self.store_restore_point()
     }
 
     pub(crate) fn route(&mut self, at: Option<u64>) -> Result<Route, RouteError> {

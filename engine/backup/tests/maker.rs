@@ -33,9 +33,9 @@ fn running(groups: u64) -> Cluster {
 }
 
 /// Returns whether a restore to this restore point contains the entry with this index and timestamp.
-fn contains(moment: &StoredMoment, group: usize, entry: (u64, u64)) -> bool {
+fn contains(restore_point: &StoredMoment, group: usize, entry: (u64, u64)) -> bool {
     let (index, time) = entry;
-    index <= moment.marks().nth(group).unwrap().index && time <= moment.time()
+    index <= restore_point.marks().nth(group).unwrap().index && time <= restore_point.time()
 }
 
 #[test]
@@ -56,26 +56,33 @@ fn no_moment_has_an_effect_without_its_cause_whatever_makers_and_clocks_do() {
             if below(80) == 0 {
                 cluster.write(below(5) as usize, 0);
             }
-            cluster.step(|cluster, ask| {
-                if ask.operation != op::GET_MARKS && below(2) == 0 {
-                    let (from, to) = (below(5) as usize, ask.group as usize);
+            cluster.step(|cluster, request| {
+                if request.operation != op::GET_MARKS && below(2) == 0 {
+                    let (from, to) = (below(5) as usize, request.group as usize);
                     let cause = cluster.write(from, 0);
                     pairs.push((from, cause, to, cluster.write(to, cause.1)));
                 }
             });
         }
-        let moments = cluster.moments();
-        assert!(moments.len() > 10, "seed {seed}: {}", moments.len());
-        for moment in &moments {
-            assert!(moment.time() <= EPOCH + cluster.now);
-            for (from, cause, ..) in pairs.iter().filter(|it| contains(moment, it.2, it.3)) {
-                assert!(contains(moment, *from, *cause), "seed {seed}");
+        let restore_points = cluster.restore_points();
+        assert!(
+            restore_points.len() > 10,
+            "seed {seed}: {}",
+            restore_points.len()
+        );
+        for restore_point in &restore_points {
+            assert!(restore_point.time() <= EPOCH + cluster.now);
+            for (from, cause, ..) in pairs
+                .iter()
+                .filter(|it| contains(restore_point, it.2, it.3))
+            {
+                assert!(contains(restore_point, *from, *cause), "seed {seed}");
                 contained += 1;
             }
-            for (mark, group) in moment.marks().zip(&cluster.groups) {
-                let later = &group.borrow().log[mark.index as usize..];
-                let is_after = |(first, _): &(u64, _)| *first == 0 || *first > moment.time();
-                assert!(mark.time < moment.time() || later.iter().all(is_after));
+            for (barrier, group) in restore_point.marks().zip(&cluster.groups) {
+                let later = &group.borrow().log[barrier.index as usize..];
+                let is_after = |(first, _): &(u64, _)| *first == 0 || *first > restore_point.time();
+                assert!(barrier.time < restore_point.time() || later.iter().all(is_after));
             }
         }
     }
@@ -117,7 +124,11 @@ fn times_rise_over_a_change_of_leader_and_when_clocks_step() {
     cluster.groups[0].borrow_mut().skew = 30 * DAY;
     cluster.pass(3, &[0]);
     assert!(cluster.pass(6, &[0, 1]) < 3 * SECOND);
-    assert!(contains(&cluster.moments().pop().unwrap(), 1, change));
+    assert!(contains(
+        &cluster.restore_points().pop().unwrap(),
+        1,
+        change
+    ));
 }
 
 #[test]
@@ -184,7 +195,11 @@ fn moments_wait_for_the_store_and_the_groups_and_go_on_without_help() {
     cluster.groups[1].borrow_mut().restart();
     cluster.groups[1].borrow_mut().uploads = true;
     cluster.pass(6, &[]);
-    assert!(contains(&cluster.moments().pop().unwrap(), 1, change));
+    assert!(contains(
+        &cluster.restore_points().pop().unwrap(),
+        1,
+        change
+    ));
 }
 
 #[test]
@@ -195,9 +210,9 @@ fn a_group_gets_a_state_when_it_has_no_base_and_an_hour_after_its_last() {
     cluster.start_maker();
     cluster.pass(1, &[]);
     assert_eq!(cluster.report().obstacle(), Some(&Obstacle::State(1)));
-    assert!(cluster.moments().is_empty());
+    assert!(cluster.restore_points().is_empty());
     cluster.pass(12, &[]);
-    assert!(cluster.age() < 3 * SECOND && !cluster.moments().is_empty());
+    assert!(cluster.age() < 3 * SECOND && !cluster.restore_points().is_empty());
 
     let states = |cluster: &mut Cluster| {
         [0, 1].map(|group| {
@@ -271,17 +286,20 @@ fn idle_groups_cost_a_read_or_two_and_an_idle_cluster_a_moment_a_minute() {
     let mut cluster = Cluster::new(GROUPS, 5);
     cluster.start_maker();
     cluster.pass(10, &[7]);
-    let (asked, requests) = (cluster.asked, cluster.store().requests);
+    let (group_requests, requests) = (cluster.group_requests, cluster.store().requests);
     assert!(cluster.pass(10, &[7]) < 3 * SECOND);
-    assert!(cluster.asked - asked <= 5 * 2 * GROUPS + 40);
+    assert!(cluster.group_requests - group_requests <= 5 * 2 * GROUPS + 40);
     assert!(cluster.store().requests - requests < 5 * 30);
     assert_eq!(cluster.groups[8].borrow().log.len(), 1);
 
     let mut cluster = running(2);
     cluster.pass(11, &[]);
-    let (objects, moments) = (cluster.memory().objects().count(), cluster.moments().len());
+    let (objects, restore_points) = (
+        cluster.memory().objects().count(),
+        cluster.restore_points().len(),
+    );
     assert!(cluster.pass(180, &[]) < 3 * SECOND);
-    assert_eq!(cluster.moments().len(), moments + 3);
+    assert_eq!(cluster.restore_points().len(), restore_points + 3);
     assert_eq!(cluster.memory().objects().count(), objects + 3);
     cluster.store().is_down = true;
     assert!(
@@ -299,7 +317,7 @@ fn a_mark_of_somebody_else_gets_a_moment_with_every_change_at_once() {
     let changes = [1, 2].map(|group| (group, cluster.write(group, 0)));
     cluster.pass(2, &[]);
     assert!(!contains(
-        &cluster.moments().pop().unwrap(),
+        &cluster.restore_points().pop().unwrap(),
         1,
         changes[0].1
     ));
@@ -308,12 +326,12 @@ fn a_mark_of_somebody_else_gets_a_moment_with_every_change_at_once() {
         .borrow_mut()
         .apply(time, op::MARK_MOMENT, &[0; 8]);
     cluster.pass(1, &[]);
-    let moments = cluster.moments();
-    let newest = moments.last().unwrap();
+    let restore_points = cluster.restore_points();
+    let newest = restore_points.last().unwrap();
     assert!(changes.iter().all(|it| contains(newest, it.0, it.1)));
     assert!(newest.marks().all(|mark| mark.time <= newest.time()));
     cluster.pass(30, &[]);
-    assert_eq!(cluster.moments().len(), moments.len());
+    assert_eq!(cluster.restore_points().len(), restore_points.len());
 }
 
 #[test]
@@ -348,7 +366,7 @@ fn an_emptied_store_gets_no_further_moment_and_the_age_grows() {
     let names = Vec::from_iter(cluster.memory().objects().map(|(name, _)| name.to_owned()));
     names.iter().for_each(|name| cluster.memory().lose(name));
     assert!(cluster.pass(15, &[0, 1]) > 10 * SECOND);
-    assert!(cluster.moments().len() <= 1);
+    assert!(cluster.restore_points().len() <= 1);
 
     let mut idle = running(2);
     idle.pass(11, &[]);
@@ -364,12 +382,12 @@ fn the_stored_log_of_another_history_completes_no_moment() {
     let mut copy = Cluster::new(1, 5);
     (copy.now, copy.store().memory) = (first.now, first.store().memory.take());
     copy.groups[0].borrow_mut().uploads = false;
-    let moments = copy.moments().len();
+    let restore_points = copy.restore_points().len();
     copy.start_maker();
     copy.pass(3, &[0]);
     let obstacle = copy.report().obstacle().unwrap().to_string();
     assert!(obstacle.contains("another timeline"), "{obstacle}");
-    assert_eq!(copy.moments().len(), moments);
+    assert_eq!(copy.restore_points().len(), restore_points);
 }
 
 #[test]
@@ -382,15 +400,15 @@ fn an_idle_group_of_another_history_does_not_adopt_the_stores_mark() {
         cluster.pass(5, &[]);
         cluster
     });
-    let mark = |it: &mut Cluster| it.moments().pop().unwrap().marks().next().unwrap();
-    assert_eq!(mark(&mut first).index, mark(&mut copy).index);
+    let barrier = |it: &mut Cluster| it.restore_points().pop().unwrap().marks().next().unwrap();
+    assert_eq!(barrier(&mut first).index, barrier(&mut copy).index);
     copy.makers.clear();
     copy.store().memory = first.store().memory.take();
     copy.groups[0].borrow_mut().uploads = false;
-    let moments = copy.moments().len();
+    let restore_points = copy.restore_points().len();
     copy.start_maker();
     copy.pass(10, &[]);
-    assert_eq!(copy.moments().len(), moments);
+    assert_eq!(copy.restore_points().len(), restore_points);
     assert!(copy.age() > 10 * SECOND && copy.report().is_inherited());
 }
 
@@ -401,7 +419,7 @@ fn a_group_that_loses_entries_while_the_maker_runs_completes_no_moment() {
     cluster.groups[1].borrow_mut().uploads = false;
     let newest = cluster.report().newest;
     cluster.pass(6, &[0, 1]);
-    assert_eq!(cluster.moments().pop().map(|it| it.time()), newest);
+    assert_eq!(cluster.restore_points().pop().map(|it| it.time()), newest);
     assert!(cluster.age() > 6 * SECOND && !cluster.report().is_inherited());
     let obstacle = cluster.report().obstacle().unwrap().to_string();
     assert!(

@@ -10,25 +10,25 @@ use cold::name::ContentHash;
 use cold::store::memory::{Faults, Memory};
 use proptest::prelude::*;
 
-use crate::fake_backup::{History, with_key};
+use crate::fake_backup::{FakeBackup, with_key};
 use crate::simulated_time::{EPOCH, finish};
 
 fn encrypted() -> Runner<Memory> {
     Runner::new(with_key(Memory::new(), "first", "ab"), true)
 }
 
-fn moment(time: u64) -> Moment {
-    let mut moment = Moment::default();
-    (moment.time, moment.marks) = (time, vec![Mark::default(); 2]);
-    moment.marks[1].index = 7;
-    moment
+fn restore_point(time: u64) -> Moment {
+    let mut restore_point = Moment::default();
+    (restore_point.time, restore_point.marks) = (time, vec![Mark::default(); 2]);
+    restore_point.marks[1].index = 7;
+    restore_point
 }
 
 /// Returns a stored snapshot whose snapshot file and only chapter have one block each.
 fn state() -> State {
-    let mut history = History::new(1);
-    history.last[0] = 9;
-    history.blocks(0)
+    let mut fixture = FakeBackup::new(1);
+    fixture.last[0] = 9;
+    fixture.blocks(0)
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn the_archives_have_the_documented_layout() {
     let number =
         |bytes: &[u8], at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap());
     let list = |distance: i32, length: u32| [distance.to_le_bytes(), length.to_le_bytes()].concat();
-    let content = moment(EPOCH).encode();
+    let content = restore_point(EPOCH).encode();
     assert_eq!(
         (&content[..8], content.len()),
         (&b"QRTMOMT1"[..], 8 + 2 * 32 + 44)
@@ -112,13 +112,13 @@ fn a_listing_begins_with_the_newest_moment() {
     let (store, times) = (runner.store(), [EPOCH + HOUR_NS, EPOCH + 1, EPOCH]);
     finish(&mut runner, async {
         for time in times {
-            moment(time).put(&store).await.unwrap();
+            restore_point(time).put(&store).await.unwrap();
         }
         let listed = store.list_all(name::MOMENTS).await.unwrap();
         let listed = listed.iter().map(|one| name::time_of_moment(&one.name));
         assert_eq!(Vec::from_iter(listed), times.map(Some));
         let stored = StoredMoment::get(&store, EPOCH).await.unwrap();
-        assert_eq!(Vec::from_iter(stored.marks()), moment(EPOCH).marks);
+        assert_eq!(Vec::from_iter(stored.marks()), restore_point(EPOCH).marks);
     });
 }
 
@@ -131,7 +131,7 @@ proptest! {
 
     #[test]
     fn a_changed_archive_is_refused_or_survives_a_round_trip(at: prop::sample::Index, byte: u8) {
-        for mut content in [moment(EPOCH).encode(), state().encode()] {
+        for mut content in [restore_point(EPOCH).encode(), state().encode()] {
             prop_assert!(fuzz::archives(&content[8..]) > 0);
             *at.get_mut(&mut content[8..]) = byte;
             fuzz::archives(&content[8..]);
@@ -163,10 +163,10 @@ fn a_spell_of_bad_reads_uses_up_no_copy_numbers() {
     };
     let mut rolls = (1..).map(|roll| roll * 257);
     let memory = Memory::with_faults(faults, Box::new(move || rolls.next().unwrap()));
-    let mut history = History::on(Runner::new(memory, false), 1);
-    let error = history.run(put).expect_err("no read shows the block");
+    let mut fixture = FakeBackup::on(Runner::new(memory, false), 1);
+    let error = fixture.run(put).expect_err("no read shows the block");
     assert!(!error.is_permanent(), "{error}");
-    history.runner.objects().set_faults(Faults::default());
-    history.run(put).expect("the reads are right again");
-    assert_eq!(history.names("v2/").len(), 1);
+    fixture.runner.objects().set_faults(Faults::default());
+    fixture.run(put).expect("the reads are right again");
+    assert_eq!(fixture.names("v2/").len(), 1);
 }

@@ -23,10 +23,10 @@ use shard::manifest::chapter_name;
 use wal::archive::Archive;
 use wal::archive::memory::MemoryStore;
 
-use crate::fake_backup::{History, SECOND};
+use crate::fake_backup::{FakeBackup, SECOND};
 use crate::replay::{CHAPTER_ROWS, Cluster, empty, members};
 
-fn keeper(names: &[&str]) -> Box<FileKeeper> {
+fn key_provider(names: &[&str]) -> Box<FileKeeper> {
     let line = |name: &&str| format!("{name} {}\n", format!("{:02x}", name.len()).repeat(32));
     Box::new(FileKeeper::parse(&String::from_iter(names.iter().map(line))).unwrap())
 }
@@ -41,11 +41,11 @@ impl Aged {
     /// Returns an encrypted backup with nine volumes and their parent, and a stored snapshot in
     /// every 25th second. Clusters with another `delay` have other timestamps.
     fn new(delay: u64) -> Self {
-        let runner = Runner::new(Memory::new().with_keeper(keeper(&["a"])), true);
-        let mut history = History::on(runner, 1);
-        history.wall += delay;
+        let runner = Runner::new(Memory::new().with_keeper(key_provider(&["a"])), true);
+        let mut fixture = FakeBackup::on(runner, 1);
+        fixture.wall += delay;
         let mut aged = Self {
-            cluster: Cluster::on(history),
+            cluster: Cluster::on(fixture),
             disk: BTreeMap::new(),
         };
         aged.cluster.splits_chapters = false;
@@ -67,25 +67,25 @@ impl Aged {
         let chapters = (0..).zip(self.cluster.chapters.iter().cloned());
         self.disk.extend(chapters);
         loop {
-            let (old, mut orders) = (self.cluster.machine.old_history_mut().unwrap(), Vec::new());
+            let (old, mut commands) = (self.cluster.machine.old_history_mut().unwrap(), Vec::new());
             conditions.needed_chapter = old.first_chapter();
-            old.advance(&conditions, &mut orders);
-            if orders.is_empty() {
+            old.advance(&conditions, &mut commands);
+            if commands.is_empty() {
                 if let Some((operation, payload)) = old.due_horizon() {
                     (self.cluster).append(EntryKind::Command, operation, &payload, 0);
                 }
                 return;
             }
-            for (token, file, order) in orders {
-                let answer = self.carry_out(file, order);
+            for (token, file, command) in commands {
+                let answer = self.carry_out(file, command);
                 (self.cluster.machine.old_history_mut().unwrap()).answer(token, answer);
             }
         }
     }
 
-    fn carry_out(&mut self, file: u64, order: FileOrder) -> FileAnswer {
+    fn carry_out(&mut self, file: u64, command: FileOrder) -> FileAnswer {
         let mut content = Vec::new();
-        match order {
+        match command {
             FileOrder::Read {
                 source: Source::Disk,
                 offset,
@@ -95,7 +95,7 @@ impl Aged {
                 content.extend(whole.iter().skip(offset as usize).take(bytes));
             }
             FileOrder::Read { offset, bytes, .. } => {
-                let read = self.history().run(async |store| {
+                let read = self.fixture().run(async |store| {
                     (PartReader::new(store.clone()).read((0, file), offset, bytes)).await
                 });
                 content = read.map_err(|_| FileError::Missing)?;
@@ -110,29 +110,29 @@ impl Aged {
         Ok(content)
     }
 
-    const fn history(&mut self) -> &mut History {
-        &mut self.cluster.history
+    const fn fixture(&mut self) -> &mut FakeBackup {
+        &mut self.cluster.fixture
     }
 
     fn put(&mut self, file: u64, content: &[u8]) {
         let put = async |store: &_| old_history::put(store, (0, file), content, Policy::Keep).await;
-        self.history().run(put).unwrap();
+        self.fixture().run(put).unwrap();
     }
 
     fn objects(&mut self) -> BTreeMap<String, Bytes> {
-        let objects = self.history().runner.objects().objects();
+        let objects = self.fixture().runner.objects().objects();
         (objects.map(|(name, bytes)| (name.to_owned(), bytes.clone()))).collect()
     }
 
     /// Replaces the store by one with these objects and keys.
     fn set(&mut self, objects: &BTreeMap<String, Bytes>, keys: &[&str]) {
-        let mut memory = Memory::new().with_keeper(keeper(keys));
+        let mut memory = Memory::new().with_keeper(key_provider(keys));
         for (name, bytes) in objects.clone() {
             let pieces = vec![bytes];
             memory.submit(0, Task::Create { name, pieces }).unwrap();
             memory.poll(&mut Vec::new());
         }
-        *self.history().runner.objects() = memory;
+        *self.fixture().runner.objects() = memory;
     }
 
     /// Puts the store back to `whole`, and harms one of its files.
@@ -148,7 +148,7 @@ impl Aged {
         }
         self.set(&objects, &["a"]);
         match harm {
-            Harm::Damaged => self.history().damage(&name),
+            Harm::Damaged => self.fixture().damage(&name),
             Harm::KeyDestroyed => {
                 self.set(&objects, &["a", "gone"]);
                 self.put(file, &self.disk[&file].clone());
@@ -177,7 +177,7 @@ impl Aged {
     }
 
     fn route(&mut self) -> Route {
-        self.history().route(None).unwrap()
+        self.fixture().route(None).unwrap()
     }
 
     /// Restores the newest time, and returns the findings too.
@@ -188,7 +188,7 @@ impl Aged {
     ) -> Result<(RestoredGroup, Vec<Finding>), ReplayError> {
         let (copies, accepts_loss) = mode;
         let (route, mut archive) = (self.route(), disk.archive());
-        self.history().run(async |store| {
+        self.fixture().run(async |store| {
             let files = Files::new(store, &mut archive, &|_| {});
             let mut files = (files.copying_old_history(copies)).accepting_loss(accepts_loss);
             let (mut replay, part) = (Replay::new(0, 1), &route.groups[0]);
@@ -205,7 +205,7 @@ impl Aged {
 
     /// Returns the objects that a verification, or a listing if not `reads`, finds fault with.
     fn defects(&mut self, has_keys: bool, reads: bool) -> Vec<String> {
-        self.history().run(async |store| {
+        self.fixture().run(async |store| {
             let done = Verification::new(store, has_keys, &|_| {});
             let mut done = done.with_chapter_rows(CHAPTER_ROWS);
             match reads {
@@ -219,9 +219,9 @@ impl Aged {
     /// Removes the log up to the first stored snapshot, and so the only way to the first chapters.
     fn expire_first_log(&mut self) {
         let first = self
-            .history()
+            .fixture()
             .run(async |it| backup::state::list(it, 0).await);
-        self.history().expire(0, first.unwrap()[0].index);
+        self.fixture().expire(0, first.unwrap()[0].index);
     }
 }
 
@@ -272,8 +272,8 @@ fn a_restore_ends_although_the_old_history_is_that_of_another_cluster() {
         assert!(!aged.defects(true, true).is_empty());
         if has_other_chapters {
             // The older stored snapshots have some of those chapters, which only a download shows.
-            let names = aged.history().names(&name::states_of(0));
-            (names[..2].iter()).for_each(|state| aged.history().runner.objects().lose(state));
+            let names = aged.fixture().names(&name::states_of(0));
+            (names[..2].iter()).for_each(|state| aged.fixture().runner.objects().lose(state));
         }
         let restored = aged.restore(&disk, IN_FULL).unwrap().0;
         assert_eq!(restored, expected.clone().unwrap().0);
@@ -304,10 +304,10 @@ fn follow(aged: &mut Aged, disk: &MemoryStore, times: &[u64], copies: bool) {
     let routes = Vec::from_iter(
         times
             .iter()
-            .map(|at| aged.history().route(Some(*at)).unwrap()),
+            .map(|at| aged.fixture().route(Some(*at)).unwrap()),
     );
     let mut archive = disk.archive();
-    aged.history().run(async |store| {
+    aged.fixture().run(async |store| {
         let mut files = Files::new(store, &mut archive, &|_| {}).copying_old_history(copies);
         let mut replay = Replay::new(0, 1);
         for route in routes {
@@ -351,7 +351,7 @@ fn a_chapter_that_the_log_cannot_give_fails_a_restore_unless_its_loss_is_accepte
     aged.expire_first_log();
     for file in [2, 3, 40] {
         let name = name::history_block(0, file, 0, 0);
-        aged.history().runner.objects().lose(&name);
+        aged.fixture().runner.objects().lose(&name);
     }
     for mode in [IN_FULL, IN_PLACE, (true, true)] {
         let cause = ObjectError::Missing(name::history_block(0, 2, 0, 0));
@@ -368,7 +368,7 @@ fn a_chapter_that_the_log_cannot_give_fails_a_restore_unless_its_loss_is_accepte
     ];
     assert_eq!(findings, expected);
     let lost = BTreeSet::from_iter(aged.defects(true, false));
-    let periods = (aged.history()).run(async |store| catalog::periods(store, &lost).await);
+    let periods = (aged.fixture()).run(async |store| catalog::periods(store, &lost).await);
     assert_eq!(periods, Ok(Vec::new()));
 }
 
@@ -415,11 +415,11 @@ fn lost_chapters_are_rebuilt_in_one_pass_and_never_from_another_history() {
     let (mut aged, disk) = (Aged::new(0), MemoryStore::new(1));
     let lose = |aged: &mut Aged, file| {
         let name = name::history_block(0, file, 0, 0);
-        aged.history().runner.objects().lose(&name);
+        aged.fixture().runner.objects().lose(&name);
     };
     [40, 41, 55].into_iter().for_each(|it| lose(&mut aged, it));
     let (before, mut archive) = (aged.cluster.gets(), disk.archive());
-    aged.history().run(async |store| {
+    aged.fixture().run(async |store| {
         let mut rebuilder = Rebuilder::new((0, 1), 0, u64::MAX);
         let mut files = Files::new(store, &mut archive, &|_| {});
         for number in catalog::lost_chapters(store, 0).await.unwrap() {
@@ -428,16 +428,16 @@ fn lost_chapters_are_rebuilt_in_one_pass_and_never_from_another_history() {
             stored.await.unwrap();
         }
     });
-    assert!(aged.cluster.gets() - before < aged.history().last[0]);
+    assert!(aged.cluster.gets() - before < aged.fixture().last[0]);
     assert_eq!(aged.defects(true, true), [""; 0]);
 
     lose(&mut aged, 40);
     let foreign = Aged::new(SECOND).disk[&40].clone();
     let stored = async |store: &_| store_chapter(store, (0, 40), &foreign, Policy::Keep).await;
-    assert!(aged.history().run(stored).unwrap_err().is_loss());
+    assert!(aged.fixture().run(stored).unwrap_err().is_loss());
     // A cluster that was restored to an earlier time has other rows in that chapter.
     let until = aged.cluster.batches[60].0;
-    let rebuilt = aged.history().run(async |store| {
+    let rebuilt = aged.fixture().run(async |store| {
         let mut files = Files::new(store, &mut archive, &|_| {});
         let mut rebuilder = Rebuilder::new((0, 1), 0, until);
         rebuilder.chapter(&mut files, &empty, 40).await.map(drop)

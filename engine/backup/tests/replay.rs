@@ -28,7 +28,7 @@ use wal::archive::memory::MemoryStore;
 use zerocopy::IntoBytes;
 
 use crate::commands::{attach_due, command, take_snapshot};
-use crate::fake_backup::{History, SECOND, seal};
+use crate::fake_backup::{FakeBackup, SECOND, seal};
 
 /// The transfers of one entry, and the rows of a chapter.
 const BATCH: u64 = 10;
@@ -48,7 +48,7 @@ pub(crate) fn members() -> Membership {
 
 /// A cluster of one group, which applies each entry and stores it.
 pub(crate) struct Cluster {
-    pub(crate) history: History,
+    pub(crate) fixture: FakeBackup,
     pub(crate) machine: Sessions<Ledger>,
     pub(crate) chapters: Vec<Vec<u8>>,
     /// True if a stored snapshot has each chapter as two blocks, which old history would not do.
@@ -61,7 +61,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Runs for `seconds` seconds, with a restore point in each, and a stored snapshot in every fifth.
     pub(crate) fn after(seconds: u64) -> Self {
-        let mut cluster = Self::on(History::new(1));
+        let mut cluster = Self::on(FakeBackup::new(1));
         for second in 1..=seconds {
             cluster.second();
             if second % 5 == 0 {
@@ -72,9 +72,9 @@ impl Cluster {
     }
 
     /// Creates the accounts and a first batch below the backup's level, and raises the level.
-    pub(crate) fn on(history: History) -> Self {
+    pub(crate) fn on(fixture: FakeBackup) -> Self {
         let mut cluster = Self {
-            history,
+            fixture,
             splits_chapters: true,
             machine: empty(0),
             chapters: Vec::new(),
@@ -97,10 +97,10 @@ impl Cluster {
     }
 
     pub(crate) fn second(&mut self) -> u64 {
-        self.history.wall += SECOND;
+        self.fixture.wall += SECOND;
         self.pay(0);
         // A receipt's bytes must not reach the ledger, whatever they look like.
-        let account = Account::new(self.history.wall.into(), 1, 1);
+        let account = Account::new(self.fixture.wall.into(), 1, 1);
         self.append(
             EntryKind::Receipt,
             op::CREATE_ACCOUNTS,
@@ -109,14 +109,18 @@ impl Cluster {
         );
         // A leader whose clock is behind continues the ledger's time.
         self.pay(5 * SECOND);
-        self.history.wall += 1_000;
-        let (mut moment, mut mark) = (Moment::default(), Mark::default());
-        (moment.time, mark.digest) = (self.history.wall - 1, self.machine.inner().digest());
+        self.fixture.wall += 1_000;
+        let (mut restore_point, mut barrier) = (Moment::default(), Mark::default());
+        (restore_point.time, barrier.digest) =
+            (self.fixture.wall - 1, self.machine.inner().digest());
         self.append(EntryKind::Command, op::MARK_MOMENT, &[0; 8], 0);
-        (mark.index, mark.time) = (self.history.last[0], self.machine.time());
-        moment.marks = vec![mark];
-        (self.history.run(async |store| moment.put(store).await)).unwrap();
-        moment.time
+        (barrier.index, barrier.time) = (self.fixture.last[0], self.machine.time());
+        restore_point.marks = vec![barrier];
+        (self
+            .fixture
+            .run(async |store| restore_point.put(store).await))
+        .unwrap();
+        restore_point.time
     }
 
     fn pay(&mut self, behind: u64) {
@@ -135,8 +139,8 @@ impl Cluster {
     }
 
     pub(crate) fn append(&mut self, kind: EntryKind, operation: u8, plain: &[u8], behind: u64) {
-        self.history.last[0] += 1;
-        let (index, time) = (self.history.last[0], self.history.wall - behind);
+        self.fixture.last[0] += 1;
+        let (index, time) = (self.fixture.last[0], self.fixture.wall - behind);
         let mut head = EntryHead::made(Index(0), time, kind).at_level(self.level);
         (head.operation, head.client) = (operation, 9.into());
         self.machine.raise(self.level);
@@ -163,14 +167,14 @@ impl Cluster {
             payload_crc,
         };
         let (segment, file) = seal(0, 0, &[entry]);
-        self.history.store_segment(segment, file);
-        self.history.publish(segment);
+        self.fixture.store_segment(segment, file);
+        self.fixture.publish(segment);
     }
 
     pub(crate) fn state(&mut self) {
         let snapshot = take_snapshot(&mut self.machine, 1 << 16);
         let mut state = State::default();
-        (state.index, state.time) = (self.history.last[0], self.machine.time());
+        (state.index, state.time) = (self.fixture.last[0], self.machine.time());
         state.digest = self.machine.digest();
         state.first_chapter = self.machine.old_history().unwrap().first_chapter();
         let mut file = |owner, bytes: &[u8]| {
@@ -180,7 +184,7 @@ impl Cluster {
             (file.bytes, file.hash) = (id.length, id.hash);
             for (part, bytes) in (0..).zip(bytes.chunks(block_bytes)) {
                 let put = self
-                    .history
+                    .fixture
                     .run(async |store| Block::put(store, 0, (owner, part), bytes).await);
                 file.blocks.push(put.unwrap());
             }
@@ -189,36 +193,36 @@ impl Cluster {
         state.snapshot = file(Owner::Snapshot(state.index), &snapshot);
         let chapters = (0..).zip(&self.chapters).skip(state.first_chapter as usize);
         state.chapters = Vec::from_iter(chapters.map(|(nth, it)| file(Owner::Chapter(nth), it)));
-        (self.history.run(async |store| state.put(store).await)).unwrap();
+        (self.fixture.run(async |store| state.put(store).await)).unwrap();
     }
 
     fn restore(&mut self, route: &Route, disk: &MemoryStore) -> Result<RestoredGroup, ReplayError> {
         let mut archive = disk.archive();
-        let restored = (self.history).run(async |store| {
+        let restored = (self.fixture).run(async |store| {
             replay(store, route, &mut archive, |_| true, empty, &members()).await
         });
         restored.map(|mut groups| groups.remove(0))
     }
 
     fn fresh(&mut self, at: u64) -> RestoredGroup {
-        let route = self.history.route(Some(at)).unwrap();
+        let route = self.fixture.route(Some(at)).unwrap();
         self.restore(&route, &MemoryStore::new(0)).unwrap()
     }
 
     pub(crate) fn gets(&mut self) -> u64 {
-        self.history.runner.objects().tasks_done("get")
+        self.fixture.runner.objects().tasks_done("get")
     }
 }
 
 #[test]
 fn every_time_gives_the_ledger_of_that_time_and_the_same_files_from_any_base() {
     let mut cluster = Cluster::after(7);
-    let (states, mut bases) = (cluster.history.names("v2/0000000000000000/states/"), 0);
+    let (states, mut bases) = (cluster.fixture.names("v2/0000000000000000/states/"), 0);
     for (nth, (began, digest_before)) in (0_u64..).zip(cluster.batches.clone()).skip(1) {
         // The cut ends before a batch exactly if the batch begins after the time.
         assert_eq!(cluster.fresh(began - 1).digest_at_cut, digest_before);
         let (route, disk) = (
-            cluster.history.route(Some(began)).unwrap(),
+            cluster.fixture.route(Some(began)).unwrap(),
             MemoryStore::new(nth),
         );
         let restored = cluster.restore(&route, &disk).unwrap();
@@ -235,7 +239,7 @@ fn every_time_gives_the_ledger_of_that_time_and_the_same_files_from_any_base() {
 
         bases += usize::from(route.groups[0].base.is_some());
         let lost = states.iter().cloned().collect();
-        let route = (cluster.history)
+        let route = (cluster.fixture)
             .run(async |store| catalog::route_avoiding(store, Some(began), &lost).await);
         let from_nothing = cluster.restore(&route.unwrap(), &MemoryStore::new(nth));
         assert_eq!(from_nothing, Ok(restored));
@@ -246,7 +250,7 @@ fn every_time_gives_the_ledger_of_that_time_and_the_same_files_from_any_base() {
 #[test]
 fn a_group_without_entries_before_the_cut_is_founded_at_the_backups_level() {
     let mut cluster = Cluster::after(1);
-    let (mut route, disk) = (cluster.history.route(None).unwrap(), MemoryStore::new(1));
+    let (mut route, disk) = (cluster.fixture.route(None).unwrap(), MemoryStore::new(1));
     route.time = 5;
     let (restored, mut machine) = (cluster.restore(&route, &disk).unwrap(), empty(0));
     restore_one(
@@ -281,7 +285,7 @@ fn a_group_without_entries_before_the_cut_is_founded_at_the_backups_level() {
 #[test]
 fn a_wrong_digest_and_a_missing_segment_are_refused() {
     let mut cluster = Cluster::after(2);
-    let good = cluster.history.route(None).unwrap();
+    let good = cluster.fixture.route(None).unwrap();
     let (mut wrong, mut short) = (good.clone(), good);
     wrong.groups[0].mark.digest ^= 1;
     let refused = cluster.restore(&wrong, &MemoryStore::new(1));
@@ -298,7 +302,7 @@ fn a_wrong_digest_and_a_missing_segment_are_refused() {
 fn a_time_before_its_moment_is_compared_with_the_mark_too() {
     let mut cluster = Cluster::after(2);
     let at = cluster.batches[3].0 - 1;
-    let mut route = cluster.history.route(Some(at)).unwrap();
+    let mut route = cluster.fixture.route(Some(at)).unwrap();
     assert!(cluster.fresh(at).cut + 1 < route.groups[0].mark.index);
     route.groups[0].mark.digest ^= 1;
     let refused = cluster.restore(&route, &MemoryStore::new(1));
@@ -313,14 +317,14 @@ fn a_restore_needs_no_manifest() {
     let mut cluster = Cluster::after(7);
     let times = [1, 9, 13].map(|nth| cluster.batches[nth].0);
     let expected = times.map(|at| cluster.fresh(at));
-    cluster.history.lose_manifest(0);
+    cluster.fixture.lose_manifest(0);
     assert_eq!(times.map(|at| cluster.fresh(at)), expected);
 }
 
 #[test]
 fn a_restore_that_fails_at_any_step_is_repeated_without_its_finished_chapters() {
     let mut cluster = Cluster::after(6);
-    let (route, whole) = (cluster.history.route(None).unwrap(), MemoryStore::new(0));
+    let (route, whole) = (cluster.fixture.route(None).unwrap(), MemoryStore::new(0));
     let before = cluster.gets();
     let expected = cluster.restore(&route, &whole);
     let (all, of_base) = (cluster.gets() - before, 6);
@@ -332,7 +336,7 @@ fn a_restore_that_fails_at_any_step_is_repeated_without_its_finished_chapters() 
         let is_fetched =
             |name: &&wal::archive::Name| name.kind == FileKind::Chapter && name.number < of_base;
         let kept = disk.names().iter().filter(is_fetched).count() as u64;
-        cluster.history.runner.objects().abandon();
+        cluster.fixture.runner.objects().abandon();
         let before = cluster.gets();
         assert_eq!(cluster.restore(&route, &disk), expected, "step {step}");
         assert!(cluster.gets() - before <= all - 2 * kept, "step {step}");
@@ -341,16 +345,16 @@ fn a_restore_that_fails_at_any_step_is_repeated_without_its_finished_chapters() 
 
 #[test]
 fn a_standby_reads_only_the_new_edits_of_a_manifest() {
-    let (mut history, mut manifests) = (History::new(1), Vec::new());
-    (0..60).for_each(|_| _ = history.step(1));
+    let (mut fixture, mut manifests) = (FakeBackup::new(1), Vec::new());
+    (0..60).for_each(|_| _ = fixture.step(1));
     let requests = [60, 61].map(|applied| {
-        history.step(1);
+        fixture.step(1);
         let count = |objects: &mut Memory| objects.tasks_done("get") + objects.tasks_done("head");
-        let before = count(history.runner.objects());
+        let before = count(fixture.runner.objects());
         let route =
-            history.run(async |store| route_onward(store, &[applied], &mut manifests).await);
+            fixture.run(async |store| route_onward(store, &[applied], &mut manifests).await);
         assert_eq!(route.unwrap().unwrap().groups[0].segments.len(), 1);
-        count(history.runner.objects()) - before
+        count(fixture.runner.objects()) - before
     });
     assert!(requests[0] > 60 && requests[1] < 8, "{requests:?}");
 }
@@ -363,7 +367,7 @@ fn a_standby_that_restarts_or_goes_back_ends_like_a_fresh_restore() {
     for second in 0..6 {
         let time = cluster.second();
         cluster.state();
-        let checkpoint = cluster.history.run(async |store| {
+        let checkpoint = cluster.fixture.run(async |store| {
             let route = route_onward(store, &[standby.applied()], &mut manifests)
                 .await
                 .unwrap()
@@ -383,8 +387,8 @@ fn a_standby_that_restarts_or_goes_back_ends_like_a_fresh_restore() {
     }
     for (from, to) in [(5, 5), (1, 5), (5, 2)] {
         let ((checkpoint, time), at) = (checkpoints[from].clone(), checkpoints[to].1);
-        let route = cluster.history.route(Some(at)).unwrap();
-        let restored = cluster.history.run(async |store| {
+        let route = cluster.fixture.route(Some(at)).unwrap();
+        let restored = cluster.fixture.run(async |store| {
             let mut standby = Replay::resume(checkpoint, 1, time);
             let mut files = Files::new(store, &mut archive, &|_| {});
             (standby

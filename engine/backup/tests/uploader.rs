@@ -141,7 +141,7 @@ impl Leader {
     }
 
     /// Requests the upload of a snapshot with this many chapters, whose files are made unless they exist.
-    fn order_state(&mut self, index: u64, chapters: u64) {
+    fn request_snapshot(&mut self, index: u64, chapters: u64) {
         let mut file =
             |name: Name| FileId::of(self.files.entry(name).or_insert(name.to_string().into()));
         let manifest = Box::new(Manifest {
@@ -180,7 +180,7 @@ impl Leader {
         )
     }
 
-    fn chores(&mut self) {
+    fn run_maintenance(&mut self) {
         let second = self.second();
         self.uploader.tend(0, second);
         self.run();
@@ -298,12 +298,12 @@ fn a_state_stores_only_the_chapters_that_the_store_lacks_and_never_a_damaged_fil
     let mut leader = Leader::new(Memory::new(), Policy::Keep, 0);
     let large = Vec::from_iter((0..BLOCK_BYTES / 8 + 9).flat_map(|nth| (nth / 999).to_le_bytes()));
     leader.files.insert(chapter_name(0, 1), large.clone());
-    leader.order_state(10, 3);
+    leader.request_snapshot(10, 3);
     assert!(leader.is_state_stored());
 
     let lost = leader.names(&name::chapters_of(0)).remove(0);
     leader.uploader.objects().lose(&lost);
-    leader.order_state(20, 5);
+    leader.request_snapshot(20, 5);
     leader.files.get_mut(&chapter_name(0, 4)).unwrap()[0] ^= 1;
     assert!(!leader.is_state_stored());
     let snapshot = snapshot_name(0, Index(20));
@@ -319,7 +319,7 @@ fn a_state_stores_only_the_chapters_that_the_store_lacks_and_never_a_damaged_fil
     assert_eq!(leader.names(&name::states_of(0)).len(), 1);
 
     leader.files.remove(&four);
-    leader.order_state(20, 5);
+    leader.request_snapshot(20, 5);
     assert!(leader.is_state_stored());
     assert_eq!(leader.read, [four, snapshot]);
     assert_eq!(leader.uploader.refusal(), None);
@@ -349,14 +349,14 @@ fn a_chapter_that_the_disk_has_damaged_does_not_hide_the_stores_copy() {
         let mut leader = Leader::new(Memory::new(), Policy::Keep, 0);
         let chapter = chapter_name(0, 0);
         leader.files.insert(chapter, vec![7; bytes]);
-        leader.order_state(10, 1);
+        leader.request_snapshot(10, 1);
         assert!(leader.is_state_stored());
         let (stored, state) = (
             leader.names(&name::chapters_of(0)),
             leader.names(&name::states_of(0)),
         );
         leader.uploader.objects().lose(&state[0]);
-        leader.order_state(20, 1);
+        leader.request_snapshot(20, 1);
         leader.files.get_mut(&chapter).unwrap()[0] ^= 1;
         assert!(!leader.is_state_stored());
         assert_eq!(leader.names(&name::chapters_of(0)), stored);
@@ -366,7 +366,7 @@ fn a_chapter_that_the_disk_has_damaged_does_not_hide_the_stores_copy() {
 #[test]
 fn a_segment_overtakes_a_state_and_a_damaged_one_is_not_stored() {
     let mut leader = Leader::new(Memory::new(), Policy::Keep, 0);
-    leader.order_state(10, 200);
+    leader.request_snapshot(10, 200);
     leader.turn();
     leader.uploader.offer(segment(1, 9));
     while !matches!(leader.turn()[..], [Answer::Uploaded(_)]) {}
@@ -393,7 +393,7 @@ fn states_are_locked_beyond_the_period_and_chapters_again_when_their_locks_fall_
     let mut leader = Leader::new(objects, Policy::Lock(10 * DAY), 0);
     for (day, chapters) in [(0, vec![20]), (8, vec![20, 20]), (10, vec![30, 30, 30])] {
         leader.now = day * DAY * SECOND;
-        leader.order_state(day + 1, chapters.len() as u64);
+        leader.request_snapshot(day + 1, chapters.len() as u64);
         assert!(leader.is_state_stored());
         assert_eq!(leader.locks(&name::chapters_of(0)), chapters);
     }
@@ -403,27 +403,34 @@ fn states_are_locked_beyond_the_period_and_chapters_again_when_their_locks_fall_
 
 #[test]
 fn the_log_of_a_backup_expires_only_before_the_base_of_the_kept_period() {
-    for (has_marks, has_moment, kept) in [(false, false, 0), (true, false, 3), (false, true, 2)] {
+    for (has_barriers, has_restore_point, kept) in
+        [(false, false, 0), (true, false, 3), (false, true, 2)]
+    {
         let mut leader = Leader::new(Memory::new(), Policy::Expire(DAY), 0);
         for first in [1, 11, 21] {
             assert!(leader.upload(segment(first, first + 9)));
         }
-        if has_marks {
+        if has_barriers {
             leader.uploader.order(0, Order::KeepForBackup);
         }
-        if has_moment {
-            leader.order_state(15, 1);
+        if has_restore_point {
+            leader.request_snapshot(15, 1);
             assert!(leader.is_state_stored());
-            let mut moment = Moment::default();
-            (moment.time, moment.marks) = (EPOCH + 3 * DAY * SECOND, vec![Mark::default()]);
-            moment.marks[0].index = 30;
+            let mut restore_point = Moment::default();
+            (restore_point.time, restore_point.marks) =
+                (EPOCH + 3 * DAY * SECOND, vec![Mark::default()]);
+            restore_point.marks[0].index = 30;
             leader
-                .with_store(async |store| moment.put(store).await)
+                .with_store(async |store| restore_point.put(store).await)
                 .unwrap();
         }
         leader.now += 3 * DAY * SECOND;
-        leader.chores();
-        assert_eq!(leader.stored_log().len(), kept, "{has_marks} {has_moment}");
+        leader.run_maintenance();
+        assert_eq!(
+            leader.stored_log().len(),
+            kept,
+            "{has_barriers} {has_restore_point}"
+        );
     }
 }
 
@@ -436,7 +443,7 @@ fn wrong_clocks_neither_expire_a_log_without_a_backup_nor_suspend_its_chores() {
         assert!(leader.upload(segment(1, 9)));
         for (skews, later, kept) in [(skews, HOUR, 1), ((0, 0), HOUR, 1), ((0, 0), DAY, 0)] {
             (leader.skews, leader.now) = (skews, leader.now + later * SECOND);
-            leader.chores();
+            leader.run_maintenance();
             assert_eq!(leader.stored_log().len(), kept, "{skews:?}");
         }
     }
@@ -449,7 +456,7 @@ fn a_wrong_clock_changes_no_lock() {
         (leader.skews.0, leader.uploader.objects().has_locks) = (years * 365 * DAY as i64, true);
         leader.survey(CLUSTER);
         assert!(leader.upload(segment(1, 9)));
-        leader.order_state(9, 1);
+        leader.request_snapshot(9, 1);
         assert!(leader.is_state_stored());
         let prefixes = [cold::name::segments_of, name::states_of, name::chapters_of];
         assert_eq!(prefixes.map(|of| leader.locks(&of(0))), [[10], [11], [20]]);

@@ -9,21 +9,24 @@ use cold::offload::Policy;
 use cold::rewrap;
 use cold::store::{ObjectStore, Task};
 
-use crate::fake_backup::{HOUR, History};
+use crate::fake_backup::{FakeBackup, HOUR};
 
 /// Returns an encrypted backup with two segments, two restore points, two stored snapshots and three blocks.
-fn encrypted() -> History {
-    let mut history = History::encrypted("first");
+fn encrypted() -> FakeBackup {
+    let mut fixture = FakeBackup::encrypted("first");
     for _ in 0..2 {
-        history.step(HOUR);
-        history.state(0);
+        fixture.step(HOUR);
+        fixture.state(0);
     }
-    history
+    fixture
 }
 
 /// Returns the numbers of restore points, stored snapshots and blocks, and the names of the objects with defects.
-fn verify(history: &mut History, has_keys: bool) -> Result<([u64; 3], Vec<String>), ObjectError> {
-    history.run(async |store| {
+fn verify(
+    fixture: &mut FakeBackup,
+    has_keys: bool,
+) -> Result<([u64; 3], Vec<String>), ObjectError> {
+    fixture.run(async |store| {
         let mut done = Verification::new(store, has_keys, &|_| {});
         done.check_moments().await?;
         done.check_group(0).await?;
@@ -36,12 +39,12 @@ fn verify(history: &mut History, has_keys: bool) -> Result<([u64; 3], Vec<String
 fn damage_to_any_object_is_found_with_and_without_keys() {
     assert_eq!(verify(&mut encrypted(), true), Ok(([2, 2, 3], Vec::new())));
     for name in encrypted().names("v2/") {
-        let mut history = encrypted();
-        history.damage(&name);
-        assert_eq!(verify(&mut history, true).unwrap().1, [name.as_str()]);
-        history.set_key("other", "cd");
-        assert!(verify(&mut history, true).unwrap_err().is_of_keys());
-        assert_eq!(verify(&mut history, false), Ok(([2, 2, 3], vec![name])));
+        let mut fixture = encrypted();
+        fixture.damage(&name);
+        assert_eq!(verify(&mut fixture, true).unwrap().1, [name.as_str()]);
+        fixture.set_key("other", "cd");
+        assert!(verify(&mut fixture, true).unwrap_err().is_of_keys());
+        assert_eq!(verify(&mut fixture, false), Ok(([2, 2, 3], vec![name])));
     }
 }
 
@@ -49,55 +52,55 @@ fn damage_to_any_object_is_found_with_and_without_keys() {
 fn damage_is_found_in_every_kind_of_object_that_the_table_has_verified() {
     let verified = TABLE.iter();
     for row in verified.filter(|row| matches!(row.check, Check::Verify | Check::Scrub)) {
-        let mut history = encrypted();
+        let mut fixture = encrypted();
         let volume =
             async |store: &_| old_history::put(store, (0, u64::MAX), b"index", Policy::Keep).await;
-        history.run(volume).unwrap();
+        fixture.run(volume).unwrap();
         match row.kind {
             // `quorate backup verify` reads these with the jobs of the cold tier.
             Kind::Segment | Kind::Page => continue,
-            kind => assert!(!history.names(&kind.prefix(0)).is_empty(), "add a {kind:?}"),
+            kind => assert!(!fixture.names(&kind.prefix(0)).is_empty(), "add a {kind:?}"),
         }
-        let name = history.names(&row.kind.prefix(0)).remove(0);
-        history.damage(&name);
-        assert_eq!(verify(&mut history, true).unwrap().1, [name]);
+        let name = fixture.names(&row.kind.prefix(0)).remove(0);
+        fixture.damage(&name);
+        assert_eq!(verify(&mut fixture, true).unwrap().1, [name]);
     }
 }
 
 #[test]
 fn a_moment_and_a_state_of_another_cluster_are_defects_and_restore_nothing() {
-    let mut history = encrypted();
+    let mut fixture = encrypted();
     let text = "cluster 9 origin 1 store 0000000000000001";
     let line = format!(
         "{text} {:016x}\n",
         xxhash_rust::xxh3::xxh3_64(text.as_bytes())
     );
     let (name, pieces) = (IDENTITY.to_owned(), vec![line.into()]);
-    let created = history.run(async |store| store.perform(Task::Create { name, pieces }).await);
+    let created = fixture.run(async |store| store.perform(Task::Create { name, pieces }).await);
     created.unwrap();
-    let foreign = [name::MOMENTS, &name::states_of(0)].map(|it| history.names(it));
+    let foreign = [name::MOMENTS, &name::states_of(0)].map(|it| fixture.names(it));
     assert!(
-        verify(&mut history, true)
+        verify(&mut fixture, true)
             .unwrap()
             .1
             .starts_with(&foreign.concat())
     );
-    let refusal = history.route(None).unwrap_err().to_string();
+    let refusal = fixture.route(None).unwrap_err().to_string();
     assert!(refusal.contains("the store to cluster 9"), "{refusal}");
 }
 
 #[test]
 fn a_missing_chapter_is_reported_once() {
-    let mut history = encrypted();
-    let chapter = history.names(&name::chapters_of(0)).remove(0);
-    history.runner.objects().lose(&chapter);
-    assert_eq!(verify(&mut history, true).unwrap().1, [chapter]);
+    let mut fixture = encrypted();
+    let chapter = fixture.names(&name::chapters_of(0)).remove(0);
+    fixture.runner.objects().lose(&chapter);
+    assert_eq!(verify(&mut fixture, true).unwrap().1, [chapter]);
 }
 
 #[test]
 fn the_keys_of_all_objects_are_rotated() {
-    let mut history = encrypted();
-    let store = history.runner.objects();
+    let mut fixture = encrypted();
+    let store = fixture.runner.objects();
     let perform = &mut |task| {
         let mut ended = Vec::new();
         store.submit(0, task).unwrap();
@@ -105,5 +108,5 @@ fn the_keys_of_all_objects_are_rotated() {
         ended.remove(0).result
     };
     assert_eq!(rewrap::rewrap(perform, 0).unwrap().opened, 9);
-    assert_eq!(history.names("keys/").len(), 9);
+    assert_eq!(fixture.names("keys/").len(), 9);
 }

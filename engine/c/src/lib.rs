@@ -569,7 +569,7 @@ unsafe fn create<C, T>(
     count: usize,
     results: *mut QuorateResult,
     timeout_ms: u64,
-    ask: fn(&LedgerClient, &[T]) -> Result<Pending<CreateResult>, LedgerClientError>,
+    submit: fn(&LedgerClient, &[T]) -> Result<Pending<CreateResult>, LedgerClientError>,
 ) -> QuorateStatus
 where
     T: FromBytes + Immutable + KnownLayout + Unaligned,
@@ -577,7 +577,12 @@ where
     // SAFETY: the caller's guarantees are passed on.
     unsafe {
         let events = view(events, count);
-        into_array(call(client, events, ask, timeout_ms), results, count, None)
+        into_array(
+            call(client, events, submit, timeout_ms),
+            results,
+            count,
+            None,
+        )
     }
 }
 
@@ -592,19 +597,24 @@ unsafe fn look_up<C, R>(
     rows: *mut C,
     found: *mut usize,
     timeout_ms: u64,
-    ask: fn(&LedgerClient, &[u128]) -> Result<Pending<R>, LedgerClientError>,
+    submit: fn(&LedgerClient, &[u128]) -> Result<Pending<R>, LedgerClientError>,
 ) -> QuorateStatus
 where
     R: FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned + Clone,
 {
-    let ask = |client: &LedgerClient, ids: &[U128]| {
+    let submit = |client: &LedgerClient, ids: &[U128]| {
         let ids: Vec<u128> = ids.iter().map(|id| id.get()).collect();
-        ask(client, &ids)
+        submit(client, &ids)
     };
     // SAFETY: the caller's guarantees are passed on.
     unsafe {
         let ids = view(ids, count);
-        into_array(call(client, ids, ask, timeout_ms), rows, count, Some(found))
+        into_array(
+            call(client, ids, submit, timeout_ms),
+            rows,
+            count,
+            Some(found),
+        )
     }
 }
 
@@ -619,7 +629,7 @@ unsafe fn select<F, T, C, R>(
     capacity: usize,
     found: *mut usize,
     timeout_ms: u64,
-    ask: fn(&LedgerClient, &T) -> Result<Pending<R>, LedgerClientError>,
+    submit: fn(&LedgerClient, &T) -> Result<Pending<R>, LedgerClientError>,
 ) -> QuorateStatus
 where
     T: FromBytes + Immutable + KnownLayout + Unaligned,
@@ -628,9 +638,9 @@ where
     // SAFETY: the caller's guarantees are passed on.
     unsafe {
         let filter = view(filter, 1);
-        let ask = |client: &LedgerClient, filter: &[T]| ask(client, &filter[0]);
+        let submit = |client: &LedgerClient, filter: &[T]| submit(client, &filter[0]);
         into_array(
-            call(client, filter, ask, timeout_ms),
+            call(client, filter, submit, timeout_ms),
             rows,
             capacity,
             Some(found),
@@ -663,7 +673,7 @@ where
 unsafe fn call<T, R>(
     client: *const QuorateClient,
     events: Option<&[T]>,
-    ask: impl FnOnce(&LedgerClient, &[T]) -> Result<Pending<R>, LedgerClientError>,
+    submit: impl FnOnce(&LedgerClient, &[T]) -> Result<Pending<R>, LedgerClientError>,
     timeout_ms: u64,
 ) -> Result<Vec<R>, QuorateStatus>
 where
@@ -676,7 +686,7 @@ where
             "a pointer is null: the client, the input array or the filter",
         ));
     };
-    let pending = ask(&client.0, events).map_err(status_of)?;
+    let pending = submit(&client.0, events).map_err(status_of)?;
     let timeout = Duration::from_millis(timeout_ms);
     pending.wait_for(timeout).map_err(status_of)
 }

@@ -207,7 +207,7 @@ impl Chapter {
         let sound = footer.checksum.get() == footer.sum()
             && whole.tier < TIERS
             && CHAPTER_ROW_BITS.contains(&row_bits)
-            && whole.ordinal < EVENT_ROWS_MAX >> place_bits(row_bits, whole.tier);
+            && whole.ordinal < EVENT_ROWS_MAX >> position_bits(row_bits, whole.tier);
         if !sound {
             return Err(malformed);
         }
@@ -271,11 +271,11 @@ impl Chapter {
         self.bytes.bytes()
     }
 
-    /// Returns false if no row in the block with the row at index `place` has any of these flags.
-    pub(crate) fn block_may_have(&self, place: usize, flags: TransferFlags) -> bool {
+    /// Returns false if no row in the block with the row at index `position` has any of these flags.
+    pub(crate) fn block_may_have(&self, position: usize, flags: TransferFlags) -> bool {
         let block = self
             .is_packed
-            .then(|| self.packed().block(place / rows::BLOCK_ROWS));
+            .then(|| self.packed().block(position / rows::BLOCK_ROWS));
         let bits = block.flatten().map(|block| block.possible_bits());
         bits.is_none_or(|bits| EventRow::of_bytes(bits).has(flags))
     }
@@ -306,13 +306,13 @@ impl Chapter {
     }
 
     /// Returns the base-2 logarithm of the number of rows that the chapter covers.
-    pub(crate) fn place_bits(&self) -> u32 {
-        place_bits(self.footer.row_bits.get(), self.footer.tier.get() as usize)
+    pub(crate) fn position_bits(&self) -> u32 {
+        position_bits(self.footer.row_bits.get(), self.footer.tier.get() as usize)
     }
 
     /// Returns the range of row numbers that the chapter covers.
     pub(crate) fn rows(&self) -> Range<usize> {
-        let count = 1_usize << self.place_bits();
+        let count = 1_usize << self.position_bits();
         let ordinal = self.name().whole().ordinal as usize;
         ordinal * count..(ordinal + 1) * count
     }
@@ -332,56 +332,62 @@ impl Chapter {
         }
     }
 
-    /// Returns the row at index `place` of a tier-0 chapter.
+    /// Returns the row at index `position` of a tier-0 chapter.
     ///
     /// Packed rows were verified when the chapter was attached. If the disk fails later, this
     /// returns zeros, and the node sends out nothing that was computed from them.
-    pub(crate) fn row(&self, place: usize) -> EventRow {
+    pub(crate) fn row(&self, position: usize) -> EventRow {
         if self.is_packed {
             return self
                 .packed()
-                .row(place)
+                .row(position)
                 .unwrap_or_else(EventRow::new_zeroed);
         }
-        let start = place * size_of::<EventRow>();
+        let start = position * size_of::<EventRow>();
         let bytes = &self.section(0)[start..start + size_of::<EventRow>()];
         EventRow::read_from_bytes(bytes).expect("a row is 128 bytes at any address")
     }
 
-    /// Fills `ids` with the ids of the rows from index `place` on, in a tier-0 chapter. This is
+    /// Fills `ids` with the ids of the rows from index `position` on, in a tier-0 chapter. This is
     /// cheaper than reading the rows.
-    pub(crate) fn read_ids(&self, place: usize, ids: &mut [u128]) {
+    pub(crate) fn read_ids(&self, position: usize, ids: &mut [u128]) {
         if self.is_packed {
-            return self.packed().read_ids(place, ids);
+            return self.packed().read_ids(position, ids);
         }
-        for (id, place) in ids.iter_mut().zip(place..) {
-            *id = self.row(place).fields().id.get();
+        for (id, position) in ids.iter_mut().zip(position..) {
+            *id = self.row(position).fields().id.get();
         }
     }
 
     /// Passes a range of a tier-0 chapter's rows to `take`. This is cheaper than reading them one
     /// at a time.
-    pub(crate) fn read(&self, places: Range<usize>, mut take: impl FnMut(&EventRow)) {
+    pub(crate) fn read(&self, positions: Range<usize>, mut take: impl FnMut(&EventRow)) {
         if self.is_packed {
-            self.packed().read(places, take);
+            self.packed().read(positions, take);
         } else {
-            places.for_each(|place| take(&self.row(place)));
+            positions.for_each(|position| take(&self.row(position)));
         }
     }
 
-    /// Returns the balances after the row at index `place` of a tier-0 chapter.
+    /// Returns the balances after the row at index `position` of a tier-0 chapter.
     ///
     /// The balances were verified when the chapter was attached. If the disk fails later, this
     /// returns zeros, and the node sends out nothing that was computed from them.
-    pub(crate) fn balances(&self, place: usize) -> Both {
-        balance_stream::read(place, self.section(1), self.section(2)).unwrap_or_default()
+    pub(crate) fn balances(&self, position: usize) -> Both {
+        balance_stream::read(position, self.section(1), self.section(2)).unwrap_or_default()
     }
 
     /// Passes a range of the chapter's rows to `take`, each with the balances after it.
-    pub(crate) fn read_whole(&self, places: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
-        let balances = balance_stream::read_from(places.start, self.section(1), self.section(2));
+    pub(crate) fn read_whole(
+        &self,
+        positions: Range<usize>,
+        mut take: impl FnMut(&EventRow, Both),
+    ) {
+        let balances = balance_stream::read_from(positions.start, self.section(1), self.section(2));
         let mut balances = balances.into_iter().flatten();
-        self.read(places, |row| take(row, balances.next().unwrap_or_default()));
+        self.read(positions, |row| {
+            take(row, balances.next().unwrap_or_default())
+        });
     }
 
     /// Returns whether the id lies between the chapter's smallest and largest id.
@@ -392,7 +398,7 @@ impl Chapter {
 
     fn shape(&self) -> Shape {
         Shape {
-            place_bits: self.place_bits(),
+            position_bits: self.position_bits(),
         }
     }
 
@@ -417,16 +423,16 @@ impl Chapter {
     pub(crate) fn find_id(&self, id: u128, id_of: impl Fn(usize) -> u128) -> Option<usize> {
         let index = self.ids();
         let first = self.rows().start;
-        let row = |entry: &U32| first + index.place(entry.get()) as usize;
+        let row = |entry: &U32| first + index.position(entry.get()) as usize;
         let mut same_hash = index.find(Key::new(Field::Id, id), 0..u32::MAX);
         // Entries with equal hashes are sorted by id. In a part of a split index this holds only
         // within each tier-1 range, so each range needs its own binary search.
-        let run_bits = self.place_bits() - self.name().part().map_or(0, |_| FANOUT_BITS);
+        let run_bits = self.position_bits() - self.name().part().map_or(0, |_| FANOUT_BITS);
         while let Some(entry) = same_hash.first() {
             let is_in_run = |other: &U32| row(other) >> run_bits == row(entry) >> run_bits;
             let (run, rest) = same_hash.split_at(same_hash.partition_point(is_in_run).max(1));
-            if let Ok(place) = run.binary_search_by_key(&id, |entry| id_of(row(entry))) {
-                return Some(row(&run[place]));
+            if let Ok(position) = run.binary_search_by_key(&id, |entry| id_of(row(entry))) {
+                return Some(row(&run[position]));
             }
             same_hash = rest;
         }
@@ -435,6 +441,6 @@ impl Chapter {
 }
 
 /// Returns the base-2 logarithm of the number of rows that a chapter of this tier covers.
-pub(crate) fn place_bits(row_bits: u32, tier: usize) -> u32 {
+pub(crate) fn position_bits(row_bits: u32, tier: usize) -> u32 {
     row_bits + FANOUT_BITS * tier.min(TIERS - 1) as u32
 }

@@ -176,7 +176,7 @@ impl<'a> Instruction<'a> {
             Request::Read(Read::GetChangeEvents(filter)) => Self::GetChangeEvents(filter),
             Request::Read(Read::Audit(())) => Self::Audit,
             Request::Read(Read::GetChanges(filter)) => Self::GetChanges(filter),
-            Request::Read(Read::GetBalancesAt(moments)) => Self::GetBalancesAt(moments),
+            Request::Read(Read::GetBalancesAt(instants)) => Self::GetBalancesAt(instants),
             Request::Read(Read::GetAccountSums(filter)) => Self::GetAccountSums(filter),
             _ => return Err(InstructionError::UnknownOperation(operation)),
         })

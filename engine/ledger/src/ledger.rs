@@ -66,7 +66,7 @@ use crate::tables::digest::Digest;
 use crate::tables::horizon::{Horizon, SET_ORIGIN};
 use crate::tables::lane::{Lane, Timestamps};
 use crate::volumes::PageCache;
-use crate::volumes::maintenance::Keeper;
+use crate::volumes::maintenance::VolumeMaintenance;
 
 /// The ledger of one group. Each replica of the group has its own instance, which its shard owns.
 pub struct Ledger {
@@ -100,11 +100,11 @@ pub struct Ledger {
     prefaulted: Option<ChunkSource>,
     /// The limits to which the tables grow automatically; see [`Self::grow_to`].
     growth: Option<TableRows>,
-    marks: Marks,
+    barriers: Marks,
     /// The cache that the owner has provided for old history.
     cache: Option<PageCache>,
     /// It exists once the first volume is due.
-    keeper: Option<Keeper>,
+    maintenance: Option<VolumeMaintenance>,
     /// The highest horizon that the owner has seen in entries that were not applied yet.
     expected: Horizon,
     /// The cluster in which the timeline must get an origin; see `Conditions::origin_in`.
@@ -157,9 +157,9 @@ impl Ledger {
             source: None,
             prefaulted: None,
             growth: None,
-            marks: Marks::default(),
+            barriers: Marks::default(),
             cache: None,
-            keeper: None,
+            maintenance: None,
             expected: Horizon::default(),
             origin_in: None,
         }
@@ -310,34 +310,36 @@ impl Ledger {
             Write::AdoptRules(version) => {
                 self.run_each(&[*version], time, reply, Books::adopt_rules)
             }
-            Write::Reserve(asked) => {
-                let seen = asked.iter().map(|(head, _)| head.after.get());
-                let sifted = self.books.sift_parts(asked);
+            Write::Reserve(parts) => {
+                let seen = parts.iter().map(|(head, _)| head.after.get());
+                let sifted = self.books.sift_parts(parts);
                 self.transact(seen, time, reply, |transacting, at| {
                     transacting.sifted = sifted[at];
-                    transacting.reserve(asked[at].0, asked[at].1)
+                    transacting.reserve(parts[at].0, parts[at].1)
                 });
             }
-            Write::Resolve(asked) => {
-                let seen = asked.iter().map(|one| one.after.get());
-                for number in asked.iter().map(|one| one.number.get()) {
+            Write::Resolve(parts) => {
+                let seen = parts.iter().map(|one| one.after.get());
+                for number in parts.iter().map(|one| one.number.get()) {
                     self.books.transfers.prefetch_bucket(number);
                     self.books.transactions.intents.prefetch(number);
                 }
                 self.transact(seen, time, reply, |transacting, at| {
-                    transacting.resolve(&asked[at])
+                    transacting.resolve(&parts[at])
                 });
             }
             Write::MarkMoment(_) if !self.books.features.backup => {}
-            Write::MarkMoment(body) => self.mark(body.get() & 1 == 1, command, reply),
-            Write::RaiseLimits(asked) => {
-                asked.iter().for_each(|most| self.books.raise_limits(most));
+            Write::MarkMoment(body) => self.apply_barrier(body.get() & 1 == 1, command, reply),
+            Write::RaiseLimits(parts) => {
+                parts.iter().for_each(|most| self.books.raise_limits(most));
                 reply.extend_from_slice(self.books.capacity().as_bytes());
             }
             Write::AcceptLoss(records) => self.accept_loss(records, command.index),
             Write::MarkPartnerPayments(marked) => {
                 if self.books.features.safe_retries {
-                    marked.iter().for_each(|one| self.books.partners.mark(one));
+                    marked
+                        .iter()
+                        .for_each(|one| self.books.partners.set_status(one));
                 }
             }
             Write::CloseTime(_) => {
@@ -361,8 +363,8 @@ impl Ledger {
         execute: impl Fn(&mut Books, &mut Digest, &E, u64) -> CreateResult,
     ) {
         let times = self.begin(time);
-        for (place, event) in events.iter().enumerate() {
-            let result = execute(&mut self.books, &mut self.digest, event, times.at(place));
+        for (index, event) in events.iter().enumerate() {
+            let result = execute(&mut self.books, &mut self.digest, event, times.at(index));
             reply.extend_from_slice(result.as_bytes());
         }
         self.took(times, events.len());
@@ -395,7 +397,7 @@ impl Ledger {
         if !self.books.expiries_could_hold(events, times.first) {
             times = self.begin(time);
         }
-        let held = self.books.held_places(events);
+        let held = self.books.held_indexes(events);
         let (books, digest, undo_log) = (&mut self.books, &mut self.digest, &mut self.undo_log);
         let mut creation = TransferCreation::new(books, digest, undo_log, events);
         creation.hold(&held);
@@ -434,10 +436,10 @@ impl Ledger {
             is_queued: false,
             sifted: Sifted::Maybe,
         };
-        for (place, seen) in seen.enumerate() {
+        for (index, seen) in seen.enumerate() {
             let answer = match keeps_order && seen >= start {
                 true => Answer::new(State::Busy, transacting.at.first),
-                false => execute(&mut transacting, place),
+                false => execute(&mut transacting, index),
             };
             reply.extend_from_slice(answer.as_bytes());
         }
@@ -476,10 +478,14 @@ impl Ledger {
             self.gathering = Some((gathered, next));
             return None;
         }
-        let told = Arc::<OnceLock<Footer>>::default();
-        self.making.push_back(Arc::clone(&told));
+        let finished_footer = Arc::<OnceLock<Footer>>::default();
+        self.making.push_back(Arc::clone(&finished_footer));
         let pool = self.pool.clone();
-        Some(Box::new(ChapterWriter::new(*gathered, told, pool)))
+        Some(Box::new(ChapterWriter::new(
+            *gathered,
+            finished_footer,
+            pool,
+        )))
     }
 
     /// Resets the ledger to the empty state, and keeps only its configuration.
@@ -524,10 +530,10 @@ impl Ledger {
                         .iter()
                         .all(|event| transfers.find(event.id.get()).is_none())
             }
-            Write::Reserve(asked) if self.books.features.growing_tables => {
-                let mut asked = asked.iter();
-                asked.len() > 0
-                    && asked.all(|(head, own)| {
+            Write::Reserve(parts) if self.books.features.growing_tables => {
+                let mut parts = parts.iter();
+                parts.len() > 0
+                    && parts.all(|(head, own)| {
                         transactions::lacks_room(&self.books, head, own)
                             && !self.books.never_creates(&head.context(), own)
                     })
@@ -546,12 +552,12 @@ impl Ledger {
 /// Returns whether a group with these features can execute a request, and whether the request adds
 /// rows and is therefore subject to backpressure from chapter writing.
 fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
-    let is_at_home = |head: &Reserve| head.context().has(Context::AT_HOME);
+    let is_local = |head: &Reserve| head.context().has(Context::AT_HOME);
     match request {
         Write::Pulse(()) | Write::CreateAccounts(_) => (true, false),
         Write::CreateTransfers(_) => (true, true),
-        Write::Resolve(asked) if addresses_a_gate(asked) => (features.intents, true),
-        Write::Reserve(asked) if asked.iter().any(|(head, _)| is_at_home(head)) => {
+        Write::Resolve(resolves) if addresses_a_gate(resolves) => (features.intents, true),
+        Write::Reserve(resolves) if resolves.iter().any(|(head, _)| is_local(head)) => {
             (features.intents, true)
         }
         Write::MarkPartnerPayments(_) => (features.safe_retries, false),
@@ -663,7 +669,7 @@ impl StateMachine for Ledger {
             }
             operation::CREATE_TRANSFERS if books.features.safe_retries => {
                 let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
-                books.transactions.hold(transfers) || !books.held_places(transfers).is_empty()
+                books.transactions.hold(transfers) || !books.held_indexes(transfers).is_empty()
             }
             operation::SET_CREDIT_LIMITS => {
                 let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
@@ -815,7 +821,7 @@ impl StateMachine for Ledger {
     }
 
     fn backup_mark(&self) -> Option<BackupMark> {
-        self.newest_mark()
+        self.newest_barrier()
     }
 
     fn is_unfinished(&self) -> bool {
@@ -948,7 +954,10 @@ impl StateMachine for Ledger {
         // If this replica wrote the chapter itself, the footers match, and the content need not be
         // verified again.
         let name = bytes.name();
-        let written = self.making.front().and_then(|told| told.get());
+        let written = self
+            .making
+            .front()
+            .and_then(|finished_footer| finished_footer.get());
         if written != Some(bytes.footer()) {
             bytes.check_content()?;
             self.books.check_rows(&bytes)?;
@@ -1010,7 +1019,7 @@ impl StateMachine for Ledger {
 
     fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
         let (_, operation, payload) = caller::split(operation, payload);
-        self.recall_rows(operation, payload, progress)
+        self.prefetch_old_rows(operation, payload, progress)
     }
 
     fn chapters(&self) -> u64 {

@@ -122,7 +122,7 @@ pub mod records {
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
     #[doc(hidden)]
     pub use crate::records::lost_rows::{LOSSES_MAX, LostRows};
-    pub(crate) use crate::records::mark::MarkBody;
+    pub(crate) use crate::records::mark::BarrierBody;
     pub use crate::records::mark::{Marked, Marks};
     pub use crate::records::payment::{PaymentPart, PaymentTrace};
     pub use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};

@@ -33,8 +33,8 @@ pub(crate) fn is_early(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -
 /// Returns the latest timestamp that a request has seen, if its operation has such timestamps.
 pub(crate) fn latest(request: &Write<'_>) -> Option<u64> {
     match request {
-        Write::Reserve(asked) => asked.iter().map(|(head, _)| head.after.get()).max(),
-        Write::Resolve(asked) => asked.iter().map(|one| one.after.get()).max(),
+        Write::Reserve(parts) => parts.iter().map(|(head, _)| head.after.get()).max(),
+        Write::Resolve(parts) => parts.iter().map(|one| one.after.get()).max(),
         Write::CloseTime(seen) => Some(seen.get()),
         _ => None,
     }

@@ -41,7 +41,7 @@ pub(crate) struct Aged {
     plain: Ledger,
     limits: Limits,
     cache: PageCache,
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     /// The entries that were proposed and not applied yet.
     log: VecDeque<Entry>,
     pub(crate) level: u8,
@@ -55,9 +55,9 @@ pub(crate) struct Aged {
     pub(crate) has_lost_rows: bool,
     pub(crate) store_reads: usize,
     /// The number of prefetch entries that were proposed.
-    pub(crate) recalls: usize,
+    pub(crate) prefetches: usize,
     pub(crate) last_reply: Vec<u8>,
-    orders: Vec<(u64, u64, FileOrder)>,
+    requests: Vec<(u64, u64, FileOrder)>,
 }
 
 impl Aged {
@@ -78,7 +78,7 @@ impl Aged {
             .expect("the limits are sound"),
             limits,
             cache,
-            dice: ChaCha8Rng::seed_from_u64(seed),
+            random: ChaCha8Rng::seed_from_u64(seed),
             log: VecDeque::new(),
             level: ledger::limits::HORIZON_LEVEL,
             conditions,
@@ -88,14 +88,14 @@ impl Aged {
             is_store_damaged: false,
             has_lost_rows: false,
             store_reads: 0,
-            recalls: 0,
+            prefetches: 0,
             last_reply: Vec::new(),
-            orders: Vec::new(),
+            requests: Vec::new(),
         }
     }
 
     fn below(&mut self, bound: u64) -> usize {
-        (self.dice.next_u64() % bound) as usize
+        (self.random.next_u64() % bound) as usize
     }
 
     pub(crate) fn report(&self) -> Report {
@@ -139,7 +139,7 @@ impl Aged {
             None
         });
         for (own_operation, rows) in entries.expect("a recall ends")? {
-            self.recalls += 1;
+            self.prefetches += 1;
             self.append(time, own_operation, rows);
         }
         self.append(time, operation, payload.to_vec());
@@ -164,13 +164,13 @@ impl Aged {
             return;
         };
         self.conditions.needed_chapter = old.first_chapter();
-        let orders = std::mem::take(&mut self.orders);
+        let requests = std::mem::take(&mut self.requests);
         let due = old.due_horizon();
-        for (token, file, order) in orders {
-            let answer = self.carry_out(file, order);
+        for (token, file, request) in requests {
+            let answer = self.carry_out(file, request);
             self.ledger.answer(token, answer);
         }
-        self.ledger.advance(&self.conditions, &mut self.orders);
+        self.ledger.advance(&self.conditions, &mut self.requests);
         let due = due.filter(|due| self.log.iter().all(|it| it.operation != due.0));
         if let Some((operation, payload)) = due {
             self.append(time, operation, payload);
@@ -194,8 +194,8 @@ impl Aged {
         self.last_reply = own.0;
     }
 
-    fn carry_out(&mut self, file: u64, order: FileOrder) -> FileAnswer {
-        match order {
+    fn carry_out(&mut self, file: u64, request: FileOrder) -> FileAnswer {
+        match request {
             FileOrder::Read {
                 source,
                 offset,
@@ -252,7 +252,7 @@ impl Aged {
         self.ledger.end_restore().expect("nothing is missing");
         self.ledger.raise(self.plain.level());
         assert!(self.ledger.audit() == self.plain.audit() || self.has_lost_rows);
-        self.orders.clear();
+        self.requests.clear();
         for entry in &self.log {
             self.ledger.expect(entry.operation, &entry.payload);
         }
@@ -271,7 +271,7 @@ impl Aged {
             let before = (self.report(), self.store.len());
             self.conditions.now += 200_000_000;
             self.work(0);
-            let is_busy = !self.log.is_empty() || !self.orders.is_empty() && !self.is_store_away;
+            let is_busy = !self.log.is_empty() || !self.requests.is_empty() && !self.is_store_away;
             let is_same = before == (self.report(), self.store.len());
             quiet = if is_busy || !is_same { 0 } else { quiet + 1 };
         }
@@ -292,7 +292,7 @@ impl Aged {
     }
 
     /// Checks that a read in random slices gets the reply of the plain ledger, and returns its size.
-    pub(crate) fn ask(&mut self, operation: u8, body: &[u8]) -> Result<usize, Busy> {
+    pub(crate) fn compare_query(&mut self, operation: u8, body: &[u8]) -> Result<usize, Busy> {
         while !self.log.is_empty() {
             self.apply_next();
         }

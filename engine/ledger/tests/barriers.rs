@@ -33,15 +33,20 @@ impl Group {
         execute(&mut self.0, command(self.1, time, operation, payload))
     }
 
-    fn mark(&mut self, time: u64, wants_snapshot: u64) -> Marked {
+    fn write_barrier(&mut self, time: u64, wants_snapshot: u64) -> Marked {
         let reply = self.apply(time, op::MARK_MOMENT, wants_snapshot.as_bytes());
         Marked::read_from_bytes(&reply).expect("a mark")
     }
 
     /// Returns the indexes of the newest barrier and the newest change, and the first change's time.
-    fn marks(&self) -> [u64; 3] {
-        let marks = query::<Marks>(&self.0, op::GET_MARKS, &[]).remove(0);
-        [marks.marked_at, marks.changed_at, marks.first_change].map(|number| number.get())
+    fn barrier_status(&self) -> [u64; 3] {
+        let barrier_status = query::<Marks>(&self.0, op::GET_MARKS, &[]).remove(0);
+        [
+            barrier_status.marked_at,
+            barrier_status.changed_at,
+            barrier_status.first_change,
+        ]
+        .map(|number| number.get())
     }
 
     fn states(&mut self, time: u64, operation: u8, payload: &[u8]) -> Vec<Option<State>> {
@@ -83,7 +88,7 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
     let mut group = Group::new(5);
     assert_eq!(group.0.backup_mark(), None);
     let digest = group.0.digest();
-    let marked = group.mark(NOW, 1);
+    let marked = group.write_barrier(NOW, 1);
     assert_eq!(
         (marked.index.get(), marked.time.get(), marked.digest.get()),
         (2, NOW, digest)
@@ -94,7 +99,7 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
             .first_timestamp(5, op::CREATE_TRANSFERS, payment(1).as_bytes()),
         NOW + 1
     );
-    group.mark(NOW, 0);
+    group.write_barrier(NOW, 0);
     assert_eq!(
         group.0.backup_mark(),
         Some(BackupMark::new(Index(3), Some(Index(2))))
@@ -102,10 +107,13 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
 
     let snapshot = take_snapshot(&mut group.0, 1 << 20);
     restore_pieces(&mut group.0, &[], [&snapshot[..]]).expect("its own snapshot");
-    assert_eq!((group.0.backup_mark(), group.marks()[0]), (None, 0));
-    group.mark(NOW, 0);
     assert_eq!(
-        group.marks()[..2],
+        (group.0.backup_mark(), group.barrier_status()[0]),
+        (None, 0)
+    );
+    group.write_barrier(NOW, 0);
+    assert_eq!(
+        group.barrier_status()[..2],
         [4, 3],
         "mark 3 may lack changes, for all that it knows"
     );
@@ -114,18 +122,18 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
 #[test]
 fn only_what_alters_the_books_counts_as_a_change() {
     let mut group = Group::new(5);
-    group.mark(NOW, 0);
+    group.write_barrier(NOW, 0);
     group.apply(NOW + 1, op::PULSE, &[]);
     group.apply(NOW + 2, op::CLOSE_TIME, &[0; 8]);
-    group.mark(NOW + 3, 0);
-    assert_eq!(group.marks()[..2], [5, 1]);
+    group.write_barrier(NOW + 3, 0);
+    assert_eq!(group.barrier_status()[..2], [5, 1]);
     for (id, time) in [(1, NOW + 10), (2, NOW + 20)] {
         let mut pending = payment(id);
         (pending.flags, pending.timeout) = (2.into(), (id as u32).into());
         group.apply(time, op::CREATE_TRANSFERS, pending.as_bytes());
     }
-    assert_eq!(group.marks(), [5, 7, NOW + 10]);
-    group.mark(NOW + 30, 0);
+    assert_eq!(group.barrier_status(), [5, 7, NOW + 10]);
+    group.write_barrier(NOW + 30, 0);
 
     let first_expiry = NOW + SECOND + 50;
     assert_eq!(group.0.first_timestamp(NOW + 40, op::PULSE, &[]), 0);
@@ -134,11 +142,11 @@ fn only_what_alters_the_books_counts_as_a_change() {
         first_expiry
     );
     group.apply(first_expiry, op::PULSE, &[]);
-    assert_eq!(group.marks(), [8, 9, first_expiry]);
-    group.mark(first_expiry, 0);
-    group.mark(NOW + 3 * SECOND, 0);
+    assert_eq!(group.barrier_status(), [8, 9, first_expiry]);
+    group.write_barrier(first_expiry, 0);
+    group.write_barrier(NOW + 3 * SECOND, 0);
     assert_eq!(
-        group.marks()[..2],
+        group.barrier_status()[..2],
         [11, 10],
         "mark 10 lacks the second expiry"
     );
@@ -182,7 +190,7 @@ fn from_level_five_on_a_client_waits_instead_of_having_its_timestamp_lowered() {
     let mut group = Group::new(5);
     assert_eq!(is_early(&group, NOW), [false; 2]);
     assert_eq!(is_early(&group, NOW + 1), [true; 2]);
-    group.mark(NOW + 1, 0);
+    group.write_barrier(NOW + 1, 0);
     assert_eq!(
         is_early(&group, NOW + 1),
         [false; 2],

@@ -154,7 +154,7 @@ fn every_kind_of_change_tells_both_accounts_after_it() {
     use ChangeKind as K;
     let world = of_each_kind();
     let events = events(&world, &within(0, 0, 100));
-    let told: Vec<(K, u128, u128)> = events
+    let reported: Vec<(K, u128, u128)> = events
         .iter()
         .map(|event| {
             (
@@ -171,7 +171,7 @@ fn every_kind_of_change_tells_both_accounts_after_it() {
         (K::Expired, 11, 20),
         (K::SinglePhase, 17, 1),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
     let closed = |event: &ChangeEvent| {
         AccountFlags(event.debit_account.flags.get()).has(AccountFlags::CLOSED)
     };
@@ -251,13 +251,13 @@ fn the_stream_of_changes_starts_at_any_number_and_moment() {
         ..ChangeEvent::new_zeroed()
     };
     assert!(all.iter().any(|change| change.event == spent));
-    for (place, change) in all.iter().enumerate() {
-        assert_eq!(change.number.get(), place as u64);
-        assert_eq!(world.changes(place as u64, 0, 100), all[place..]);
-        assert_eq!(world.changes(place as u64, 0, 1), all[place..=place]);
+    for (index, change) in all.iter().enumerate() {
+        assert_eq!(change.number.get(), index as u64);
+        assert_eq!(world.changes(index as u64, 0, 100), all[index..]);
+        assert_eq!(world.changes(index as u64, 0, 1), all[index..=index]);
         let time = change.event.timestamp.get();
         if time > 0 {
-            assert_eq!(world.changes(0, time, 100), all[place..]);
+            assert_eq!(world.changes(0, time, 100), all[index..]);
         }
     }
     assert_eq!(world.changes(all.len() as u64, 0, 100), []);
@@ -274,7 +274,7 @@ fn replies_fit_a_message() {
         let transfers = Vec::from_iter((first..first + 100).map(line));
         world.apply(operation::CREATE_TRANSFERS, transfers.as_bytes());
     }
-    let told = events(&world, &within(0, 0, u32::MAX));
-    assert_eq!(told.len(), CHANGE_EVENTS_MAX);
+    let reported = events(&world, &within(0, 0, u32::MAX));
+    assert_eq!(reported.len(), CHANGE_EVENTS_MAX);
     assert_eq!(world.changes(0, 0, u32::MAX).len(), CHANGES_MAX);
 }

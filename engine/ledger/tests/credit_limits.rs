@@ -25,7 +25,7 @@ fn changes(world: &World, account: u128, timestamp_max: u64, limit: u32) -> Vec<
         limit: limit.into(),
         reserved: 0.into(),
     };
-    world.ask(operation::GET_CREDIT_LIMITS, filter.as_bytes())
+    world.query(operation::GET_CREDIT_LIMITS, filter.as_bytes())
 }
 
 /// Checks that `get_credit_limits` returns every change of every account, newest first, and finds
@@ -36,9 +36,9 @@ pub(crate) fn check_world(world: &World) {
         let mut expected: Vec<CreditLimit> = world.model.credit_limits(id).copied().collect();
         expected.reverse();
         assert_eq!(changes(world, id, 0, u32::MAX), expected);
-        for (place, change) in expected.iter().enumerate() {
-            let told = changes(world, id, change.timestamp.get(), 1);
-            assert_eq!(told, expected[place..=place]);
+        for (index, change) in expected.iter().enumerate() {
+            let reported = changes(world, id, change.timestamp.get(), 1);
+            assert_eq!(reported, expected[index..=index]);
         }
     }
 }

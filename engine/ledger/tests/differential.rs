@@ -27,9 +27,9 @@ use crate::script::{World, results};
 use crate::twin::{Twin, raise};
 
 /// A seeded random number generator.
-pub(crate) struct Dice(pub(crate) ChaCha8Rng);
+pub(crate) struct SeededRandom(pub(crate) ChaCha8Rng);
 
-impl Dice {
+impl SeededRandom {
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0.next_u64() % bound
     }
@@ -46,7 +46,7 @@ impl Dice {
 
 /// The order in which the generator issues transfer ids.
 #[derive(Clone, Copy)]
-enum Order {
+enum IdOrder {
     Rising,
     Random,
     /// Two clients alternate, one with small ids and one with huge ids.
@@ -56,10 +56,10 @@ enum Order {
 /// The event generator. It remembers recent events, so that later ones can retry, post or void
 /// them.
 struct Ended {
-    dice: Dice,
+    random: SeededRandom,
     accounts: u64,
     next_id: u128,
-    order: Order,
+    order: IdOrder,
     recent: Vec<Transfer>,
     limits: Vec<CreditLimit>,
     /// The last timestamp that was given to an imported event.
@@ -68,15 +68,15 @@ struct Ended {
 
 impl Ended {
     fn account_id(&mut self) -> u128 {
-        match self.dice.below(200) {
+        match self.random.below(200) {
             0 => 0,
             1 => u128::MAX,
-            _ => u128::from(1 + self.dice.below(self.accounts)),
+            _ => u128::from(1 + self.random.below(self.accounts)),
         }
     }
 
     fn account(&mut self, imports: bool) -> Account {
-        let dice = &mut self.dice;
+        let random = &mut self.random;
         let mut flags = AccountFlags::NONE;
         for (flag, times) in [
             (AccountFlags::LINKED, 12),
@@ -86,19 +86,20 @@ impl Ended {
             (AccountFlags::CLOSED, 60),
             (AccountFlags(1 << 9), 200),
         ] {
-            if dice.once_in(times) {
+            if random.once_in(times) {
                 flags = flags | flag;
             }
         }
-        if imports != dice.once_in(50) {
+        if imports != random.once_in(50) {
             flags = flags | AccountFlags::IMPORTED;
         }
         let mut account = Account {
-            user_data_128: u128::from(dice.below(2)).into(),
-            user_data_64: dice.below(2).into(),
-            user_data_32: u32::from(dice.once_in(2)).into(),
-            ledger: (1 + u32::from(dice.once_in(8)) - u32::from(dice.once_in(100)).min(1)).into(),
-            code: (1 - u16::from(dice.once_in(100))).into(),
+            user_data_128: u128::from(random.below(2)).into(),
+            user_data_64: random.below(2).into(),
+            user_data_32: u32::from(random.once_in(2)).into(),
+            ledger: (1 + u32::from(random.once_in(8)) - u32::from(random.once_in(100)).min(1))
+                .into(),
+            code: (1 - u16::from(random.once_in(100))).into(),
             flags: flags.0.into(),
             ..Account::default()
         };
@@ -108,9 +109,9 @@ impl Ended {
             &mut account.credits_pending,
             &mut account.credits_posted,
         ] {
-            *field = u128::from(dice.once_in(200)).into();
+            *field = u128::from(random.once_in(200)).into();
         }
-        account.reserved = u32::from(dice.once_in(200)).into();
+        account.reserved = u32::from(random.once_in(200)).into();
         account.timestamp = self.timestamp(flags.has(AccountFlags::IMPORTED)).into();
         account.id = self.account_id().into();
         account
@@ -118,15 +119,15 @@ impl Ended {
 
     fn timestamp(&mut self, imported: bool) -> u64 {
         if !imported {
-            return u64::from(self.dice.once_in(200));
+            return u64::from(self.random.once_in(200));
         }
-        match self.dice.below(30) {
+        match self.random.below(30) {
             0 => 0,
             1 => u64::MAX,
             2 => 1 << 62,
-            3 => self.imported.saturating_sub(self.dice.below(20)),
+            3 => self.imported.saturating_sub(self.random.below(20)),
             _ => {
-                self.imported += 1 + self.dice.below(3);
+                self.imported += 1 + self.random.below(3);
                 self.imported
             }
         }
@@ -134,43 +135,43 @@ impl Ended {
 
     fn transfer(&mut self, imports: bool) -> Transfer {
         // Sometimes retry a recent transfer, either unchanged or with one field changed.
-        if !self.recent.is_empty() && self.dice.once_in(8) {
-            let mut event = self.recent[self.dice.below(self.recent.len() as u64) as usize];
-            if self.dice.once_in(2) {
+        if !self.recent.is_empty() && self.random.once_in(8) {
+            let mut event = self.recent[self.random.below(self.recent.len() as u64) as usize];
+            if self.random.once_in(2) {
                 self.spoil(&mut event);
             }
             return event;
         }
         self.next_id += 1;
         let id = match self.order {
-            Order::Rising => self.next_id,
-            Order::Random => self
+            IdOrder::Rising => self.next_id,
+            IdOrder::Random => self
                 .next_id
                 .wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835),
-            Order::TwoStreams => (self.next_id & 1) << 100 | self.next_id,
+            IdOrder::TwoStreams => (self.next_id & 1) << 100 | self.next_id,
         };
-        let mut event = if self.dice.once_in(3) {
+        let mut event = if self.random.once_in(3) {
             self.second_phase(id)
         } else {
             self.first_phase(id)
         };
         let mut flags = event.flags();
-        if self.dice.once_in(10) {
+        if self.random.once_in(10) {
             flags = flags | TransferFlags::LINKED;
         }
-        if imports != self.dice.once_in(60) {
+        if imports != self.random.once_in(60) {
             flags = flags | TransferFlags::IMPORTED;
         }
         event.flags = flags.0.into();
         event.timestamp = self.timestamp(flags.has(TransferFlags::IMPORTED)).into();
-        if self.dice.once_in(12) {
+        if self.random.once_in(12) {
             self.spoil(&mut event);
         }
         if self.recent.len() < 64 {
             self.recent.push(event);
         } else {
-            let place = self.dice.below(64) as usize;
-            self.recent[place] = event;
+            let index = self.random.below(64) as usize;
+            self.recent[index] = event;
         }
         event
     }
@@ -179,7 +180,7 @@ impl Ended {
     /// before an import.
     fn repetition(&mut self, world: &World) -> Transfer {
         let nth = self
-            .dice
+            .random
             .below(world.model.transfers().count().max(1) as u64);
         let mut event = world
             .model
@@ -188,8 +189,8 @@ impl Ended {
             .unwrap_or_default();
         event.flags = (event.flags.get() & !TransferFlags::IMPORTED.0).into();
         event.timestamp = 0.into();
-        event.timeout = (self.dice.one_of(&[event.timeout.get(), 7])).into();
-        if self.dice.once_in(2) {
+        event.timeout = (self.random.one_of(&[event.timeout.get(), 7])).into();
+        if self.random.once_in(2) {
             self.spoil(&mut event);
         }
         event
@@ -198,9 +199,9 @@ impl Ended {
     /// Returns a change of a credit limit, which may be new, a retry, or one that reuses a
     /// transfer's id.
     fn limit(&mut self) -> CreditLimit {
-        if !self.limits.is_empty() && self.dice.once_in(6) {
-            let mut change = self.limits[self.dice.below(self.limits.len() as u64) as usize];
-            match self.dice.below(6) {
+        if !self.limits.is_empty() && self.random.once_in(6) {
+            let mut change = self.limits[self.random.below(self.limits.len() as u64) as usize];
+            match self.random.below(6) {
                 0 => change.account_id = self.account_id().into(),
                 1 => change.amount = self.amount().into(),
                 _ => {}
@@ -208,7 +209,7 @@ impl Ended {
             return change;
         }
         self.next_id += 1;
-        let id = match self.dice.below(40) {
+        let id = match self.random.below(40) {
             0 => 0,
             1 => u128::MAX,
             2 | 3 if !self.recent.is_empty() => self.recent[0].id.get(),
@@ -218,31 +219,31 @@ impl Ended {
             id: id.into(),
             account_id: self.account_id().into(),
             amount: self.amount().into(),
-            timestamp: u64::from(self.dice.once_in(100)).into(),
-            ledger: (1 + u32::from(self.dice.once_in(20))).into(),
-            reserved: u32::from(self.dice.once_in(100)).into(),
+            timestamp: u64::from(self.random.once_in(100)).into(),
+            ledger: (1 + u32::from(self.random.once_in(20))).into(),
+            reserved: u32::from(self.random.once_in(100)).into(),
         };
         self.limits.push(change);
         change
     }
 
     fn amount(&mut self) -> u128 {
-        match self.dice.below(40) {
+        match self.random.below(40) {
             0 => u128::MAX,
             1 => u128::MAX / 2,
             2 => u128::MAX / 4,
             3 | 4 => 0,
-            _ => u128::from(self.dice.below(50)),
+            _ => u128::from(self.random.below(50)),
         }
     }
 
     fn first_phase(&mut self, id: u128) -> Transfer {
         let mut flags = TransferFlags::NONE;
         let mut timeout = 0;
-        if self.dice.once_in(2) {
+        if self.random.once_in(2) {
             flags = flags | TransferFlags::PENDING;
-            timeout = if self.dice.once_in(2) {
-                self.dice.below(6)
+            timeout = if self.random.once_in(2) {
+                self.random.below(6)
             } else {
                 0
             };
@@ -253,7 +254,7 @@ impl Ended {
             (TransferFlags::CLOSING_DEBIT, 50),
             (TransferFlags::CLOSING_CREDIT, 50),
         ] {
-            if self.dice.once_in(times) {
+            if self.random.once_in(times) {
                 flags = flags | flag;
             }
         }
@@ -262,9 +263,9 @@ impl Ended {
             debit_account_id: self.account_id().into(),
             credit_account_id: self.account_id().into(),
             amount: self.amount().into(),
-            user_data_128: u128::from(self.dice.below(3)).into(),
-            user_data_64: self.dice.below(3).into(),
-            user_data_32: (self.dice.below(3) as u32).into(),
+            user_data_128: u128::from(self.random.below(3)).into(),
+            user_data_64: self.random.below(3).into(),
+            user_data_32: (self.random.below(3) as u32).into(),
             timeout: (timeout as u32).into(),
             ledger: 1.into(),
             code: 1.into(),
@@ -274,7 +275,7 @@ impl Ended {
     }
 
     fn second_phase(&mut self, id: u128) -> Transfer {
-        let posts = self.dice.once_in(2);
+        let posts = self.random.once_in(2);
         let flags = if posts {
             TransferFlags::POST_PENDING_TRANSFER
         } else {
@@ -287,28 +288,28 @@ impl Ended {
             .count() as u64;
         let mut event = Transfer::new(id, 0, 0).with_flags(flags);
         if known > 0 {
-            let place = self.dice.below(known) as usize;
+            let index = self.random.below(known) as usize;
             let pending = self
                 .recent
                 .iter()
                 .filter(|t| t.flags().has(TransferFlags::PENDING))
-                .nth(place);
+                .nth(index);
             let pending = *pending.expect("it was counted");
             event.pending_id = pending.id;
-            if self.dice.once_in(3) {
+            if self.random.once_in(3) {
                 event.debit_account_id = pending.debit_account_id;
                 event.credit_account_id = pending.credit_account_id;
                 event.ledger = pending.ledger;
                 event.code = pending.code;
             }
-            event.amount = match self.dice.below(6) {
+            event.amount = match self.random.below(6) {
                 0 => pending.amount,
-                1 => u128::from(self.dice.below(50)).into(),
+                1 => u128::from(self.random.below(50)).into(),
                 _ if posts => u128::MAX.into(),
                 _ => 0.into(),
             };
         } else {
-            event.pending_id = u128::from(self.dice.below(40)).into();
+            event.pending_id = u128::from(self.random.below(40)).into();
         }
         event
     }
@@ -316,20 +317,20 @@ impl Ended {
     /// Generates the next command when `done` of `events` events have run. Returns its number of
     /// events, its operation and its body.
     fn command(&mut self, done: usize, events: usize) -> (usize, u8, Vec<u8>) {
-        let size_max = if self.dice.once_in(4) { 40 } else { 6 };
-        let size = 1 + self.dice.below(size_max) as usize;
-        if self.dice.once_in(40) {
+        let size_max = if self.random.once_in(4) { 40 } else { 6 };
+        let size = 1 + self.random.below(size_max) as usize;
+        if self.random.once_in(40) {
             return (size, operation::PULSE, Vec::new());
         }
         let mut body = Vec::new();
-        if self.dice.once_in(12) {
+        if self.random.once_in(12) {
             (0..size).for_each(|_| body.extend_from_slice(self.limit().as_bytes()));
             return (size, operation::SET_CREDIT_LIMITS, body);
         }
         // Imports happen early in a run, because later almost all of them would be refused for
         // their timestamps.
-        let imports = done < events / 4 && self.dice.once_in(3);
-        if done < 30 || self.dice.once_in(12) {
+        let imports = done < events / 4 && self.random.once_in(3);
+        if done < 30 || self.random.once_in(12) {
             (0..size).for_each(|_| body.extend_from_slice(self.account(imports).as_bytes()));
             return (size, operation::CREATE_ACCOUNTS, body);
         }
@@ -339,26 +340,28 @@ impl Ended {
 
     /// Changes one field of the event to a value that is likely to violate a rule.
     fn spoil(&mut self, event: &mut Transfer) {
-        match self.dice.below(15) {
-            0 => event.id = self.dice.one_of(&[0, u128::MAX, 1, 2]).into(),
-            1 => event.debit_account_id = self.dice.one_of(&[0, u128::MAX, 1, 2, 77]).into(),
-            2 => event.credit_account_id = self.dice.one_of(&[0, u128::MAX, 1, 2, 77]).into(),
+        match self.random.below(15) {
+            0 => event.id = self.random.one_of(&[0, u128::MAX, 1, 2]).into(),
+            1 => event.debit_account_id = self.random.one_of(&[0, u128::MAX, 1, 2, 77]).into(),
+            2 => event.credit_account_id = self.random.one_of(&[0, u128::MAX, 1, 2, 77]).into(),
             3 => event.credit_account_id = event.debit_account_id,
             4 => event.amount = self.amount().into(),
             5 => {
                 event.pending_id = self
-                    .dice
+                    .random
                     .one_of(&[0, 1, u128::MAX, event.id.get(), 9_999_999])
                     .into()
             }
-            6 => event.user_data_128 = u128::from(self.dice.below(3)).into(),
-            7 => event.user_data_64 = self.dice.below(3).into(),
-            8 => event.user_data_32 = (self.dice.below(3) as u32).into(),
-            9 => event.timeout = (self.dice.one_of(&[0, 1, 2, u64::from(u32::MAX)]) as u32).into(),
-            10 => event.ledger = (self.dice.below(3) as u32).into(),
-            11 => event.code = (self.dice.below(3) as u16).into(),
-            12 => event.flags = (event.flags.get() ^ (1 << self.dice.below(16))).into(),
-            13 => event.timestamp = self.dice.below(3).into(),
+            6 => event.user_data_128 = u128::from(self.random.below(3)).into(),
+            7 => event.user_data_64 = self.random.below(3).into(),
+            8 => event.user_data_32 = (self.random.below(3) as u32).into(),
+            9 => {
+                event.timeout = (self.random.one_of(&[0, 1, 2, u64::from(u32::MAX)]) as u32).into()
+            }
+            10 => event.ledger = (self.random.below(3) as u32).into(),
+            11 => event.code = (self.random.below(3) as u16).into(),
+            12 => event.flags = (event.flags.get() ^ (1 << self.random.below(16))).into(),
+            13 => event.timestamp = self.random.below(3).into(),
             _ => event.flags = (event.flags.get() ^ TransferFlags::LINKED.0).into(),
         }
     }
@@ -375,11 +378,15 @@ struct Recorded {
 
 /// Chooses random table limits for a run of `events` events. They are sometimes too small, so that
 /// tables fill up.
-fn limits(dice: &mut Dice, events: usize) -> Limits {
+fn limits(random: &mut SeededRandom, events: usize) -> Limits {
     Limits {
-        accounts_max: 8 + dice.below(20) as usize,
-        transfers_max: if dice.once_in(3) { events / 4 } else { events },
-        pendings_max: if dice.once_in(3) { 12 } else { events },
+        accounts_max: 8 + random.below(20) as usize,
+        transfers_max: if random.once_in(3) {
+            events / 4
+        } else {
+            events
+        },
+        pendings_max: if random.once_in(3) { 12 } else { events },
         chapter_rows: 16,
         unshelved_max: events * 2,
     }
@@ -388,14 +395,14 @@ fn limits(dice: &mut Dice, events: usize) -> Limits {
 /// Runs one random history and returns its final digest. It adds each operation and status that
 /// occurred to `seen`.
 fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u8, u32)>) -> u128 {
-    let mut dice = Dice(ChaCha8Rng::seed_from_u64(seed));
-    let late = dice.once_in(8);
-    let limits = limits(&mut dice, events);
-    let accounts = 6 + dice.below(20);
+    let mut random = SeededRandom(ChaCha8Rng::seed_from_u64(seed));
+    let late = random.once_in(8);
+    let limits = limits(&mut random, events);
+    let accounts = 6 + random.below(20);
     let imported = 1_000_000_000;
-    let order = dice.one_of(&[Order::Rising, Order::Random, Order::TwoStreams]);
+    let order = random.one_of(&[IdOrder::Rising, IdOrder::Random, IdOrder::TwoStreams]);
     let mut outcome = Ended {
-        dice,
+        random,
         accounts,
         next_id: 1_000,
         order,
@@ -417,13 +424,17 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     let mut done = 0;
     while done < events {
         // The clock usually stands still, sometimes advances, and occasionally jumps back.
-        match outcome.dice.below(20) {
-            0..6 => world.time += outcome.dice.below(1_500_000_000),
-            6 => world.time = world.time.saturating_sub(outcome.dice.below(3_000_000_000)),
+        match outcome.random.below(20) {
+            0..6 => world.time += outcome.random.below(1_500_000_000),
+            6 => {
+                world.time = world
+                    .time
+                    .saturating_sub(outcome.random.below(3_000_000_000))
+            }
             _ => {}
         }
         let (size, operation, mut body) = outcome.command(done, events);
-        if is_upgraded && operation == operation::CREATE_TRANSFERS && outcome.dice.once_in(4) {
+        if is_upgraded && operation == operation::CREATE_TRANSFERS && outcome.random.once_in(4) {
             body.extend_from_slice(outcome.repetition(&world).as_bytes());
         }
         let reply = world.apply(operation, &body);
@@ -442,7 +453,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     check_end(&world);
     credit_limits::check_world(&world);
     changes::check_world(&world);
-    periods::check_world(&world, |bound| outcome.dice.below(bound));
+    periods::check_world(&world, |bound| outcome.random.below(bound));
     check_replay(&world, limits, &recorded);
     if is_upgraded {
         check_horizon(seed, limits, &recorded);

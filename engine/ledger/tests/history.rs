@@ -30,7 +30,7 @@ pub(crate) const LIMITS: Limits = Limits {
 
 /// A generator of plain, pending, resolving and failing transfers between twenty accounts.
 pub(crate) struct Past {
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     pub(crate) next: u128,
     open: Vec<u128>,
     /// The function that returns the id of the nth transfer.
@@ -44,7 +44,7 @@ pub(crate) const fn scattered(nth: u128) -> u128 {
 impl Past {
     pub(crate) fn new(seed: u64, random_ids: bool) -> Self {
         Self {
-            dice: ChaCha8Rng::seed_from_u64(seed),
+            random: ChaCha8Rng::seed_from_u64(seed),
             next: 0,
             open: Vec::new(),
             ids: if random_ids { scattered } else { |nth| nth },
@@ -52,7 +52,7 @@ impl Past {
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.dice.next_u64() % bound
+        self.random.next_u64() % bound
     }
 
     fn id(&mut self) -> u128 {
@@ -171,8 +171,8 @@ impl Past {
                 self.open.push(transfer.id.get());
             }
             3..5 if !self.open.is_empty() => {
-                let place = self.below(self.open.len() as u64) as usize;
-                let (posts, pending_id) = (self.below(2) == 0, self.open.swap_remove(place));
+                let index = self.below(self.open.len() as u64) as usize;
+                let (posts, pending_id) = (self.below(2) == 0, self.open.swap_remove(index));
                 let empty = Transfer::new(transfer.id.get(), 0, 0);
                 transfer = match posts {
                     true => empty.posting(pending_id),
@@ -222,7 +222,7 @@ impl Pair {
             let body = past.transfers(count);
             self.apply(operation::CREATE_TRANSFERS, &body);
             if past.below(40) == 0 {
-                self.ask_at_random(past, 2);
+                self.compare_random_queries(past, 2);
             }
         }
         while self.twin.ledger.due_chapter().is_some() {
@@ -239,7 +239,7 @@ impl Pair {
         assert_eq!(self.twin.ledger.digest(), self.plain.digest());
     }
 
-    pub(crate) fn ask(&self, operation: u8, body: &[u8]) -> usize {
+    pub(crate) fn compare_query(&self, operation: u8, body: &[u8]) -> usize {
         let plain = reply_to(&self.plain, operation, body);
         let twin = reply_to(&self.twin.ledger, operation, body);
         assert!(plain == twin, "operation {operation} differs");
@@ -248,10 +248,10 @@ impl Pair {
 
     /// Compares both ledgers' replies to history queries with random filters. Returns the total
     /// size of the replies in bytes.
-    pub(crate) fn ask_at_random(&self, past: &mut Past, times: usize) -> usize {
+    pub(crate) fn compare_random_queries(&self, past: &mut Past, times: usize) -> usize {
         let reads = (0..times).flat_map(|_| past.reads(self.time));
         reads
-            .map(|(operation, body)| self.ask(operation, &body))
+            .map(|(operation, body)| self.compare_query(operation, &body))
             .sum()
     }
 }
@@ -265,7 +265,7 @@ fn nothing_shows_of_history_out_of_memory() {
         let mut pair = Pair::new(seed, LIMITS.chapter_rows, 1_000_000_000);
         let mut past = Past::new(seed, random_ids);
         pair.live(&mut past, 61_000);
-        assert!(pair.ask_at_random(&mut past, 300) > 100_000);
+        assert!(pair.compare_random_queries(&mut past, 300) > 100_000);
         assert!(pair.twin.ledger.unattached() < 16);
         assert!(pair.twin.restored > 3, "{}", pair.twin.restored);
         let versions = |tier| -> Vec<u32> {
@@ -312,10 +312,10 @@ fn a_damaged_snapshot_is_refused_and_a_whole_one_restored_after_it() {
     let (whole, chapters, snapshot) = with_snapshot(3);
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
     // Corrupt each of the first and last 400 bytes, and a sample of the bytes between them.
-    let places = (0..400)
+    let offsets = (0..400)
         .chain((400..snapshot.len() - 400).step_by(97))
         .chain(snapshot.len() - 400..snapshot.len());
-    for at in places {
+    for at in offsets {
         let mut damaged = snapshot.clone();
         damaged[at] ^= 1 << (at % 8);
         let refused = restore(&mut ledger, &chapters, &damaged);

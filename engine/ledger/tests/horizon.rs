@@ -59,24 +59,28 @@ impl Life {
                     .expect("the store is there");
             }
             if self.past.below(60) == 0 {
-                self.ask(1);
+                self.compare_random_queries(1);
             }
         }
         self.aged.settle();
     }
 
     /// Makes random reads of every kind, and returns the total size of their replies.
-    pub(crate) fn ask(&mut self, times: usize) -> usize {
+    pub(crate) fn compare_random_queries(&mut self, times: usize) -> usize {
         let reads = (0..times).flat_map(|_| self.past.reads(self.time));
         let reads = Vec::from_iter(reads).into_iter();
         reads
-            .map(|(operation, body)| self.aged.ask(operation, &body).expect("the store is there"))
+            .map(|(operation, body)| {
+                self.aged
+                    .compare_query(operation, &body)
+                    .expect("the store is there")
+            })
             .sum()
     }
 
     pub(crate) fn look_up(&mut self, nth: u128) -> Result<usize, Busy> {
         let id = (self.past.ids)(nth);
-        self.aged.ask(LOOKUP_TRANSFERS, &id.to_le_bytes())
+        self.aged.compare_query(LOOKUP_TRANSFERS, &id.to_le_bytes())
     }
 }
 
@@ -103,7 +107,7 @@ fn answers_reach_back_to_the_first_row_and_the_disk_stays_small() {
         assert_eq!(report.rows_elsewhere, report.horizon);
         let chapters = life.aged.disk.range(..INDEX_FILES).count();
         assert!(chapters <= 24 && life.aged.disk.len() < 200, "{chapters}");
-        assert!(life.ask(40) > 100_000 && life.aged.recalls > 50);
+        assert!(life.compare_random_queries(40) > 100_000 && life.aged.prefetches > 50);
         assert!(life.aged.report().cache_bytes <= MIB as u64);
     }
 }
@@ -219,7 +223,7 @@ fn a_replica_with_only_a_snapshot_answers_at_once_and_then_fills_its_disk() {
     life.aged.settle();
     assert!(life.aged.report().is_complete);
     life.aged.is_store_away = true;
-    assert!(life.ask(10) > 10_000);
+    assert!(life.compare_random_queries(10) > 10_000);
     for (file, bytes) in whole.range(..INDEX_FILES) {
         assert!(life.aged.disk[file] == *bytes, "chapter {file}");
     }
@@ -240,7 +244,7 @@ fn damaged_files_are_never_believed_and_are_replaced() {
         bytes[at] ^= 4;
     }
     life.aged.restart();
-    assert!(life.ask(10) > 10_000);
+    assert!(life.compare_random_queries(10) > 10_000);
     life.aged.scrub();
     for (file, bytes) in life
         .aged
@@ -264,7 +268,7 @@ fn lost_indexes_are_made_again_from_the_chapters() {
     life.aged.disk.retain(|file, _| *file < INDEX_FILES);
     life.aged.restart();
     life.aged.settle();
-    assert!(life.ask(10) > 10_000);
+    assert!(life.compare_random_queries(10) > 10_000);
     assert!(
         life.aged
             .disk
@@ -287,7 +291,7 @@ fn a_ledger_of_an_older_version_gets_a_horizon_after_its_upgrade() {
             report.rows_elsewhere > 4_000 && report.chapters_mapped <= 24,
             "{report:?}"
         );
-        assert!(life.ask(20) > 50_000);
+        assert!(life.compare_random_queries(20) > 50_000);
     }
 }
 

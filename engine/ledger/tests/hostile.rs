@@ -117,7 +117,7 @@ fn seal_snapshot(snapshot: &mut [u8]) {
 }
 
 /// Runs the history queries and the audit against the ledger.
-fn ask_everything(ledger: &Ledger) {
+fn query_everything(ledger: &Ledger) {
     let mut reply = Vec::new();
     let mut account = [0; 128];
     account[120..128].copy_from_slice(&[100, 0, 0, 0, 3, 0, 0, 0]);
@@ -142,9 +142,9 @@ fn ask_everything(ledger: &Ledger) {
         (common[28], common[32], common[56], common[64]) = (id % 3, id % 2, 100, id % 5);
         ledger.query(operation::FIND_TRANSFERS, &common, &mut reply);
         ledger.query(operation::GET_ACCOUNT_SUMS, &sums, &mut reply);
-        let mut moment = [0; 32];
-        moment[0] = id;
-        ledger.query(operation::GET_BALANCES_AT, &moment, &mut reply);
+        let mut instant = [0; 32];
+        instant[0] = id;
+        ledger.query(operation::GET_BALANCES_AT, &instant, &mut reply);
         let ids: Vec<u8> = (0..50_u128).flat_map(u128::to_le_bytes).collect();
         ledger.query(operation::LOOKUP_TRANSFERS, &ids, &mut reply);
     }
@@ -162,7 +162,7 @@ fn ask_everything(ledger: &Ledger) {
 fn check_restore(chapters: &[Vec<u8>], snapshot: &[u8], cut: usize) {
     let mut ledger = new();
     if restore_pieces(&mut ledger, chapters, snapshot.chunks(1 + cut)).is_ok() {
-        ask_everything(&ledger);
+        query_everything(&ledger);
         take_snapshot(&mut ledger, 1_000);
     }
     let (whole, chapters, snapshot) = sample();

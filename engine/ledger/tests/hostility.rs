@@ -7,11 +7,11 @@ use crate::hostile::{check_chapter, check_instruction, check_snapshot, sample};
 
 /// Runs a check `times` times, each time on up to `length_max` random bytes.
 fn drive(seed: u64, times: usize, length_max: u64, check: fn(&[u8])) {
-    let mut dice = ChaCha8Rng::seed_from_u64(seed);
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
     for _ in 0..times {
-        let length = 1 + dice.next_u64() % length_max;
+        let length = 1 + random.next_u64() % length_max;
         let mut input = vec![0; length as usize];
-        dice.fill_bytes(&mut input);
+        random.fill_bytes(&mut input);
         check(&input);
     }
 }
@@ -33,15 +33,15 @@ fn no_head_of_a_volume_with_a_sound_checksum_panics() {
 
 #[test]
 fn no_request_panics() {
-    let mut dice = ChaCha8Rng::seed_from_u64(3);
+    let mut random = ChaCha8Rng::seed_from_u64(3);
     for operation in 0..=255_u8 {
         for bytes in [0, 16, 32, 64, 128, 256, 384, 100] {
             let mut input = vec![operation; 1 + bytes];
             for byte in &mut input[1..] {
                 // Most bytes are zero, because otherwise every event would fail the first
                 // validation rule.
-                *byte = if dice.next_u32() % 8 == 0 {
-                    dice.next_u32() as u8 % 4
+                *byte = if random.next_u32() % 8 == 0 {
+                    random.next_u32() as u8 % 4
                 } else {
                     0
                 };

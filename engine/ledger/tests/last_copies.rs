@@ -76,11 +76,11 @@ fn count(life: &mut Life, first: u64, last: u64) -> Result<u64, Busy> {
 /// Lets the search end, and returns the losses that it has found.
 fn found(life: &mut Life) -> Vec<LostRows> {
     life.aged.pass(8_000);
-    ask_for_losses(life)
+    query_losses(life)
 }
 
 /// Repeats the query until the leader has examined the known losses again, as the command does.
-fn ask_for_losses(life: &mut Life) -> Vec<LostRows> {
+fn query_losses(life: &mut Life) -> Vec<LostRows> {
     for _ in 0..300 {
         let reply = life
             .aged
@@ -312,7 +312,7 @@ fn a_chapter_that_has_just_come_back_is_not_offered_as_lost() {
     life.aged.pass(8_000);
     assert_eq!(life.aged.report().lost_file, Some(3));
     life.aged.store.insert(3, chapter);
-    assert_eq!(ask_for_losses(&mut life), []);
+    assert_eq!(query_losses(&mut life), []);
 }
 
 #[test]
@@ -325,11 +325,11 @@ fn the_loss_of_one_chapter_concerns_exactly_its_rows() {
         life.aged.store.remove(&11);
         life.aged.restart();
         let records = found(&mut life);
-        let told = |one: &LostRows| {
+        let reported = |one: &LostRows| {
             [one.first, one.end, one.timestamp_first, one.timestamp_last].map(|it| it.get())
         };
         assert_eq!(
-            Vec::from_iter(records.iter().map(told)),
+            Vec::from_iter(records.iter().map(reported)),
             [[11, 12, first, last]]
         );
         assert_eq!(find(&mut life, rows.start), Err(Busy));
@@ -382,12 +382,12 @@ fn the_store_can_lose_the_indexes_of_a_volume_that_lacks_a_chapter() {
 fn a_balance_needs_no_lost_row_if_the_time_of_its_last_change_is_not_wanted() {
     let mut life = without_chapter_11();
     let debits = |life: &mut Life, (account, timestamp): (u128, u64), reserved: u64| {
-        let moment = Moment {
+        let instant = Moment {
             account_id: account.into(),
             timestamp: timestamp.into(),
             reserved: reserved.into(),
         };
-        let reply = life.aged.read(GET_BALANCES_AT, moment.as_bytes())?;
+        let reply = life.aged.read(GET_BALANCES_AT, instant.as_bytes())?;
         Ok(BalanceAt::read_from_bytes(&reply)
             .unwrap()
             .debits_posted
@@ -440,8 +440,8 @@ fn after_the_loss_of_the_whole_store_a_new_one_gets_everything_that_remains() {
             panic!("{records:?}")
         };
         assert_eq!((record.first.get(), record.end.get() * CHAPTER), (0, end));
-        let is_told = |row| (record.id_min..=record.id_max).contains(&payment(&life, row).id);
-        assert!((0..end).all(is_told) && life.aged.store.range(..INDEX_FILES).count() == 0);
+        let is_reported = |row| (record.id_min..=record.id_max).contains(&payment(&life, row).id);
+        assert!((0..end).all(is_reported) && life.aged.store.range(..INDEX_FILES).count() == 0);
 
         accept(&mut life, &records);
         assert!(disk.keys().all(|file| life.aged.disk.contains_key(file)));

@@ -13,7 +13,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use crate::script::{ROOMY, World};
 
-fn moment(id: u128, timestamp: u64) -> Moment {
+fn instant(id: u128, timestamp: u64) -> Moment {
     Moment {
         account_id: id.into(),
         timestamp: timestamp.into(),
@@ -101,31 +101,31 @@ fn naive_sums(world: &World, filter: &SumsFilter) -> BTreeMap<u64, AccountSums> 
     sums
 }
 
-/// Compares random balance and sum queries with the reference model. `dice` returns a random number
+/// Compares random balance and sum queries with the reference model. `random` returns a random number
 /// below its argument.
-pub(crate) fn check_world(world: &World, mut dice: impl FnMut(u64) -> u64) {
+pub(crate) fn check_world(world: &World, mut random: impl FnMut(u64) -> u64) {
     let accounts: Vec<Account> = world.model.accounts().collect();
     let changes = world.model.changes();
     if accounts.is_empty() || changes.is_empty() {
         return;
     }
     for _ in 0..12 {
-        let account = &accounts[dice(accounts.len() as u64) as usize];
-        let change = &changes[dice(changes.len() as u64) as usize];
-        let timestamp = (change.timestamp.get() + dice(3)).saturating_sub(1);
-        let moments = [
-            moment(account.id.get(), timestamp),
-            moment(1 << 99, timestamp),
+        let account = &accounts[random(accounts.len() as u64) as usize];
+        let change = &changes[random(changes.len() as u64) as usize];
+        let timestamp = (change.timestamp.get() + random(3)).saturating_sub(1);
+        let instants = [
+            instant(account.id.get(), timestamp),
+            instant(1 << 99, timestamp),
         ];
-        let told: Vec<BalanceAt> = world.ask(operation::GET_BALANCES_AT, moments.as_bytes());
+        let reported: Vec<BalanceAt> = world.query(operation::GET_BALANCES_AT, instants.as_bytes());
         let expected = naive_balance(world, account, timestamp);
-        assert_eq!(told, expected.into_iter().collect::<Vec<_>>());
+        assert_eq!(reported, expected.into_iter().collect::<Vec<_>>());
         let filter = SumsFilter {
             account_id: account.id,
-            timestamp_min: (timestamp / (1 + dice(3))).into(),
-            interval: (dice(3) * 700_000_000).into(),
-            limit: (1 + dice(3) as u32 * 100).into(),
-            code: (dice(2) as u16).into(),
+            timestamp_min: (timestamp / (1 + random(3))).into(),
+            interval: (random(3) * 700_000_000).into(),
+            limit: (1 + random(3) as u32 * 100).into(),
+            code: (random(2) as u16).into(),
             ..SumsFilter::new_zeroed()
         };
         let expected: Vec<AccountSums> = naive_sums(world, &filter).into_values().collect();
@@ -137,7 +137,7 @@ pub(crate) fn check_world(world: &World, mut dice: impl FnMut(u64) -> u64) {
 fn all_pages(world: &World, mut filter: SumsFilter) -> Vec<AccountSums> {
     let mut all = Vec::new();
     loop {
-        let page: Vec<AccountSums> = world.ask(operation::GET_ACCOUNT_SUMS, filter.as_bytes());
+        let page: Vec<AccountSums> = world.query(operation::GET_ACCOUNT_SUMS, filter.as_bytes());
         let next = page.last().map_or(0, |record| record.next.get());
         all.extend(page.into_iter().map(|record| AccountSums {
             next: 0.into(),
@@ -164,9 +164,9 @@ fn an_account_is_told_as_it_was() {
         world.create_transfers(&[line]);
     }
     let at = |second: u64| {
-        let moments = [moment(1, second * 1_000_000_000)];
-        let told: Vec<BalanceAt> = world.ask(operation::GET_BALANCES_AT, moments.as_bytes());
-        told.first().map(|b| {
+        let instants = [instant(1, second * 1_000_000_000)];
+        let reported: Vec<BalanceAt> = world.query(operation::GET_BALANCES_AT, instants.as_bytes());
+        reported.first().map(|b| {
             (
                 b.debits_pending.get(),
                 b.debits_posted.get(),
@@ -181,8 +181,8 @@ fn an_account_is_told_as_it_was() {
     assert_eq!(at(26), Some((7, 5, 0)));
     assert_eq!(at(41), Some((0, 5, 1)));
     assert_eq!(at(0), Some((0, 5, 1)));
-    let early = [moment(1, 1)];
-    let found: Vec<BalanceAt> = world.ask(operation::GET_BALANCES_AT, early.as_bytes());
+    let early = [instant(1, 1)];
+    let found: Vec<BalanceAt> = world.query(operation::GET_BALANCES_AT, early.as_bytes());
     assert!(found.is_empty());
     let many = vec![0; (MOMENTS_MAX + 1) * 32];
     assert_eq!(
@@ -211,7 +211,7 @@ fn sums_are_told_by_period() {
         limit: 10.into(),
         ..SumsFilter::new_zeroed()
     };
-    let told: Vec<AccountSums> = world.ask(operation::GET_ACCOUNT_SUMS, filter.as_bytes());
+    let reported: Vec<AccountSums> = world.query(operation::GET_ACCOUNT_SUMS, filter.as_bytes());
     let numbers = |s: &AccountSums| {
         (
             (s.debits_count.get(), s.debits_posted.get()),
@@ -219,8 +219,11 @@ fn sums_are_told_by_period() {
             (s.debits_reserved_count.get(), s.debits_reserved.get()),
         )
     };
-    let told: Vec<_> = told.iter().map(numbers).collect();
-    assert_eq!(told, [((1, 5), (0, 0), (1, 7)), ((1, 6), (1, 3), (0, 0))]);
+    let reported: Vec<_> = reported.iter().map(numbers).collect();
+    assert_eq!(
+        reported,
+        [((1, 5), (0, 0), (1, 7)), ((1, 6), (1, 3), (0, 0))]
+    );
     for broken in [
         SumsFilter {
             limit: 0.into(),
@@ -236,7 +239,7 @@ fn sums_are_told_by_period() {
             ..filter
         },
     ] {
-        let found: Vec<AccountSums> = world.ask(operation::GET_ACCOUNT_SUMS, broken.as_bytes());
+        let found: Vec<AccountSums> = world.query(operation::GET_ACCOUNT_SUMS, broken.as_bytes());
         assert!(found.is_empty());
     }
 }

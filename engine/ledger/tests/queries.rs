@@ -123,7 +123,7 @@ fn made(n: u64) -> Transfer {
 }
 
 impl Past {
-    fn ask<T: FromBytes>(&self, operation: u8, filter: &(impl IntoBytes + Immutable)) -> Vec<T> {
+    fn query<T: FromBytes>(&self, operation: u8, filter: &(impl IntoBytes + Immutable)) -> Vec<T> {
         query(&self.ledger, operation, filter.as_bytes())
     }
 }
@@ -187,12 +187,12 @@ fn lookups_leave_out_what_does_not_exist() {
     world.create_accounts(&["account 1", "account 2"]);
     world.create_transfers(&["transfer 1 1->2 3", "transfer 2 1->9 1"]);
     let ids = [2_u128, 7, 0, 1, u128::MAX, 1];
-    let found: Vec<Account> = world.ask(operation::LOOKUP_ACCOUNTS, ids.as_bytes());
+    let found: Vec<Account> = world.query(operation::LOOKUP_ACCOUNTS, ids.as_bytes());
     assert_eq!(
         found.iter().map(|a| a.id.get()).collect::<Vec<_>>(),
         [2, 1, 1]
     );
-    let found: Vec<Transfer> = world.ask(operation::LOOKUP_TRANSFERS, ids.as_bytes());
+    let found: Vec<Transfer> = world.query(operation::LOOKUP_TRANSFERS, ids.as_bytes());
     assert_eq!(found.iter().map(|t| t.id.get()).collect::<Vec<_>>(), [1, 1]);
     assert_eq!(found[0].amount.get(), 3);
 }
@@ -216,11 +216,12 @@ fn transfers_and_balances_of_an_account() {
                     let time = |t: &&Transfer| t.timestamp.get();
                     let all = past.transfers.iter().filter(matches);
                     let expected = cut(all, time, period, reversed, limit);
-                    let found: Vec<Transfer> = past.ask(operation::GET_ACCOUNT_TRANSFERS, &filter);
+                    let found: Vec<Transfer> =
+                        past.query(operation::GET_ACCOUNT_TRANSFERS, &filter);
                     assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
 
                     let found: Vec<AccountBalance> =
-                        past.ask(operation::GET_ACCOUNT_BALANCES, &filter);
+                        past.query(operation::GET_ACCOUNT_BALANCES, &filter);
                     if id % 2 == 1 {
                         assert!(found.is_empty(), "account {id} keeps no history");
                         continue;
@@ -288,7 +289,7 @@ fn transfers_by_their_fields() {
                 };
                 let all = past.transfers.iter().filter(matches);
                 let expected = cut(all, |t| t.timestamp.get(), period, reversed, limit);
-                let found: Vec<Transfer> = past.ask(operation::QUERY_TRANSFERS, &filter);
+                let found: Vec<Transfer> = past.query(operation::QUERY_TRANSFERS, &filter);
                 assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
             }
         }
@@ -322,7 +323,7 @@ fn transfers_by_their_amount() {
             };
             let all = past.transfers.iter().filter(matches);
             let expected = cut(all, |t| t.timestamp.get(), (0, 0), reversed, 50);
-            let found: Vec<Transfer> = past.ask(operation::FIND_TRANSFERS, &filter);
+            let found: Vec<Transfer> = past.query(operation::FIND_TRANSFERS, &filter);
             assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
         }
     }
@@ -358,7 +359,7 @@ fn accounts_by_their_fields() {
                 };
                 let all = past.accounts.iter().filter(matches);
                 let expected = cut(all, |a| a.timestamp.get(), (min, max), reversed, limit);
-                let found: Vec<Account> = past.ask(operation::QUERY_ACCOUNTS, &filter);
+                let found: Vec<Account> = past.query(operation::QUERY_ACCOUNTS, &filter);
                 assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
             }
         }
@@ -369,7 +370,7 @@ fn accounts_by_their_fields() {
 fn a_filter_that_breaks_a_rule_selects_nothing() {
     let past = past();
     let sound = account_filter(1, 3, (0, 0), 10);
-    let all: Vec<Transfer> = past.ask(operation::GET_ACCOUNT_TRANSFERS, &sound);
+    let all: Vec<Transfer> = past.query(operation::GET_ACCOUNT_TRANSFERS, &sound);
     assert_eq!(all.len(), 10);
     let mut reserved = [0; 58];
     reserved[57] = 1;
@@ -409,11 +410,11 @@ fn a_filter_that_breaks_a_rule_selects_nothing() {
         },
         AccountFilter { reserved, ..sound },
     ] {
-        let found: Vec<Transfer> = past.ask(operation::GET_ACCOUNT_TRANSFERS, &filter);
+        let found: Vec<Transfer> = past.query(operation::GET_ACCOUNT_TRANSFERS, &filter);
         assert!(found.is_empty(), "{filter:?}");
     }
     let sound = query_filter((0, 0), 10);
-    let all: Vec<Account> = past.ask(operation::QUERY_ACCOUNTS, &sound);
+    let all: Vec<Account> = past.query(operation::QUERY_ACCOUNTS, &sound);
     assert_eq!(all.len(), 10);
     for filter in [
         QueryFilter {
@@ -442,9 +443,9 @@ fn a_filter_that_breaks_a_rule_selects_nothing() {
             ..sound
         },
     ] {
-        let found: Vec<Account> = past.ask(operation::QUERY_ACCOUNTS, &filter);
+        let found: Vec<Account> = past.query(operation::QUERY_ACCOUNTS, &filter);
         assert!(found.is_empty(), "{filter:?}");
-        let found: Vec<Transfer> = past.ask(operation::QUERY_TRANSFERS, &filter);
+        let found: Vec<Transfer> = past.query(operation::QUERY_TRANSFERS, &filter);
         assert!(found.is_empty(), "{filter:?}");
     }
 }
@@ -453,7 +454,7 @@ fn a_filter_that_breaks_a_rule_selects_nothing() {
 fn debits_of_1(world: &World) -> Vec<(u128, u128)> {
     let filter = account_filter(1, 3, (0, 0), 10);
     let balances: Vec<AccountBalance> =
-        world.ask(operation::GET_ACCOUNT_BALANCES, filter.as_bytes());
+        world.query(operation::GET_ACCOUNT_BALANCES, filter.as_bytes());
     balances
         .iter()
         .map(|b| (b.debits_pending.get(), b.debits_posted.get()))

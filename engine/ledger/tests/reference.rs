@@ -171,21 +171,21 @@ impl Model {
             }
             let before = self.state.clone_if(last > first || events[last].linked());
             let mut broken: Option<(usize, u32)> = None;
-            for place in first..=last {
-                let at = base + place as u64;
-                let open = place + 1 == events.len() && events[place].linked();
+            for index in first..=last {
+                let at = base + index as u64;
+                let open = index + 1 == events.len() && events[index].linked();
                 let (status, time) = if open {
                     (E::number_of(Rule::ChainOpen), at)
                 } else if broken.is_some() {
                     (E::number_of(Rule::LinkedEventFailed), at)
-                } else if let Some(rule) = self.outer_rule(events, place, base) {
+                } else if let Some(rule) = self.outer_rule(events, index, base) {
                     (E::number_of(rule), at)
                 } else {
-                    events[place].attempt(&mut self.state, &self.limits, at)
+                    events[index].attempt(&mut self.state, &self.limits, at)
                 };
                 results.push(CreateResult::new(time, status));
                 if status != CREATED && broken.is_none() {
-                    broken = Some((place, status));
+                    broken = Some((index, status));
                 }
             }
             if let Some((culprit, status)) = broken {
@@ -203,8 +203,8 @@ impl Model {
         results
     }
 
-    fn outer_rule<E: Event>(&self, events: &[E], place: usize, base: u64) -> Option<Rule> {
-        let event = &events[place];
+    fn outer_rule<E: Event>(&self, events: &[E], index: usize, base: u64) -> Option<Rule> {
+        let event = &events[index];
         let end = base + events.len() as u64 - 1;
         let rules = [
             (
@@ -657,12 +657,12 @@ fn idempotency(t: &Transfer, state: &State, limits: &Limits) -> Judged<()> {
         // of its pending transfer.
         let p = state.transfers.get(&e.pending_id.get());
         let void = t.flags().has(TransferFlags::VOID_PENDING_TRANSFER);
-        let same = |asked: u128, is: u128| asked == is || (p.is_some() && asked == 0);
-        let data = |asked: u128, inherited: Option<u128>| {
-            if asked == 0 {
+        let same = |requested: u128, is: u128| requested == is || (p.is_some() && requested == 0);
+        let data = |requested: u128, inherited: Option<u128>| {
+            if requested == 0 {
                 inherited.unwrap_or(0)
             } else {
-                asked
+                requested
             }
         };
         let amount_same = match p {
@@ -896,11 +896,11 @@ fn second_phase_by_itself(t: &Transfer) -> Judged<()> {
 fn fitting(t: &Transfer, p: &Transfer) -> Judged<u128> {
     use CreateTransferStatus as S;
     let void = t.flags().has(TransferFlags::VOID_PENDING_TRANSFER);
-    let other = |asked: u128, is: u128| asked != 0 && asked != is;
+    let other = |requested: u128, is: u128| requested != 0 && requested != is;
     let amount = match t.amount.get() {
         0 if void => p.amount.get(),
         u128::MAX if !void => p.amount.get(),
-        asked => asked,
+        requested => requested,
     };
     first_broken([
         (

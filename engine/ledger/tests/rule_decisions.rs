@@ -28,7 +28,7 @@ use zerocopy::IntoBytes;
 
 use crate::aged::Aged;
 use crate::commands::command;
-use crate::differential::Dice;
+use crate::differential::SeededRandom;
 use crate::rules_model::{DAY, Model, SECOND, SUMMER_ENDS, Verdict};
 use crate::script::results;
 use crate::twin::Twin;
@@ -61,7 +61,7 @@ fn empty_policy(version: u64) -> Policy {
     policy
 }
 
-impl Dice {
+impl SeededRandom {
     fn numbers(&mut self, most: u64) -> Numbers {
         let range = |_| {
             let first = 1 + self.below(most) as u32;
@@ -114,20 +114,20 @@ impl Dice {
     }
 
     /// Draws the rule at this position in a file. Its total usually has the kind `first_kind` plus that position.
-    fn rule(&mut self, place: u64, first_kind: u64) -> Rule {
+    fn rule(&mut self, index: u64, first_kind: u64) -> Rule {
         let (mut rule, fields) = (Rule::default(), Field::ALL.map(|(_, field)| field));
-        (rule.name, rule.when) = (format!("rule {place}"), self.conditions());
+        (rule.name, rule.when) = (format!("rule {index}"), self.conditions());
         (rule.unless, rule.answer) = (
             self.once_in(3).then(|| self.conditions()),
             self.one_of(&Answer::ALL).1,
         );
         match self.below(8) {
-            _ if place < 4 => {
+            _ if index < 4 => {
                 // Most versions keep the way of summing, and with it the sums.
                 let kind = if self.once_in(4) {
                     self.below(first_kind + 4)
                 } else {
-                    first_kind + place
+                    first_kind + index
                 };
                 rule.total = Some(self.total(kind));
             }
@@ -146,7 +146,7 @@ impl Dice {
             policy.from = (now / SECOND + self.one_of(&[0, 0, 1, 5_000, 100_000])) * SECOND;
             let count = self.one_of(&[0, 3, 6, 6, 12, 64]);
             policy.rules = (0..count)
-                .map(|place| self.rule(place, first_kind))
+                .map(|index| self.rule(index, first_kind))
                 .collect();
             let rights = |client: &&str| {
                 Right::ALL
@@ -202,8 +202,8 @@ impl Dice {
 /// A refusal that the ledger must be able to explain: the id, the client, the version and the verdict.
 type Refused = (u128, &'static str, u64, Verdict);
 
-struct Run {
-    dice: Dice,
+struct RulesRun {
+    random: SeededRandom,
     twin: Twin,
     /// A replica with a horizon, which gets the same commands.
     aged: Option<Aged>,
@@ -216,7 +216,7 @@ struct Run {
     refused: Vec<Refused>,
 }
 
-impl Run {
+impl RulesRun {
     fn new(seed: u64, has_horizon: bool) -> Self {
         let limits = Limits {
             chapter_rows: if has_horizon { 16 } else { 1_024 },
@@ -226,7 +226,7 @@ impl Run {
             ..Limits::default()
         };
         let mut run = Self {
-            dice: Dice(ChaCha8Rng::seed_from_u64(seed)),
+            random: SeededRandom(ChaCha8Rng::seed_from_u64(seed)),
             twin: Twin::new(limits, seed),
             aged: has_horizon.then(|| Aged::new(limits, seed, 1 << 20, Some(0))),
             model: Model::default(),
@@ -243,9 +243,9 @@ impl Run {
             let mut account = Account::new(
                 (100 * ledger + at).into(),
                 ledger as u32,
-                1 + run.dice.below(5) as u16,
+                1 + run.random.below(5) as u16,
             );
-            account.user_data_128 = u128::from(run.dice.below(5)).into();
+            account.user_data_128 = u128::from(run.random.below(5)).into();
             run.model.accounts.insert(account.id.get(), account);
         }
         let accounts = Vec::from_iter(run.model.accounts.values().copied());
@@ -275,13 +275,13 @@ impl Run {
     /// Sends one random command, and returns the number of its events.
     fn step(&mut self) -> u64 {
         // The fraction of a second grows, so no expiry and no end of a period lies within a command.
-        self.now += self.dice.one_of(&[0, 1, 500, 4_000]) * SECOND + 100_000;
+        self.now += self.random.one_of(&[0, 1, 500, 4_000]) * SECOND + 100_000;
         self.model.advance(self.now);
-        let client = self.dice.one_of(&CLIENTS);
-        match self.dice.below(40) {
+        let client = self.random.one_of(&CLIENTS);
+        match self.random.below(40) {
             0 => {
                 self.versions += 1;
-                let policy = self.dice.policy(self.versions, self.now, self.first_kind);
+                let policy = self.random.policy(self.versions, self.now, self.first_kind);
                 self.model.put(&policy);
                 assert_eq!(
                     self.send("operator/x", PUT_RULES, &signed(&policy, &keys()[1..])),
@@ -296,15 +296,18 @@ impl Run {
     }
 
     fn amend(&mut self, client: &'static str) -> u64 {
-        let subject = self.dice.one_of(&[
+        let subject = self.random.one_of(&[
             Subject::Mark,
             Subject::Unmark,
             Subject::Unmark,
             Subject::Count,
         ]);
-        let (ledger, value) = (1 + self.dice.below(LEDGERS), self.dice.below(500).into());
-        let account = u128::from(100 * ledger + self.dice.below(ACCOUNTS));
-        let name = self.dice.one_of(if subject == Subject::Count {
+        let (ledger, value) = (
+            1 + self.random.below(LEDGERS),
+            self.random.below(500).into(),
+        );
+        let account = u128::from(100 * ledger + self.random.below(ACCOUNTS));
+        let name = self.random.one_of(if subject == Subject::Count {
             &["rule 0", "rule 3", "rule 5"]
         } else {
             &MARKS
@@ -323,9 +326,9 @@ impl Run {
 
     fn amend_owner(&mut self, client: &'static str) -> u64 {
         let (is_set, owner, name) = (
-            self.dice.once_in(4),
-            self.dice.below(5).into(),
-            self.dice.one_of(&MARKS),
+            self.random.once_in(4),
+            self.random.below(5).into(),
+            self.random.one_of(&MARKS),
         );
         let subject = if is_set {
             Subject::MarkOwner
@@ -346,11 +349,11 @@ impl Run {
 
     fn pay(&mut self, client: &'static str) -> u64 {
         let (mut events, mut verdicts, mut open) = (Vec::new(), Vec::new(), self.model.pendings());
-        for _ in 0..=self.dice.below(if self.aged.is_some() { 6 } else { 40 }) {
+        for _ in 0..=self.random.below(if self.aged.is_some() { 6 } else { 40 }) {
             let first = events.len();
-            for last in (0..self.dice.one_of(&[1, 1, 1, 1, 1, 2, 3])).rev() {
+            for last in (0..self.random.one_of(&[1, 1, 1, 1, 1, 2, 3])).rev() {
                 self.last_id += 1;
-                let mut event = self.dice.transfer(self.last_id, &mut open);
+                let mut event = self.random.transfer(self.last_id, &mut open);
                 event.flags |= u16::from(last > 0) * TransferFlags::LINKED.0;
                 events.push(event);
             }
@@ -414,7 +417,7 @@ fn the_ledger_and_the_model_agree() {
     let (mut events, mut refusals, mut by_totals, mut restored) = (0, 0, 0, 0);
     for seed in 0.. {
         println!("seed {seed}");
-        let mut run = Run::new(seed, false);
+        let mut run = RulesRun::new(seed, false);
         // Each run is upgraded on its way, and most then use what level 6 adds.
         let at_level_5 = [0, 50, 500][seed as usize % 3];
         events += (0..at_level_5).map(|_| run.step()).sum::<u64>();
@@ -442,7 +445,7 @@ fn the_ledger_and_the_model_agree() {
 
 #[test]
 fn a_thousand_refusals_are_explained_after_a_restart_and_from_the_store() {
-    let mut run = Run::new(1, true);
+    let mut run = RulesRun::new(1, true);
     while run.refused.len() < 1_000 {
         run.step();
     }
@@ -456,7 +459,7 @@ fn a_thousand_refusals_are_explained_after_a_restart_and_from_the_store() {
         check_explanation(&reply, *refused);
     }
     assert!(
-        aged.ask(GET_RULES, &1_u64.to_le_bytes())
+        aged.compare_query(GET_RULES, &1_u64.to_le_bytes())
             .expect("the store is there")
             > 200
     );
@@ -466,7 +469,7 @@ fn a_thousand_refusals_are_explained_after_a_restart_and_from_the_store() {
 #[test]
 fn only_the_next_version_with_two_signatures_of_the_last_approvers_is_accepted() {
     use PutRulesStatus as P;
-    let (mut run, keys) = (Run::new(0, false), keys());
+    let (mut run, keys) = (RulesRun::new(0, false), keys());
     let mut put = |encoded: &[u8]| {
         P::from_number(run.send("local", PUT_RULES, encoded)[0]).expect("a status")
     };
@@ -517,9 +520,10 @@ fn only_the_next_version_with_two_signatures_of_the_last_approvers_is_accepted()
 #[test]
 fn at_level_6_a_new_approver_signs_and_a_weak_key_does_not() {
     use PutRulesStatus as P;
-    let (mut run, [a, b, _]) = (Run::new(0, false), keys());
-    let put =
-        |run: &mut Run, encoded: &[u8]| P::from_number(run.send("local", PUT_RULES, encoded)[0]);
+    let (mut run, [a, b, _]) = (RulesRun::new(0, false), keys());
+    let put = |run: &mut RulesRun, encoded: &[u8]| {
+        P::from_number(run.send("local", PUT_RULES, encoded)[0])
+    };
     let mut first = empty_policy(1);
     first.approvers[2].key = [0; 32];
     assert_eq!(
@@ -527,8 +531,8 @@ fn at_level_6_a_new_approver_signs_and_a_weak_key_does_not() {
         Some(P::Created)
     );
     let mut counting = empty_policy(2);
-    counting.rules.push(run.dice.rule(0, 0));
-    counting.rules[0].total = Some(run.dice.total(4));
+    counting.rules.push(run.random.rule(0, 0));
+    counting.rules[0].total = Some(run.random.total(4));
     assert_eq!(
         put(&mut run, &signed(&counting, &keys())),
         Some(P::Malformed),
@@ -560,7 +564,7 @@ fn at_level_6_a_new_approver_signs_and_a_weak_key_does_not() {
 
 #[test]
 fn a_client_uses_up_no_id_of_a_ledger_in_which_it_may_not_pay() {
-    let (mut run, mut policy) = (Run::new(0, false), empty_policy(1));
+    let (mut run, mut policy) = (RulesRun::new(0, false), empty_policy(1));
     run.raise_to_level_6(0);
     let rights = |client, ledger| {
         Rights::new(client).with(Right::Pay, Numbers::from_iter([ledger..=ledger]))
@@ -599,7 +603,8 @@ fn a_client_uses_up_no_id_of_a_ledger_in_which_it_may_not_pay() {
 
 #[test]
 fn an_import_that_a_rule_has_stopped_goes_on_without_a_gap() {
-    let (mut run, mut policy, mut rule) = (Run::new(0, false), empty_policy(1), Rule::default());
+    let (mut run, mut policy, mut rule) =
+        (RulesRun::new(0, false), empty_policy(1), Rule::default());
     run.raise_to_level_6(0);
     (rule.name, rule.refuses, rule.when.amount_above) = ("large".to_owned(), true, Some(5));
     policy.rules.push(rule);
@@ -637,20 +642,21 @@ fn an_import_that_a_rule_has_stopped_goes_on_without_a_gap() {
 
 #[test]
 fn a_chain_records_the_releases_of_its_reservation_whatever_is_marked_since() {
-    let (mut run, mut policy, mut rule) = (Run::new(0, false), empty_policy(1), Rule::default());
+    let (mut run, mut policy, mut rule) =
+        (RulesRun::new(0, false), empty_policy(1), Rule::default());
     run.raise_to_level_6(0);
     (rule.name, rule.released_by) = ("held".to_owned(), vec!["local".to_owned()]);
     rule.when.debit_marks.push("watched".to_owned());
     policy.rules.push(rule);
     run.send("local", PUT_RULES, &signed(&policy, &keys()));
-    let amend = |run: &mut Run, subject, id, account| {
+    let amend = |run: &mut RulesRun, subject, id, account| {
         let amendment = Amendment::new(subject, id, (account, 1), "watched", 0).expect("valid");
         assert_eq!(
             run.send("local", AMEND_ACCOUNTS, amendment.as_bytes()),
             [CREATED]
         );
     };
-    let apply = |run: &mut Run, operation, body: &[u8]| {
+    let apply = |run: &mut RulesRun, operation, body: &[u8]| {
         let payload = &Caller::LOCAL.name(operation, body);
         run.twin.apply(command(1, run.now, NAMED, payload));
     };
@@ -699,7 +705,7 @@ fn a_chain_records_the_releases_of_its_reservation_whatever_is_marked_since() {
 }
 
 /// Returns the ids of the transfers whose release is in the trail.
-fn released(run: &Run) -> Vec<u128> {
+fn released(run: &RulesRun) -> Vec<u128> {
     let (mut reply, filter) = (Vec::new(), TrailFilter::from_position(0));
     (run.twin.ledger).query(GET_TRAIL, filter.as_bytes(), &mut reply);
     let mut rest = &reply[..];

@@ -331,7 +331,7 @@ impl Model {
     /// Executes one chain, and returns the verdict on each of its transfers.
     pub(crate) fn chain(&mut self, client: &str, chain: &[Transfer]) -> Vec<Verdict> {
         let (before, mut verdicts) = ((chain.len() > 1).then(|| self.money.clone()), Vec::new());
-        for (place, event) in chain.iter().enumerate() {
+        for (index, event) in chain.iter().enumerate() {
             let verdict = if event.pending_id == 0 {
                 self.make(client, event)
             } else {
@@ -340,7 +340,7 @@ impl Model {
             if verdict.status != S::Created.number() {
                 self.money = before.unwrap_or_else(|| std::mem::take(&mut self.money));
                 verdicts = vec![Verdict::of(S::LinkedEventFailed); chain.len()];
-                verdicts[place] = verdict;
+                verdicts[index] = verdict;
                 break;
             }
             verdicts.push(verdict);

@@ -132,11 +132,11 @@ impl World {
         let before = self.model.changes().len();
         let expected = self.model.apply(self.time, operation, body);
         assert_eq!(results(&reply).len(), expected.len());
-        for (place, (is, model)) in results(&reply).iter().zip(&expected).enumerate() {
+        for (index, (is, model)) in results(&reply).iter().zip(&expected).enumerate() {
             assert_eq!(
                 is,
                 model,
-                "event {place} of operation {operation}: {}",
+                "event {index} of operation {operation}: {}",
                 describe(operation, is, model)
             );
         }
@@ -144,15 +144,15 @@ impl World {
             assert_eq!(self.account(account.id.get()), Some(account));
         }
         self.check_conservation();
-        let told = self.changes(before as u64, 0, u32::MAX);
+        let reported = self.changes(before as u64, 0, u32::MAX);
         let happened = &self.model.changes()[before..];
         assert_eq!(
-            told.len(),
+            reported.len(),
             happened.len(),
             "changes of command {}",
             self.index
         );
-        for ((is, model), number) in told.iter().zip(happened).zip(before as u64..) {
+        for ((is, model), number) in reported.iter().zip(happened).zip(before as u64..) {
             assert_eq!((is.number.get(), &is.event), (number, model));
         }
         reply
@@ -160,7 +160,7 @@ impl World {
 
     /// Queries both ledgers, whose replies must be the same, and returns the records of the reply.
     #[track_caller]
-    pub(crate) fn ask<T: FromBytes>(&self, operation: u8, body: &[u8]) -> Vec<T> {
+    pub(crate) fn query<T: FromBytes>(&self, operation: u8, body: &[u8]) -> Vec<T> {
         let reply = reply_to(&self.ledger, operation, body);
         let other = reply_to(&self.twin.ledger, operation, body);
         assert!(reply == other, "operation {operation} of the twin");
@@ -175,7 +175,7 @@ impl World {
             limit: limit.into(),
             reserved: [0; 44],
         };
-        self.ask(operation::GET_CHANGES, filter.as_bytes())
+        self.query(operation::GET_CHANGES, filter.as_bytes())
     }
 
     #[track_caller]
@@ -187,11 +187,11 @@ impl World {
     }
 
     pub(crate) fn account(&self, id: u128) -> Option<Account> {
-        self.ask(operation::LOOKUP_ACCOUNTS, id.as_bytes()).pop()
+        self.query(operation::LOOKUP_ACCOUNTS, id.as_bytes()).pop()
     }
 
     pub(crate) fn transfer(&self, id: u128) -> Option<Transfer> {
-        self.ask(operation::LOOKUP_TRANSFERS, id.as_bytes()).pop()
+        self.query(operation::LOOKUP_TRANSFERS, id.as_bytes()).pop()
     }
 
     #[track_caller]

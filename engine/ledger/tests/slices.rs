@@ -26,7 +26,7 @@ const TRANSACTIONS: u64 = 60;
 /// A ledger whose tables keep changing in every way.
 struct Bank {
     ledger: Ledger,
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     index: u64,
     accounts: u64,
     ids: u64,
@@ -61,7 +61,7 @@ impl Bank {
         };
         let mut bank = Self {
             ledger: Ledger::new(limits).expect("sound limits"),
-            dice: ChaCha8Rng::seed_from_u64(seed),
+            random: ChaCha8Rng::seed_from_u64(seed),
             index: 0,
             accounts: 0,
             ids: 0,
@@ -73,7 +73,7 @@ impl Bank {
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        self.dice.next_u64() % bound
+        self.random.next_u64() % bound
     }
 
     fn apply(&mut self, operation: u8, payload: &[u8]) {
@@ -211,9 +211,9 @@ impl Bank {
                 u128::from(id).as_bytes().to_vec()
             }),
             op::GET_BALANCES_AT => many(8, |bank| {
-                let mut moment = Moment::new_zeroed();
-                moment.account_id = bank.account().into();
-                moment.as_bytes().to_vec()
+                let mut instant = Moment::new_zeroed();
+                instant.account_id = bank.account().into();
+                instant.as_bytes().to_vec()
             }),
             op::GET_TRANSACTION_STATES => many(60, |bank| bank.resolve().as_bytes().to_vec()),
             op::LOOKUP_PAYMENTS => many(60, |bank| bank.resolve().number.as_bytes().to_vec()),

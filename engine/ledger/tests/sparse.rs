@@ -26,10 +26,10 @@ fn lived(ids: fn(u128) -> u128, chapter_rows: usize, transfers: u128) -> Pair {
     let all: Vec<u8> = all.flat_map(u128::to_le_bytes).collect();
     let batches = all.chunks(16 * 4_096);
     let found: usize = batches
-        .map(|ids| pair.ask(operation::LOOKUP_TRANSFERS, ids) / 128)
+        .map(|ids| pair.compare_query(operation::LOOKUP_TRANSFERS, ids) / 128)
         .sum();
     assert!(found as u128 > transfers * 3 / 4, "{found}");
-    assert!(pair.ask_at_random(&mut past, 100) > 30_000);
+    assert!(pair.compare_random_queries(&mut past, 100) > 30_000);
     assert!(pair.twin.restored > 0);
     assert_eq!(pair.twin.ledger.level(), SPARSE_LEVEL);
     pair

@@ -41,7 +41,7 @@ fn check_statuses(heading: &str, expected: Vec<(u32, &str)>) {
         .expect("the section");
     let (_, block) = section.split_once("```text\n").expect("its list");
     let lines = block.lines().take_while(|line| *line != "```");
-    let told: Vec<(u32, &str)> = lines
+    let reported: Vec<(u32, &str)> = lines
         .filter_map(|line| line.trim().split_once("  "))
         .map(|(value, name)| {
             (
@@ -55,7 +55,7 @@ fn check_statuses(heading: &str, expected: Vec<(u32, &str)>) {
         })
         .collect();
     assert_eq!(
-        told, expected,
+        reported, expected,
         "{heading}: numbers and names, in order of precedence"
     );
 }
@@ -99,7 +99,7 @@ fn every_flag_stands_in_its_table() {
 #[test]
 fn every_operation_stands_in_its_table() {
     let rows = table("Operations");
-    let mut told: Vec<(u32, &str)> = rows.iter().map(|row| (number(row[0]), row[1])).collect();
+    let mut reported: Vec<(u32, &str)> = rows.iter().map(|row| (number(row[0]), row[1])).collect();
     let names: Vec<String> = OPERATIONS
         .iter()
         .map(|row| row.name.to_lowercase())
@@ -107,8 +107,8 @@ fn every_operation_stands_in_its_table() {
     let numbers = OPERATIONS.iter().map(|row| u32::from(row.number));
     let mut known: Vec<(u32, &str)> = numbers.zip(names.iter().map(String::as_str)).collect();
     known.sort_unstable();
-    told.sort_unstable();
-    assert_eq!(told, known);
+    reported.sort_unstable();
+    assert_eq!(reported, known);
 }
 
 /// Checks that an operation is admitted to the log exactly if the table of operations marks it as a

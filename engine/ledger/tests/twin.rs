@@ -60,7 +60,7 @@ struct Taking {
 pub(crate) struct Twin {
     pub(crate) ledger: Ledger,
     limits: Limits,
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     chapters: Vec<Arc<Vec<u8>>>,
     /// The chapter that is being written.
     chapter: Vec<u8>,
@@ -73,15 +73,15 @@ impl Twin {
         let ledger = Ledger::with_seed(limits, u128::from(seed));
         let mut ledger = ledger.expect("limits of a test are sound");
         ledger.draw_accounts_from(Arc::new(|bytes| memmap2::MmapMut::map_anon(bytes).ok()));
-        let asked = AtomicUsize::new(0);
+        let requests = AtomicUsize::new(0);
         ledger.draw_transfers_from(Arc::new(move |bytes| {
-            let has_one = asked.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
+            let has_one = requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
             has_one.then(|| memmap2::MmapMut::map_anon(bytes).ok())?
         }));
         Self {
             ledger,
             limits,
-            dice: ChaCha8Rng::seed_from_u64(seed),
+            random: ChaCha8Rng::seed_from_u64(seed),
             chapters: Vec::new(),
             chapter: Vec::new(),
             snapshot: None,
@@ -104,7 +104,7 @@ impl Twin {
     }
 
     fn below(&mut self, bound: u64) -> usize {
-        (self.dice.next_u64() % bound) as usize
+        (self.random.next_u64() % bound) as usize
     }
 
     /// Raises the ledger to level 5, as the next entry would.
@@ -176,7 +176,7 @@ impl Twin {
     /// Replaces the ledger with one that is restored from the snapshot, after checking that both
     /// have the same state.
     fn restore(&mut self, snapshot: &Taking) {
-        let seed = u128::from(self.dice.next_u64());
+        let seed = u128::from(self.random.next_u64());
         let mut other = Ledger::with_seed(self.limits, seed).expect("limits of a test are sound");
         other.begin_restore();
         let mut rest = &snapshot.bytes[..];

@@ -224,7 +224,11 @@ impl Membership {
 
     fn apply(&mut self, change: Change) -> Result<(), ChangeError> {
         match change {
-            Change::Add { node, kind, place } => {
+            Change::Add {
+                node,
+                kind,
+                place: location,
+            } => {
                 match self
                     .members
                     .binary_search_by_key(&node, |member| member.node)
@@ -232,7 +236,7 @@ impl Membership {
                     Ok(at) => {
                         let member = &mut self.members[at];
                         member.incoming = Some(kind);
-                        member.place = place;
+                        member.place = location;
                     }
                     Err(at) => {
                         if self.retired.contains(&node) {
@@ -240,7 +244,7 @@ impl Membership {
                         }
                         let member = Member {
                             node,
-                            place,
+                            place: location,
                             incoming: Some(kind),
                             outgoing: None,
                         };

@@ -24,7 +24,7 @@ pub(crate) struct View<'a> {
 /// The range of entries in the latest `Append` of this drain, kept for other followers that need
 /// the same range.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Cut {
+pub(crate) struct AppendRange {
     /// The first index of the range, or 0 if no range has been chosen yet.
     pub(crate) first: Index,
     pub(crate) last: Index,
@@ -33,7 +33,7 @@ pub(crate) struct Cut {
     pub(crate) runs: Runs,
 }
 
-impl Cut {
+impl AppendRange {
     /// Chooses as many entries from `first` on as one `Append` may carry.
     pub(crate) fn fill(&mut self, view: &View<'_>, first: Index) {
         let prev = first.prev();

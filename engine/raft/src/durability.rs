@@ -68,11 +68,11 @@ pub fn zoned_index(committed: Index, held: &[Held], zones: usize) -> Index {
         })
         .collect();
     best.sort_unstable_by(|a, b| b.cmp(a));
-    let asked = zones.min(best.len());
-    if asked == 0 {
+    let required = zones.min(best.len());
+    if required == 0 {
         committed
     } else {
-        best[asked - 1].min(committed)
+        best[required - 1].min(committed)
     }
 }
 
@@ -98,27 +98,33 @@ impl Class {
             let mut indexes: Vec<Index> = voters().map(|member| held(member.node)).collect();
             let need = usize::from(self.count).clamp(1, indexes.len());
             durable = durable.min(crate::quorum::committed(&mut indexes, need));
-            for (asked, by_site) in [(self.sites, true), (self.regions, false)] {
-                let zone = |place: Place| if by_site { place.site } else { place.region };
-                if asked > 1 {
+            for (required, by_site) in [(self.sites, true), (self.regions, false)] {
+                let zone = |location: Place| {
+                    if by_site {
+                        location.site
+                    } else {
+                        location.region
+                    }
+                };
+                if required > 1 {
                     let held: Vec<Held> = voters()
                         .map(|member| Held {
                             index: held(member.node),
                             zone: zone(member.place),
                         })
                         .collect();
-                    durable = zoned_index(durable, &held, usize::from(asked));
+                    durable = zoned_index(durable, &held, usize::from(required));
                 }
             }
         }
         if self.witnesses > 0 {
-            let home = membership
+            let leader_region = membership
                 .member(leader)
                 .map_or(0, |member| member.place.region);
             let mut outside: Vec<Index> = membership
                 .members()
                 .iter()
-                .filter(|member| !member.may_lead() && member.place.region != home)
+                .filter(|member| !member.may_lead() && member.place.region != leader_region)
                 .map(|member| held(member.node))
                 .collect();
             outside.sort_unstable_by(|a, b| b.cmp(a));
@@ -171,17 +177,17 @@ mod tests {
     use super::*;
     use crate::membership::Kind;
 
-    fn place(site: u16, region: u16) -> Place {
+    fn location(site: u16, region: u16) -> Place {
         Place { site, region }
     }
 
     fn membership() -> Membership {
         Membership::new(
             [
-                (NodeId(1), Kind::Voter, place(1, 1)),
-                (NodeId(2), Kind::Voter, place(1, 1)),
-                (NodeId(3), Kind::Voter, place(2, 1)),
-                (NodeId(4), Kind::Learner, place(9, 2)),
+                (NodeId(1), Kind::Voter, location(1, 1)),
+                (NodeId(2), Kind::Voter, location(1, 1)),
+                (NodeId(3), Kind::Voter, location(2, 1)),
+                (NodeId(4), Kind::Learner, location(9, 2)),
             ],
             None,
         )

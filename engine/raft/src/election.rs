@@ -117,18 +117,20 @@ impl Raft {
         }
         if self.leader.is_some() {
             let timeout = self.config.election_timeout;
-            let (heard, grace) = self.leader_heard(liveness);
-            let age = self.now.since(heard);
+            let (last_contact, grace) = self.last_leader_contact(liveness);
+            let age = self.now.since(last_contact);
             if age < timeout + grace && !self.follower_state.unconfirmed {
                 self.alarms = Alarms::REST;
                 if age >= timeout / 2 {
-                    self.alarms.check_at = Alarm::at(heard.plus(timeout + grace));
+                    self.alarms.check_at = Alarm::at(last_contact.plus(timeout + grace));
                 }
                 return;
             }
             if !self.alarms.campaign_at.is_set() {
                 let delay = grace.saturating_sub(timeout / 5);
-                self.alarms = self.election.wait_for_silence(heard.plus(delay), timeout);
+                self.alarms = self
+                    .election
+                    .wait_for_silence(last_contact.plus(delay), timeout);
             }
         }
         if !self.alarms.campaign_at.is_set() {
@@ -142,8 +144,8 @@ impl Raft {
     /// Returns when the leader was last heard from, and how much longer than the timeout it may stay
     /// silent. The heartbeats and the grace period of the leader's node count only if the connection
     /// has not broken since its last message in this group.
-    fn leader_heard(&self, liveness: &Liveness) -> (Time, u64) {
-        let spoke = self.follower_state.heard;
+    fn last_leader_contact(&self, liveness: &Liveness) -> (Time, u64) {
+        let spoke = self.follower_state.last_message_at;
         let leader = self.leader.filter(|_| !self.follower_state.unconfirmed);
         let of_node = |node| {
             Some((
@@ -156,7 +158,7 @@ impl Raft {
 
     /// Returns whether this replica must ignore candidates (leader stickiness): it leads, its
     /// leader is alive, or a lease from before its restart may still run.
-    fn stands_by_leader(&self, liveness: &Liveness) -> bool {
+    fn ignores_candidates(&self, liveness: &Liveness) -> bool {
         if self.now < self.silent_until {
             return true;
         }
@@ -166,8 +168,8 @@ impl Raft {
         match self.role {
             Role::Leader => true,
             Role::Follower if self.leader.is_some() => {
-                let (heard, grace) = self.leader_heard(liveness);
-                self.now.since(heard) < self.config.election_timeout + grace
+                let (last_contact, grace) = self.last_leader_contact(liveness);
+                self.now.since(last_contact) < self.config.election_timeout + grace
             }
             _ => false,
         }
@@ -192,7 +194,7 @@ impl Raft {
         let body = Body::PreVote {
             last: self.log.last_id(),
         };
-        self.ask_voters(&body);
+        self.request_votes(&body);
     }
 
     fn become_candidate(&mut self) {
@@ -208,20 +210,20 @@ impl Raft {
             last: self.log.last_id(),
             transfer,
         };
-        self.ask_voters(&body);
+        self.request_votes(&body);
     }
 
-    fn ask_voters(&mut self, body: &Body) {
+    fn request_votes(&mut self, body: &Body) {
         for at in 0..self.membership().members().len() {
             let member = &self.membership().members()[at];
             let (node, votes) = (member.node, member.votes());
             if votes && node != self.config.id {
-                self.ask(node, body.clone());
+                self.request_vote(node, body.clone());
             }
         }
     }
 
-    fn ask(&mut self, node: NodeId, body: Body) {
+    fn request_vote(&mut self, node: NodeId, body: Body) {
         if matches!(body, Body::PreVote { .. }) {
             let message = crate::message::Message {
                 term: self.term,
@@ -235,16 +237,16 @@ impl Raft {
 
     /// Sends the vote or pre-vote request to `node` again, if a campaign is running and `node` has
     /// not answered.
-    pub(crate) fn ask_again(&mut self, node: NodeId) {
+    pub(crate) fn repeat_vote_request(&mut self, node: NodeId) {
         if !self.membership().is_voter(node) || self.election.answer(node).is_some() {
             return;
         }
         let last = self.log.last_id();
         match self.role {
-            Role::PreCandidate => self.ask(node, Body::PreVote { last }),
+            Role::PreCandidate => self.request_vote(node, Body::PreVote { last }),
             Role::Candidate => {
                 let transfer = self.election.transfer;
-                self.ask(node, Body::Vote { last, transfer });
+                self.request_vote(node, Body::Vote { last, transfer });
             }
             Role::Follower | Role::Leader => {}
         }
@@ -268,7 +270,7 @@ impl Raft {
         let granted = term >= self.term
             && self.log_is_not_ahead_of(last)
             && self.may_vote()
-            && !self.stands_by_leader(liveness);
+            && !self.ignores_candidates(liveness);
         if !granted
             && let Some(leader_state) = self.leader_state.as_deref_mut()
             && let Some(progress) = leader_state.peer(from)
@@ -302,13 +304,13 @@ impl Raft {
         &mut self,
         from: NodeId,
         term: Term,
-        asked: Term,
+        requested_term: Term,
         granted: bool,
     ) {
         if term > self.term && !granted {
             return self.follow(term, None);
         }
-        if self.role != Role::PreCandidate || asked != self.term {
+        if self.role != Role::PreCandidate || requested_term != self.term {
             return;
         }
         self.election.record(from, granted);
@@ -348,7 +350,7 @@ impl Raft {
     ) {
         if term > self.term {
             self.notice_campaign(from, term);
-            if !transfer && self.stands_by_leader(liveness) {
+            if !transfer && self.ignores_candidates(liveness) {
                 return;
             }
             self.follow(term, None);

@@ -69,11 +69,11 @@ impl ElectionState {
         Alarms::campaign(now.plus(self.backed_off(delay, timeout)))
     }
 
-    /// Returns the election timer for a leader last heard at `heard`: one election timeout later,
+    /// Returns the election timer for a leader last heard at `last_contact`: one election timeout later,
     /// plus the delay of the rank.
-    pub(crate) fn wait_for_silence(&mut self, heard: Time, timeout: u64) -> Alarms {
+    pub(crate) fn wait_for_silence(&mut self, last_contact: Time, timeout: u64) -> Alarms {
         let delay = timeout + self.ranked(timeout);
-        Alarms::campaign(heard.plus(self.backed_off(delay, timeout)))
+        Alarms::campaign(last_contact.plus(self.backed_off(delay, timeout)))
     }
 
     /// Returns a short election timer for a closed connection to the leader. It leaves just enough

@@ -75,7 +75,7 @@ impl Raft {
         }
         let timeout = self.config.election_timeout;
         self.follower_state.unconfirmed = true;
-        self.follower_state.heard = Time(self.now.0.saturating_sub(timeout));
+        self.follower_state.last_message_at = Time(self.now.0.saturating_sub(timeout));
         if self.may_lead() {
             self.alarms = self.election.wait_for_reconnect(self.now, timeout);
         }
@@ -245,7 +245,7 @@ impl Raft {
         self.storage.installed(last.index);
         self.commit = last.index;
         // The snapshot already contains the effect of these entries, so they must not be applied.
-        self.told_commit = self.told_commit.max(last.index);
+        self.reported_commit = self.reported_commit.max(last.index);
         self.applied = self.applied.max(last.index);
         self.follower_state.verified = self.follower_state.verified.max(last.index);
         self.follower_state.owes = self.leader.is_some();

@@ -18,7 +18,7 @@ pub(crate) struct FollowerState {
     pub(crate) round: u64,
     /// The time of the leader's last message in this group, not counting the heartbeats of its
     /// node.
-    pub(crate) heard: Time,
+    pub(crate) last_message_at: Time,
     /// True if the follower must reply even if it has no new entries to acknowledge.
     pub(crate) owes: bool,
     /// True if the connection to the leader has closed and the leader has sent nothing in this
@@ -34,14 +34,14 @@ impl FollowerState {
         *self = Self {
             verified: commit,
             acknowledged: commit,
-            heard: now,
+            last_message_at: now,
             ..Self::default()
         };
     }
 
     /// Records that the leader has sent a message.
     pub(crate) fn hear(&mut self, now: Time) {
-        self.heard = now;
+        self.last_message_at = now;
         self.unconfirmed = false;
     }
 

@@ -42,10 +42,10 @@ pub(crate) struct Freshness {
 
 impl Freshness {
     /// Records a closed timestamp. One that promises less than an earlier one changes nothing.
-    fn told(&mut self, closed: Closed, applied: Index) {
+    fn record(&mut self, closed: Closed, applied: Index) {
         self.reached = self.reflects(applied);
-        for place in [&mut self.awaited, &mut self.newest] {
-            *place = place.filter(|waiting| waiting.index > applied);
+        for slot in [&mut self.awaited, &mut self.newest] {
+            *slot = slot.filter(|waiting| waiting.index > applied);
         }
         if closed.index <= applied {
             self.reached = self.reached.max(Some(closed.at));
@@ -56,11 +56,11 @@ impl Freshness {
         }
         let latest = self.newest.or(self.awaited).map(|latest| latest.at);
         if latest < Some(closed.at) {
-            let place = match self.awaited {
+            let slot = match self.awaited {
                 None => &mut self.awaited,
                 Some(_) => &mut self.newest,
             };
-            *place = Some(closed);
+            *slot = Some(closed);
         }
     }
 
@@ -153,7 +153,7 @@ impl Raft {
         if let Some(at) = liveness.own_clock_at(from, closed.at, drift, per) {
             let index = closed.index;
             let freshness = self.freshness.get_or_insert_default();
-            freshness.told(Closed { at, index }, self.applied);
+            freshness.record(Closed { at, index }, self.applied);
         }
     }
 
@@ -169,8 +169,9 @@ impl Raft {
     pub fn reflects(&self, now: Time) -> Option<Time> {
         let own = self.closed(now);
         let own = own.filter(|closed| closed.index <= self.applied);
-        let told = self.freshness.as_ref();
-        told.and_then(|freshness| freshness.reflects(self.applied))
+        let received = self.freshness.as_ref();
+        received
+            .and_then(|freshness| freshness.reflects(self.applied))
             .max(own.map(|closed| closed.at))
     }
 }
@@ -189,10 +190,10 @@ mod tests {
     #[test]
     fn a_statement_counts_when_its_index_is_applied() {
         let mut freshness = Freshness::default();
-        freshness.told(closed(10, 5), Index(4));
+        freshness.record(closed(10, 5), Index(4));
         assert_eq!(freshness.reflects(Index(4)), None);
         assert_eq!(freshness.reflects(Index(5)), Some(Time(10)));
-        freshness.told(closed(7, 5), Index(5));
+        freshness.record(closed(7, 5), Index(5));
         assert_eq!(freshness.reflects(Index(5)), Some(Time(10)), "an old one");
     }
 
@@ -202,7 +203,7 @@ mod tests {
         // behind its index.
         let mut freshness = Freshness::default();
         for step in 4..100 {
-            freshness.told(closed(step, step), Index(step - 3));
+            freshness.record(closed(step, step), Index(step - 3));
             let reflects = freshness.reflects(Index(step - 3));
             if step > 10 {
                 let age = reflects.map(|at| step - at.0);
@@ -216,15 +217,15 @@ mod tests {
     #[test]
     fn no_more_is_claimed_than_was_told() {
         let mut freshness = Freshness::default();
-        let mut told: Vec<Closed> = Vec::new();
+        let mut received: Vec<Closed> = Vec::new();
         let (mut applied, mut number, mut before) = (0, 1_u64, None);
         for step in 0..5_000_u64 {
             number = number.wrapping_mul(6_364_136_223_846_793_005) + 1;
             let statement = closed(step + (number >> 33) % 5, applied + (number >> 40) % 4);
-            told.push(statement);
-            freshness.told(statement, Index(applied));
+            received.push(statement);
+            freshness.record(statement, Index(applied));
             applied += (number >> 50) % 3;
-            let truth = told.iter().filter(|closed| closed.index.0 <= applied);
+            let truth = received.iter().filter(|closed| closed.index.0 <= applied);
             let truth = truth.map(|closed| closed.at).max();
             let claimed = freshness.reflects(Index(applied));
             assert!(claimed <= truth, "{step}: {claimed:?} {truth:?}");

@@ -215,7 +215,8 @@ impl Raft {
             progress.reported(reply.damaged, last);
         }
         progress.commit_acknowledged = progress.commit_acknowledged.max(reply.commit);
-        let told = progress.departing && reply.commit >= self.configurations.latest_index();
+        let knows_of_removal =
+            progress.departing && reply.commit >= self.configurations.latest_index();
         let round = reply.round.min(leader_state.reads.round());
         let confirmed = round > progress.round_acknowledged;
         progress.round_acknowledged = progress.round_acknowledged.max(round);
@@ -243,7 +244,7 @@ impl Raft {
         if confirmed {
             self.settle_reads();
         }
-        if told && let Some(leader_state) = self.leader_state.as_deref_mut() {
+        if knows_of_removal && let Some(leader_state) = self.leader_state.as_deref_mut() {
             leader_state.peers.retain(|progress| progress.node != from);
         }
         if reply.damaged {
@@ -288,13 +289,13 @@ impl Raft {
             if core::mem::replace(&mut self.follower_state.unconfirmed, true) {
                 return;
             }
-            self.follower_state.heard = self.now;
+            self.follower_state.last_message_at = self.now;
             if self.may_lead() {
                 let timeout = self.config.election_timeout;
                 self.alarms = self.election.wait_for_silence(self.now, timeout);
             }
         } else {
-            self.ask_again(node);
+            self.repeat_vote_request(node);
         }
     }
 
@@ -355,14 +356,16 @@ impl Raft {
             return;
         };
         let since = leader_state.since;
-        let heard = |node: NodeId| liveness.last_heard(node).map_or(since, |at| at.max(since));
-        let deadline = |node: NodeId| heard(node).plus(timeout + liveness.grace(node).as_follower);
+        let last_contact =
+            |node: NodeId| liveness.last_heard(node).map_or(since, |at| at.max(since));
+        let deadline =
+            |node: NodeId| last_contact(node).plus(timeout + liveness.grace(node).as_follower);
         for progress in leader_state
             .peers
             .iter_mut()
             .filter(|progress| progress.node != id)
         {
-            let live = now.since(heard(progress.node)) < timeout;
+            let live = now.since(last_contact(progress.node)) < timeout;
             if live && !progress.live {
                 progress.probe();
                 leader_state.dirty = true;
@@ -379,7 +382,8 @@ impl Raft {
             return self.resign();
         }
         leader_state.check_at = Alarm::NEVER;
-        if !membership.is_election_quorum(|node| node == id || now.since(heard(node)) < timeout / 2)
+        if !membership
+            .is_election_quorum(|node| node == id || now.since(last_contact(node)) < timeout / 2)
         {
             // A voter that the quorum needs has been silent for half a timeout. Check again when
             // its timeout expires.

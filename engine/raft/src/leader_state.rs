@@ -22,7 +22,7 @@ pub(crate) struct Transfer {
     /// The time at which the transfer is abandoned and proposals resume.
     pub(crate) deadline: Time,
     /// True once `TimeoutNow` has been sent to the target.
-    pub(crate) told: bool,
+    pub(crate) is_timeout_now_sent: bool,
 }
 
 /// A leader's state for one term. The most frequently used fields come first, so that handling an

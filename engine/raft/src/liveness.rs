@@ -22,7 +22,7 @@ pub struct Grace {
 
 /// The liveness and clock information about one other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Heard {
+struct NodeLiveness {
     node: NodeId,
     at: Time,
     incarnation: u64,
@@ -36,7 +36,7 @@ struct Heard {
 /// The latest heartbeat of every other node. Each shard has one table for all of its groups.
 #[derive(Clone, Debug, Default)]
 pub struct Liveness {
-    nodes: Vec<Heard>,
+    nodes: Vec<NodeLiveness>,
 }
 
 impl Liveness {
@@ -52,18 +52,18 @@ impl Liveness {
     pub fn heard(&mut self, node: NodeId, incarnation: u64, now: Time) -> bool {
         match self.find(node) {
             Ok(at) => {
-                let heard = &mut self.nodes[at];
-                heard.at = heard.at.max(now);
-                let changed = heard.incarnation != incarnation;
+                let entry = &mut self.nodes[at];
+                entry.at = entry.at.max(now);
+                let changed = entry.incarnation != incarnation;
                 if changed {
-                    heard.incarnation = incarnation;
-                    heard.acknowledged = None;
-                    heard.clocks = None;
+                    entry.incarnation = incarnation;
+                    entry.acknowledged = None;
+                    entry.clocks = None;
                 }
                 changed
             }
             Err(at) => {
-                let heard = Heard {
+                let entry = NodeLiveness {
                     node,
                     at: now,
                     incarnation,
@@ -71,7 +71,7 @@ impl Liveness {
                     acknowledged: None,
                     clocks: None,
                 };
-                self.nodes.insert(at, heard);
+                self.nodes.insert(at, entry);
                 false
             }
         }
@@ -167,7 +167,7 @@ impl Liveness {
     }
 
     fn find(&self, node: NodeId) -> Result<usize, usize> {
-        self.nodes.binary_search_by_key(&node, |heard| heard.node)
+        self.nodes.binary_search_by_key(&node, |entry| entry.node)
     }
 }
 

@@ -142,9 +142,9 @@ impl Membership {
     ) -> Result<Self, MembershipError> {
         let mut members: Vec<Member> = members
             .into_iter()
-            .map(|(node, kind, place)| Member {
+            .map(|(node, kind, location)| Member {
                 node,
-                place,
+                place: location,
                 incoming: Some(kind),
                 outgoing: None,
             })
@@ -303,16 +303,16 @@ impl Membership {
         self.holds(Quorum::read, answered)
     }
 
-    /// Returns whether the nodes for which `heard` is true contain an election quorum of each half.
+    /// Returns whether the nodes for which `is_reachable` is true contain an election quorum of each half.
     #[must_use]
-    pub fn is_election_quorum(&self, heard: impl Fn(NodeId) -> bool) -> bool {
-        self.holds(Quorum::election, heard)
+    pub fn is_election_quorum(&self, is_reachable: impl Fn(NodeId) -> bool) -> bool {
+        self.holds(Quorum::election, is_reachable)
     }
 
-    /// Returns whether the nodes for which `heard` is true contain a commit quorum of each half.
+    /// Returns whether the nodes for which `is_reachable` is true contain a commit quorum of each half.
     #[must_use]
-    pub fn is_commit_quorum(&self, heard: impl Fn(NodeId) -> bool) -> bool {
-        self.holds(Quorum::commit, heard)
+    pub fn is_commit_quorum(&self, is_reachable: impl Fn(NodeId) -> bool) -> bool {
+        self.holds(Quorum::commit, is_reachable)
     }
 
     fn holds(&self, size: fn(Quorum) -> usize, yes: impl Fn(NodeId) -> bool) -> bool {

@@ -11,7 +11,7 @@
 //! - The leader sends nothing to a silent member, and probes the member when it returns.
 
 use crate::config::Config;
-use crate::cut::{Cut, View};
+use crate::cut::{AppendRange, View};
 use crate::ids::{EntryId, Index, NodeId};
 use crate::membership::Member;
 use crate::message::{Append, AppendOutcome, Body, Message, Runs, push};
@@ -87,7 +87,7 @@ pub(crate) struct Progress {
     /// loss.
     repaired: bool,
     /// True once an `Append` has informed the damaged member that its log is repaired.
-    is_told: bool,
+    is_repair_announced: bool,
     pub(crate) matched: Index,
     pub(crate) next: Index,
     pub(crate) round_acknowledged: u64,
@@ -119,7 +119,7 @@ impl Progress {
             paused: false,
             urge: false,
             repaired: false,
-            is_told: false,
+            is_repair_announced: false,
             matched: Index(0),
             next: last.next(),
             round_acknowledged: 0,
@@ -172,7 +172,7 @@ impl Progress {
     }
 
     /// Returns the index from which the leader would send entries after a call of `probe`.
-    pub(crate) fn asked_from(&self) -> Index {
+    pub(crate) fn next_after_probe(&self) -> Index {
         match self.mode {
             Mode::Probe | Mode::Snapshot => self.next,
             Mode::Replicate => self.matched.next(),
@@ -263,7 +263,7 @@ impl Progress {
     /// Returns whether a damaged voter has the complete log and was informed of that. To vote
     /// again, it still needs a later entry to be committed.
     pub(crate) fn waits_for_proof(&self, last: Index) -> bool {
-        self.damaged && self.is_told && self.matched == last
+        self.damaged && self.is_repair_announced && self.matched == last
     }
 
     /// Returns whether a damaged learner has the complete log, and no later entry has been
@@ -312,7 +312,7 @@ impl Progress {
         if damaged && !self.damaged {
             self.damaged = true;
             self.repaired = false;
-            self.is_told = false;
+            self.is_repair_announced = false;
             self.repair = last;
             self.matched = Index(0);
             self.mode = Mode::Probe;
@@ -346,7 +346,7 @@ impl Progress {
     pub(crate) fn pump(
         &mut self,
         view: &View<'_>,
-        cut: &mut Cut,
+        cut: &mut AppendRange,
         send: &mut Vec<(NodeId, Message)>,
     ) {
         if !self.live {
@@ -397,7 +397,7 @@ impl Progress {
     fn send_entries(
         &mut self,
         view: &View<'_>,
-        cut: &mut Cut,
+        cut: &mut AppendRange,
         send: &mut Vec<(NodeId, Message)>,
     ) -> Index {
         let first = self.next;
@@ -469,7 +469,7 @@ impl Progress {
         self.round_sent = view.round;
         self.commit_sent = view.commit;
         let repaired = self.damaged && self.is_repaired(view);
-        self.is_told |= repaired;
+        self.is_repair_announced |= repaired;
         (reply, repaired)
     }
 

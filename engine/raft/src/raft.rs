@@ -13,7 +13,7 @@ use core::ops::RangeInclusive;
 use crate::alarm::{Alarm, Alarms};
 use crate::config::{Config, ConfigError, Damage, Restored};
 use crate::configurations::Configurations;
-use crate::cut::{Cut, View};
+use crate::cut::{AppendRange, View};
 use crate::effects::{Effects, HardState, Install, Role, RoleChange};
 use crate::election_state::ElectionState;
 use crate::follower_state::FollowerState;
@@ -41,7 +41,7 @@ pub struct Raft {
     pub(crate) term: Term,
     pub(crate) commit: Index,
     /// The commit index that was last reported in `Effects::commit`.
-    pub(crate) told_commit: Index,
+    pub(crate) reported_commit: Index,
     pub(crate) applied: Index,
     pub(crate) leader_state: Option<Box<LeaderState>>,
     pub(crate) leader: Option<NodeId>,
@@ -72,8 +72,8 @@ pub struct Raft {
     // The remaining fields are rarely used.
     pub(crate) election: ElectionState,
     pub(crate) recovery: Recovery,
-    told: RoleChange,
-    told_configuration: u64,
+    reported_role: RoleChange,
+    reported_configuration: u64,
     /// A snapshot that the shard is installing, and the node that offered it.
     pub(crate) installing: Option<Box<(NodeId, EntryId, Membership)>>,
     /// The closed timestamps received from leaders, which bound the staleness of the applied state.
@@ -143,7 +143,7 @@ impl Raft {
             damage: restored.damage,
             now,
             commit,
-            told_commit: restored.applied,
+            reported_commit: restored.applied,
             applied: restored.applied.max(index),
             leader_state: None,
             storage: Storage::restored(log.last_index()),
@@ -153,8 +153,8 @@ impl Raft {
             alarms: Alarms::REST,
             notable: true,
             recovery: Recovery::default(),
-            told: RoleChange::default(),
-            told_configuration: 0,
+            reported_role: RoleChange::default(),
+            reported_configuration: 0,
             election: ElectionState::new(config.rank, seed),
             // Start at a random read id, so that late answers to this node's previous process match
             // no new read.
@@ -225,8 +225,12 @@ impl Raft {
         }
         match &message.body {
             Body::PreVote { last } => return self.on_pre_vote(from, message.term, *last, liveness),
-            Body::PreVoteReply { asked, granted, .. } => {
-                return self.on_pre_vote_reply(from, message.term, *asked, *granted);
+            Body::PreVoteReply {
+                asked: requested_term,
+                granted,
+                ..
+            } => {
+                return self.on_pre_vote_reply(from, message.term, *requested_term, *granted);
             }
             Body::Vote { last, transfer } => {
                 return self.on_vote(from, message.term, *last, *transfer, liveness);
@@ -305,12 +309,12 @@ impl Raft {
             let last = self.log.last_index();
             self.storage.request(hard_state, last, &mut effects.persist);
         }
-        if self.commit > self.told_commit {
-            self.told_commit = self.commit;
+        if self.commit > self.reported_commit {
+            self.reported_commit = self.commit;
             effects.commit = Some(self.commit);
         }
         if self.notable {
-            self.tell(effects);
+            self.report_changes(effects);
         }
         if self.install_wanted {
             self.install_wanted = false;
@@ -322,20 +326,20 @@ impl Raft {
 
     /// Reports a changed role, term, leader or configuration in `effects`.
     #[cold]
-    fn tell(&mut self, effects: &mut Effects) {
+    fn report_changes(&mut self, effects: &mut Effects) {
         self.notable = false;
         let role = RoleChange {
             role: self.role,
             term: self.term,
             leader: self.leader,
         };
-        if role != self.told {
-            self.told = role;
+        if role != self.reported_role {
+            self.reported_role = role;
             effects.role = Some(role);
         }
         let generation = self.membership().generation();
-        if generation != self.told_configuration {
-            self.told_configuration = generation;
+        if generation != self.reported_configuration {
+            self.reported_configuration = generation;
             effects.configuration = Some(self.configurations.latest_index());
         }
     }
@@ -362,7 +366,7 @@ impl Raft {
         };
         let before = effects.send.len();
         let me = usize::from(leader_state.me);
-        let mut cut = Cut::default();
+        let mut cut = AppendRange::default();
         for (at, progress) in peers.iter_mut().enumerate() {
             if at != me {
                 progress.pump(&view, &mut cut, &mut effects.send);

@@ -35,12 +35,12 @@ pub(crate) struct Recovery {
     whole_at: Option<Index>,
     /// The end of the verified log when the leader first declared it repaired. Any later entry was
     /// proposed after the leader knew of the loss.
-    told_at: Option<Index>,
+    declared_repaired_at: Option<Index>,
     /// The last entry of the log before the loss, if that is known. In an undamaged replica it is
     /// the floor that a log must reach to get this replica's vote.
     lost_end: Option<EntryId>,
     /// The last entry that is known to belong to the same timeline as `lost_end`.
-    on_the_way: Option<EntryId>,
+    last_on_lost_timeline: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
     /// True if no `Append` has matched since a loss was suspected. Rejections then report damage,
@@ -53,7 +53,7 @@ impl Recovery {
     /// Forgets the repair progress that the previous leader reported, because the leader or the
     /// term has changed.
     pub(crate) fn restart(&mut self) {
-        (self.whole_at, self.told_at) = (None, None);
+        (self.whole_at, self.declared_repaired_at) = (None, None);
     }
 }
 
@@ -156,7 +156,7 @@ impl Raft {
     /// Records that no leader has written to the log since the loss, so the remaining entries belong to
     /// the same timeline as the lost ones.
     pub fn set_log_untouched(&mut self) {
-        self.recovery.on_the_way = Some(self.log.last_id());
+        self.recovery.last_on_lost_timeline = Some(self.log.last_id());
     }
 
     /// Makes the next drain persist the term and vote, and withholds messages that depend on them
@@ -215,13 +215,13 @@ impl Raft {
         // A later leader may have sent entries of a different timeline, which the lost entries do not
         // continue. If those entries are committed, refilling is harmless, because this log can win no
         // election.
-        let is_same_history = self.recovery.on_the_way == Some(last)
+        let is_same_timeline = self.recovery.last_on_lost_timeline == Some(last)
             || [last.term, self.term].contains(&lost_end.term)
             || last.index <= self.commit;
-        if !is_same_history {
+        if !is_same_timeline {
             return false;
         }
-        self.recovery.on_the_way = Some(id);
+        self.recovery.last_on_lost_timeline = Some(id);
         self.log.append(id.term, 1);
         if is_in_log {
             self.storage.installed(id.index);
@@ -275,7 +275,7 @@ impl Raft {
     pub(crate) fn hear_of_repair(&mut self, is_repaired: bool, last: Index) {
         if is_repaired {
             self.recovery
-                .told_at
+                .declared_repaired_at
                 .get_or_insert(self.follower_state.verified);
             if self.is_forgiven(last) {
                 self.recovery.whole_at = Some(self.follower_state.verified);
@@ -300,7 +300,10 @@ impl Raft {
                 }
                 let newest = self.configurations.latest_index();
                 let has_no_vote = !self.membership().is_voter(self.config.id);
-                let is_later = self.recovery.told_at.is_some_and(|at| self.commit > at);
+                let is_later = self
+                    .recovery
+                    .declared_repaired_at
+                    .is_some_and(|at| self.commit > at);
                 is_later && self.log.term_at(self.commit) == Some(self.term)
                     || has_no_vote && newest <= self.commit.min(last)
             }

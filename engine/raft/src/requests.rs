@@ -212,7 +212,7 @@ impl Raft {
         leader_state.transfer = Some(Box::new(Transfer {
             to,
             deadline,
-            told: false,
+            is_timeout_now_sent: false,
         }));
         self.continue_transfer(to);
         Ok(())
@@ -231,8 +231,8 @@ impl Raft {
         let Some(transfer) = leader_state.transfer.as_mut() else {
             return;
         };
-        if transfer.to == node && !transfer.told && matched == Some(last) {
-            transfer.told = true;
+        if transfer.to == node && !transfer.is_timeout_now_sent && matched == Some(last) {
+            transfer.is_timeout_now_sent = true;
             leader_state.reads.revoke();
             self.mail.post(
                 node,

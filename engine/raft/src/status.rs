@@ -47,7 +47,7 @@ impl Hash for Raft {
                 .hash(state);
             for progress in &leader_state.peers {
                 (progress.node, progress.held(), progress.confirmed()).hash(state);
-                progress.asked_from().hash(state);
+                progress.next_after_probe().hash(state);
             }
         }
     }

@@ -350,7 +350,7 @@ mod tests {
         // Test every log of four entries with terms 1 to 3, truncated and compacted at every index.
         for code in 0..81_u64 {
             let mut terms: Vec<u64> = (0..4)
-                .map(|place| code / 3_u64.pow(place) % 3 + 1)
+                .map(|position| code / 3_u64.pow(position) % 3 + 1)
                 .collect();
             terms.sort_unstable();
             for cut in 1..=5_u64 {

@@ -75,11 +75,11 @@ pub fn encode(message: &Message, to: &mut Vec<u8>) {
     match &message.body {
         Body::PreVote { last } | Body::SnapshotRefused { last } => to.id(*last),
         Body::PreVoteReply {
-            asked,
+            asked: requested_term,
             granted,
             leader,
         } => {
-            to.u64(asked.0);
+            to.u64(requested_term.0);
             to.bits(&[*granted, leader.is_some()]);
             if let Some(leader) = leader {
                 to.u32(leader.0);
@@ -140,7 +140,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
     let body = match kind {
         1 => Body::PreVote { last: from.id()? },
         2 => {
-            let asked = Term(from.u64()?);
+            let requested_term = Term(from.u64()?);
             let [granted, known] = from.bits()?;
             let leader = if known {
                 Some(NodeId(from.u32()?))
@@ -148,7 +148,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
                 None
             };
             Body::PreVoteReply {
-                asked,
+                asked: requested_term,
                 granted,
                 leader,
             }
@@ -546,7 +546,7 @@ impl Reader<'_> {
         let mut members = Vec::new();
         for _ in 0..self.u8()? {
             let node = NodeId(self.u32()?);
-            let place = Place {
+            let location = Place {
                 site: self.u16()?,
                 region: self.u16()?,
             };
@@ -557,7 +557,7 @@ impl Reader<'_> {
             let (incoming, outgoing) = (kind_of(kinds), kind_of(kinds >> 2));
             members.push(Member {
                 node,
-                place,
+                place: location,
                 incoming,
                 outgoing,
             });

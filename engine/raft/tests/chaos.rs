@@ -46,21 +46,21 @@ fn event() -> impl Strategy<Value = Event> {
         1 => any::<u8>().prop_map(Event::PutAside),
         1 => any::<u8>().prop_map(Event::PutBack),
         2 => Just(Event::Renew),
-        4 => any::<u16>().prop_map(Event::Tell),
+        4 => any::<u16>().prop_map(Event::DeliverClosedTimestamp),
     ]
 }
 
 /// Returns the proptest settings. `QUORATE_CASES` overrides the `usual` number of cases, and
 /// `QUORATE_SEED` overrides the fixed seed.
 pub(crate) fn cases(usual: u32) -> ProptestConfig {
-    let asked = std::env::var("QUORATE_CASES")
+    let requested = std::env::var("QUORATE_CASES")
         .ok()
         .and_then(|cases| cases.parse().ok());
     let seed = std::env::var("QUORATE_SEED")
         .ok()
         .and_then(|seed| seed.parse().ok());
     ProptestConfig {
-        cases: asked.unwrap_or(usual),
+        cases: requested.unwrap_or(usual),
         rng_seed: RngSeed::Fixed(seed.unwrap_or(1)),
         failure_persistence: None,
         ..ProptestConfig::default()

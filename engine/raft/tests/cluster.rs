@@ -148,7 +148,7 @@ pub(crate) struct Packet {
 
 /// A closed timestamp in flight from one incarnation of a leader to another node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Statement {
+pub(crate) struct ClosedTimestampMessage {
     pub(crate) from: NodeId,
     pub(crate) incarnation: u64,
     pub(crate) to: NodeId,
@@ -169,7 +169,7 @@ pub(crate) struct Cluster {
     /// The sender's clock reading in the latest heartbeat, for each pair of sender and receiver.
     beats: BTreeMap<(NodeId, NodeId), Time>,
     /// The closed timestamps that are in flight, oldest first.
-    pub(crate) statements: VecDeque<Statement>,
+    pub(crate) closed_timestamps: VecDeque<ClosedTimestampMessage>,
     /// The simulated time at which each index was first seen committed on any node.
     committed_at: Vec<Time>,
 }
@@ -207,7 +207,7 @@ impl Cluster {
             sent: 0,
             watch: true,
             beats: BTreeMap::new(),
-            statements: VecDeque::new(),
+            closed_timestamps: VecDeque::new(),
             committed_at: Vec::new(),
         }
     }
@@ -338,7 +338,7 @@ impl Cluster {
         node.applied_upto = contents.snapshot.index;
         node.memory = contents;
         self.invariants.restarted(id);
-        self.hear();
+        self.exchange_heartbeats();
         for peer in self.alive() {
             if peer != id {
                 self.mutate(peer, |raft, now, _| raft.peer_reset(id, now));
@@ -617,7 +617,7 @@ impl Cluster {
 
     /// Exchanges heartbeats between all connected, running nodes. Each heartbeat carries the
     /// sender's clock and echoes the last one received. Leaders also send their closed timestamp.
-    pub(crate) fn hear(&mut self) {
+    pub(crate) fn exchange_heartbeats(&mut self) {
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         let mut arrived = Vec::new();
         for &from in &ids {
@@ -635,7 +635,7 @@ impl Cluster {
                     }
                     arrived.push(((from, to), there));
                     if let Some(closed) = closed {
-                        self.state(Statement {
+                        self.state(ClosedTimestampMessage {
                             from,
                             incarnation,
                             to,
@@ -650,21 +650,21 @@ impl Cluster {
 
     /// Queues a closed timestamp for later delivery, and drops the oldest if too many are in
     /// flight.
-    fn state(&mut self, statement: Statement) {
-        if self.statements.len() == 32 {
-            self.statements.pop_front();
+    fn state(&mut self, statement: ClosedTimestampMessage) {
+        if self.closed_timestamps.len() == 32 {
+            self.closed_timestamps.pop_front();
         }
-        self.statements.push_back(statement);
+        self.closed_timestamps.push_back(statement);
     }
 
     /// Delivers the closed timestamp at position `at`.
-    pub(crate) fn tell(&mut self, at: usize) {
-        let Some(Statement {
+    pub(crate) fn deliver_closed_timestamp(&mut self, at: usize) {
+        let Some(ClosedTimestampMessage {
             from,
             incarnation,
             to,
             closed,
-        }) = self.statements.remove(at)
+        }) = self.closed_timestamps.remove(at)
         else {
             return;
         };
@@ -677,10 +677,10 @@ impl Cluster {
 
     /// Exchanges heartbeats, and delivers the closed timestamps that they carry.
     pub(crate) fn exchange_closed_timestamps(&mut self) {
-        self.statements.clear();
-        self.hear();
-        while !self.statements.is_empty() {
-            self.tell(0);
+        self.closed_timestamps.clear();
+        self.exchange_heartbeats();
+        while !self.closed_timestamps.is_empty() {
+            self.deliver_closed_timestamp(0);
         }
     }
 
@@ -698,7 +698,7 @@ impl Cluster {
     pub(crate) fn step_clock(&mut self, step: u64) {
         let before: Vec<(NodeId, Vec<bool>)> = self.silences();
         self.now = self.now.plus(step);
-        self.hear();
+        self.exchange_heartbeats();
         let after = self.silences();
         for ((id, before), (_, after)) in before.into_iter().zip(after) {
             let node = &self.nodes[&id];
@@ -812,7 +812,7 @@ impl Cluster {
     /// Restores all links, and reports a reconnection to both ends of each link that was cut.
     pub(crate) fn heal(&mut self) {
         let cut = std::mem::take(&mut self.cut);
-        self.hear();
+        self.exchange_heartbeats();
         for (from, to) in cut {
             if self.nodes.get(&to).is_some_and(|node| node.raft.is_some()) {
                 self.mutate(to, |raft, now, _| raft.peer_reset(from, now));

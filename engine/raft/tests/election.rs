@@ -100,8 +100,10 @@ fn a_leader_that_resigned_is_not_followed_again_for_what_it_said_before() {
     let mut cluster = Cluster::of(3);
     let leader = cluster.elect();
     cluster.propose(leader);
-    let said: Vec<Packet> = cluster.network.iter().cloned().collect();
-    assert!(said.len() > 1 && said.iter().all(|packet| packet.from == leader));
+    let earlier_packets: Vec<Packet> = cluster.network.iter().cloned().collect();
+    assert!(
+        earlier_packets.len() > 1 && earlier_packets.iter().all(|packet| packet.from == leader)
+    );
     cluster.settle();
     let removal = MembershipChange {
         changes: vec![Change::Remove { node: leader }],
@@ -120,7 +122,7 @@ fn a_leader_that_resigned_is_not_followed_again_for_what_it_said_before() {
         }
     }
     let term = cluster.raft(leader.0).term();
-    for packet in said {
+    for packet in earlier_packets {
         assert_eq!(packet.message.term, term, "of the term that it led");
         cluster.arrive(packet);
     }

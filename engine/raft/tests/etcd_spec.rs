@@ -154,7 +154,7 @@ impl Spec {
             "Ready" => self.ready(&id),
             "SendAppendEntriesRequest" => self.send_append(&id, event),
             "SendAppendEntriesResponse" => self.acknowledge_self(&id, event),
-            "SendRequestVoteRequest" => self.ask(&id, event),
+            "SendRequestVoteRequest" => self.request_vote(&id, event),
             "SendRequestVoteResponse" => self.vote_for_self(&id, event),
             "ReceiveAppendEntriesRequest"
             | "ReceiveAppendEntriesResponse"
@@ -244,14 +244,14 @@ impl Spec {
             .as_str()
             .is_some_and(|name| name.starts_with("Receive"));
         if received {
-            let (asked, had) = (
+            let (message_term, had) = (
                 number(&before["msg"], "term")?,
                 number(&before["state"], "term")?,
             );
             let returns = before["name"] == "ReceiveAppendEntriesRequest"
-                && asked == had
+                && message_term == had
                 && before["role"] == CANDIDATE;
-            if asked == term && (had < asked || returns) {
+            if message_term == term && (had < message_term || returns) {
                 return Ok(());
             }
         }
@@ -314,12 +314,12 @@ impl Spec {
     }
 
     fn send_append(&mut self, id: &str, event: &Value) -> Result<(), String> {
-        let told = &event["msg"];
-        let (from, to) = (text(told, "from")?, text(told, "to")?);
-        let (index, count) = (number(told, "index")?, number(told, "entries")?);
-        let snapshot = told["type"] == "MsgSnap";
+        let logged = &event["msg"];
+        let (from, to) = (text(logged, "from")?, text(logged, "to")?);
+        let (index, count) = (number(logged, "index")?, number(logged, "entries")?);
+        let snapshot = logged["type"] == "MsgSnap";
         ensure(
-            snapshot || told["type"] == "MsgApp",
+            snapshot || logged["type"] == "MsgApp",
             "another kind of message",
         )?;
         let server = &self.servers[id];
@@ -362,7 +362,10 @@ impl Spec {
             term: server.term,
             body,
         };
-        ensure(is_told(&sent, &event["msg"])?, "the message is another")?;
+        ensure(
+            is_described_by(&sent, &event["msg"])?,
+            "the message is another",
+        )?;
         server.pending.push(sent);
         self.agrees(id, event)
     }
@@ -384,7 +387,7 @@ impl Spec {
         self.send(id, id.into(), body, event)
     }
 
-    fn ask(&mut self, id: &str, event: &Value) -> Result<(), String> {
+    fn request_vote(&mut self, id: &str, event: &Value) -> Result<(), String> {
         let to = text(&event["msg"], "to")?;
         let server = &self.servers[id];
         ensure(server.role == CANDIDATE, "only candidates ask")?;
@@ -410,8 +413,8 @@ impl Spec {
     }
 
     fn receive(&mut self, kind: &str, id: &str, event: &Value) -> Result<(), String> {
-        let told = &event["msg"];
-        ensure(text(told, "to")? == id, "it is for another")?;
+        let logged = &event["msg"];
+        ensure(text(logged, "to")? == id, "it is for another")?;
         let kinds: &[&str] = match kind {
             "AppendEntriesRequest" => &["MsgApp", "MsgSnap"],
             "AppendEntriesResponse" => &["MsgAppResp"],
@@ -419,12 +422,12 @@ impl Spec {
             _ => &["MsgVoteResp"],
         };
         ensure(
-            kinds.contains(&text(told, "type")?.as_str()),
+            kinds.contains(&text(logged, "type")?.as_str()),
             "another kind of message",
         )?;
         let mut found = None;
         for (at, sent) in self.messages.iter().enumerate() {
-            if is_told(sent, told)? {
+            if is_described_by(sent, logged)? {
                 found = Some(at);
                 break;
             }
@@ -569,18 +572,18 @@ impl Spec {
 
 /// Returns whether a trace line describes this message, as the `LoglineIs...` operators of the
 /// trace specification define it.
-fn is_told(sent: &Sent, told: &Value) -> Result<bool, String> {
-    let addressed = sent.from == text(told, "from")?
-        && sent.to == text(told, "to")?
-        && sent.term == number(told, "term")?;
+fn is_described_by(sent: &Sent, logged: &Value) -> Result<bool, String> {
+    let addressed = sent.from == text(logged, "from")?
+        && sent.to == text(logged, "to")?
+        && sent.term == number(logged, "term")?;
     if !addressed {
         return Ok(false);
     }
-    let (kind, index) = (text(told, "type")?, number(told, "index")?);
-    let reject = told["reject"].as_bool().ok_or("no reject")?;
+    let (kind, index) = (text(logged, "type")?, number(logged, "index")?);
+    let reject = logged["reject"].as_bool().ok_or("no reject")?;
     Ok(match &sent.body {
         Body::Vote { last, last_term } => {
-            kind == "MsgVote" && *last == index && *last_term == number(told, "logTerm")?
+            kind == "MsgVote" && *last == index && *last_term == number(logged, "logTerm")?
         }
         Body::Voted(granted) => kind == "MsgVoteResp" && *granted != reject,
         Body::Append {
@@ -592,10 +595,10 @@ fn is_told(sent: &Sent, told: &Value) -> Result<bool, String> {
         } => {
             let named = if *snapshot { "MsgSnap" } else { "MsgApp" };
             kind == named
-                && (*snapshot || *commit == number(told, "commit")?)
+                && (*snapshot || *commit == number(logged, "commit")?)
                 && *prev == index
-                && *prev_term == number(told, "logTerm")?
-                && entries.len() as u64 == number(told, "entries")?
+                && *prev_term == number(logged, "logTerm")?
+                && entries.len() as u64 == number(logged, "entries")?
         }
         Body::Appended { snapshot: true, .. } => false,
         Body::Appended {

@@ -42,7 +42,7 @@ pub(crate) struct Traced {
     sent: BTreeMap<(NodeId, NodeId), u64>,
     /// The trace's name and form of each packet in flight, by serial number, or `None` if etcd has
     /// no such message.
-    told: BTreeMap<u64, Option<(&'static str, Value)>>,
+    translated: BTreeMap<u64, Option<(&'static str, Value)>>,
     conf: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ impl Traced {
             cluster,
             lines: Vec::new(),
             sent: BTreeMap::new(),
-            told: BTreeMap::new(),
+            translated: BTreeMap::new(),
             conf: (1..=count).map(|id| id.to_string()).collect(),
         };
         for id in traced.cluster.alive() {
@@ -209,15 +209,15 @@ impl Traced {
     fn sends(&mut self, id: NodeId, view: View, waiting: usize) {
         for at in waiting..self.cluster.network.len() {
             let packet = self.cluster.network[at].clone();
-            if packet.from != id || self.told.contains_key(&packet.serial) {
+            if packet.from != id || self.translated.contains_key(&packet.serial) {
                 continue;
             }
             // Translate the message once, so that its send and receive events are identical.
-            let told = self.translate(&packet);
-            if let Some((name, message)) = &told {
+            let translated = self.translate(&packet);
+            if let Some((name, message)) = &translated {
                 self.event(&format!("Send{name}"), id, view, Some(message.clone()));
             }
-            self.told.insert(packet.serial, told);
+            self.translated.insert(packet.serial, translated);
         }
     }
 
@@ -228,17 +228,17 @@ impl Traced {
             from, to, message, ..
         } = packet;
         let raft = self.cluster.raft(from.0);
-        let told = |kind, index| plain(kind, message.term.0, *from, *to, index);
+        let translated = |kind, index| plain(kind, message.term.0, *from, *to, index);
         Some(match &message.body {
             Body::Vote { last, .. } => {
-                let mut told = told("MsgVote", last.index.0);
-                told["logTerm"] = last.term.0.into();
-                ("RequestVoteRequest", told)
+                let mut translated = translated("MsgVote", last.index.0);
+                translated["logTerm"] = last.term.0.into();
+                ("RequestVoteRequest", translated)
             }
             Body::VoteReply { granted } => {
-                let mut told = told("MsgVoteResp", 0);
-                told["reject"] = (!granted).into();
-                ("RequestVoteResponse", told)
+                let mut translated = translated("MsgVoteResp", 0);
+                translated["reject"] = (!granted).into();
+                ("RequestVoteResponse", translated)
             }
             Body::Append(append) => {
                 let last = self.sent.entry((*from, *to)).or_default();
@@ -249,30 +249,30 @@ impl Traced {
                     *last = (*last).max(prev.0);
                     prev = Index(*last);
                 }
-                let mut told = told("MsgApp", prev.0);
-                told["entries"] = append.count().into();
-                told["logTerm"] = raft.term_at(prev).map_or(0, |term| term.0).into();
-                told["commit"] = append.commit.0.min(*last).into();
-                ("AppendEntriesRequest", told)
+                let mut translated = translated("MsgApp", prev.0);
+                translated["entries"] = append.count().into();
+                translated["logTerm"] = raft.term_at(prev).map_or(0, |term| term.0).into();
+                translated["commit"] = append.commit.0.min(*last).into();
+                ("AppendEntriesRequest", translated)
             }
             Body::Snapshot { last, .. } => {
                 self.sent.insert((*from, *to), last.index.0);
-                let mut told = told("MsgSnap", 0);
-                told["entries"] = last.index.0.into();
-                ("AppendEntriesRequest", told)
+                let mut translated = translated("MsgSnap", 0);
+                translated["entries"] = last.index.0.into();
+                ("AppendEntriesRequest", translated)
             }
             Body::AppendReply(reply) => {
-                let told = match reply.outcome {
-                    AppendOutcome::Accepted { matched } => told("MsgAppResp", matched.0),
+                let translated = match reply.outcome {
+                    AppendOutcome::Accepted { matched } => translated("MsgAppResp", matched.0),
                     AppendOutcome::Rejected { prev, hint } => {
-                        let mut told = told("MsgAppResp", prev.0);
-                        told["reject"] = true.into();
-                        told["rejectHint"] = hint.index.0.into();
-                        told["logTerm"] = hint.term.0.into();
-                        told
+                        let mut translated = translated("MsgAppResp", prev.0);
+                        translated["reject"] = true.into();
+                        translated["rejectHint"] = hint.index.0.into();
+                        translated["logTerm"] = hint.term.0.into();
+                        translated
                     }
                 };
-                ("AppendEntriesResponse", told)
+                ("AppendEntriesResponse", translated)
             }
             _ => return None,
         })
@@ -309,10 +309,10 @@ impl Traced {
         if self.cluster.nodes[&to].raft.is_none() || self.cluster.cut.contains(&connection) {
             return;
         }
-        if !self.is_told(to, &packet.message, from) || self.is_superseded(&packet) {
+        if !self.is_expressible(to, &packet.message, from) || self.is_superseded(&packet) {
             return;
         }
-        if let Some(Some((name, message))) = self.told.remove(&packet.serial) {
+        if let Some(Some((name, message))) = self.translated.remove(&packet.serial) {
             self.event(&format!("Receive{name}"), to, self.view(to), Some(message));
         }
         if self.goes_back(to, &packet) {
@@ -326,7 +326,7 @@ impl Traced {
     /// A message that etcd lacks must not bring a new term. Also, the specification's voters forget
     /// which leader they follow in a term, whereas etcd's and Quorate's voters remember it and
     /// refuse other candidates.
-    fn is_told(&self, to: NodeId, message: &Message, from: NodeId) -> bool {
+    fn is_expressible(&self, to: NodeId, message: &Message, from: NodeId) -> bool {
         let raft = self.cluster.raft(to.0);
         match message.body {
             Body::Vote { .. } => {
@@ -348,15 +348,15 @@ impl Traced {
             let peer = raft.peers().find(|peer| peer.node == packet.from);
             peer.map(|peer| peer.next)
         };
-        let mut told = self.cluster.raft(leader.0).clone();
-        let before = next(&told);
-        told.step(
+        let mut stepped = self.cluster.raft(leader.0).clone();
+        let before = next(&stepped);
+        stepped.step(
             packet.from,
             &packet.message,
             self.cluster.now,
             &node.liveness,
         );
-        next(&told).is_some_and(|after| Some(after) < before)
+        next(&stepped).is_some_and(|after| Some(after) < before)
     }
 
     /// Returns whether this packet is an acknowledgement and another one follows on the same
@@ -424,8 +424,10 @@ impl Traced {
     fn resume(&mut self, waiting: usize) {
         // Unrequested acknowledgements are dropped: etcd's followers send none.
         let fresh = self.cluster.network.split_off(waiting);
-        let asked = |packet: &Packet| !matches!(packet.message.body, Body::AppendReply(_));
-        self.cluster.network.extend(fresh.into_iter().filter(asked));
+        let is_kept = |packet: &Packet| !matches!(packet.message.body, Body::AppendReply(_));
+        self.cluster
+            .network
+            .extend(fresh.into_iter().filter(is_kept));
         for id in self.cluster.alive() {
             let lines = self.lines.len();
             let view = self.view(id);

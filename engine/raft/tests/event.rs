@@ -25,7 +25,7 @@ pub(crate) enum Event {
     PutAside(u8),
     PutBack(u8),
     Renew,
-    Tell(u16),
+    DeliverClosedTimestamp(u16),
 }
 
 impl Event {
@@ -57,7 +57,7 @@ impl Event {
             94 => Event::LoseDisk(byte()?),
             95 => Event::PutAside(byte()?),
             96 => Event::PutBack(byte()?),
-            _ => Event::Tell(u16::from(byte()?)),
+            _ => Event::DeliverClosedTimestamp(u16::from(byte()?)),
         };
         Some(event)
     }

@@ -113,18 +113,18 @@ fn a_leader_without_a_quorum_states_nothing_new() {
 fn a_statement_of_another_process_of_the_leader_is_not_translated() {
     let mut cluster = group(0, None);
     renew(&mut cluster);
-    cluster.statements.clear();
-    cluster.hear();
-    let old = *cluster.statements.front().expect("the leader spoke");
+    cluster.closed_timestamps.clear();
+    cluster.exchange_heartbeats();
+    let old = *cluster.closed_timestamps.front().expect("the leader spoke");
     assert_eq!(old.from, node(1));
     cluster.restart(node(1));
-    cluster.hear();
-    cluster.hear();
+    cluster.exchange_heartbeats();
+    cluster.exchange_heartbeats();
     let at = cluster
-        .statements
+        .closed_timestamps
         .iter()
         .position(|statement| statement.closed == old.closed);
-    cluster.tell(at.expect("on its way"));
+    cluster.deliver_closed_timestamp(at.expect("on its way"));
     assert_eq!(reflects(&cluster, old.to.0), None);
 }
 

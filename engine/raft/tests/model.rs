@@ -70,8 +70,8 @@ struct World {
     losses: u32,
     forgets: u32,
     /// The quorum read in progress, with the highest index that was committed when it began.
-    question: Option<(QuorumRead, Index)>,
-    asked: u32,
+    quorum_read: Option<(QuorumRead, Index)>,
+    quorum_reads_begun: u32,
     stale: bool,
 }
 
@@ -92,7 +92,7 @@ struct Model {
     /// The number of times that a disk may be replaced by an empty one.
     forgets: u32,
     /// The number of quorum reads.
-    questions: u32,
+    quorum_reads: u32,
     /// True if disk writes may complete later than the event that caused them.
     lag: bool,
     /// True if every round stops after one request and its reply, and each append carries only one
@@ -119,7 +119,7 @@ impl Default for Model {
             losses: 0,
             knows_ends: false,
             forgets: 0,
-            questions: 0,
+            quorum_reads: 0,
             lag: false,
             broken: false,
             sizes: vec![],
@@ -149,7 +149,7 @@ enum Event {
     /// The node's disk is replaced by an empty one, and the node restarts knowing that.
     Forget(usize),
     /// A quorum read queries this node. The event starts a read if none is in progress.
-    Ask(usize),
+    QueryVoter(usize),
 }
 
 /// The result of a search: the number of states explored, or a violation with the events that lead
@@ -202,8 +202,8 @@ impl Model {
             reads: 0,
             losses: 0,
             forgets: 0,
-            question: None,
-            asked: 0,
+            quorum_read: None,
+            quorum_reads_begun: 0,
             stale: false,
         }
     }
@@ -251,8 +251,8 @@ impl Model {
             if world.forgets < self.forgets && raft.term() > Term(0) {
                 events.push(Event::Forget(at));
             }
-            if world.question.is_some() || world.asked < self.questions {
-                events.push(Event::Ask(at));
+            if world.quorum_read.is_some() || world.quorum_reads_begun < self.quorum_reads {
+                events.push(Event::QueryVoter(at));
             }
             if raft.role() == Role::Leader {
                 if world.entries < self.entries {
@@ -272,10 +272,10 @@ impl Model {
     fn explore(&self) -> Found {
         let start = self.world();
         let mut seen = BTreeSet::from([start.fingerprint()]);
-        // Search breadth-first. `history` links each state to its predecessor, to reconstruct a
+        // Search breadth-first. `predecessors` links each state to its predecessor, to reconstruct a
         // counterexample.
         let mut worlds = VecDeque::from([(start, 0)]);
-        let mut history: Vec<(usize, Option<Event>)> = vec![(0, None)];
+        let mut predecessors: Vec<(usize, Option<Event>)> = vec![(0, None)];
         while let Some((world, origin)) = worlds.pop_front() {
             for event in self.events(&world) {
                 let mut next = world.clone();
@@ -283,28 +283,28 @@ impl Model {
                 if !self.lag {
                     next.complete_all();
                 }
-                let mark = next.fingerprint();
-                if !seen.insert(mark) {
+                let fingerprint = next.fingerprint();
+                if !seen.insert(fingerprint) {
                     continue;
                 }
-                history.push((origin, Some(event)));
+                predecessors.push((origin, Some(event)));
                 if let Err(wrong) = next.check() {
-                    let events = trace(&history, history.len() - 1);
+                    let events = trace(&predecessors, predecessors.len() - 1);
                     return Found::Wrong(wrong, events, seen.len());
                 }
                 if seen.len() > self.limit {
                     return Found::TooMany;
                 }
-                worlds.push_back((next, history.len() - 1));
+                worlds.push_back((next, predecessors.len() - 1));
             }
         }
         Found::Clean(seen.len())
     }
 }
 
-fn trace(history: &[(usize, Option<Event>)], mut at: usize) -> Vec<Event> {
+fn trace(predecessors: &[(usize, Option<Event>)], mut at: usize) -> Vec<Event> {
     let mut events = Vec::new();
-    while let (origin, Some(event)) = history[at] {
+    while let (origin, Some(event)) = predecessors[at] {
         events.push(event);
         at = origin;
     }
@@ -336,8 +336,8 @@ impl World {
             self.reads,
             self.losses,
             self.forgets,
-            &self.question,
-            self.asked,
+            &self.quorum_read,
+            self.quorum_reads_begun,
             self.stale,
         )
             .hash(&mut hasher);
@@ -395,7 +395,7 @@ impl World {
                 self.nodes[at].damage = Damage::Votes;
                 self.crash(model, at);
             }
-            Event::Ask(at) => self.ask(model, at),
+            Event::QueryVoter(at) => self.query_voter(model, at),
             Event::Propose(at) => {
                 if self.nodes[at].raft.propose(1, 1).is_ok() {
                     self.entries += 1;
@@ -453,10 +453,10 @@ impl World {
             node.writes.push_back(write);
         }
         for (id, answer) in effects.reads {
-            let Some(asked) = node.reads.iter().position(|(read, _)| *read == id) else {
+            let Some(position) = node.reads.iter().position(|(read, _)| *read == id) else {
                 continue;
             };
-            let (_, committed) = node.reads.remove(asked);
+            let (_, committed) = node.reads.remove(position);
             if answer.is_ok_and(|index| index < committed) {
                 node.reads.push((ReadId(u64::MAX), committed));
             }
@@ -500,11 +500,11 @@ impl World {
         let node = &mut self.nodes[at];
         let id = node.raft.id();
         let mut runs: Vec<EntryId> = Vec::new();
-        for (place, term) in node.disk.terms.iter().enumerate() {
+        for (position, term) in node.disk.terms.iter().enumerate() {
             if runs.last().is_none_or(|run| run.term != *term) {
                 runs.push(EntryId {
                     term: *term,
-                    index: Index(place as u64 + 1),
+                    index: Index(position as u64 + 1),
                 });
             }
         }
@@ -529,24 +529,24 @@ impl World {
 
     /// Adds a node's answer to the quorum read. The read's result must cover every entry that was
     /// committed before it began.
-    fn ask(&mut self, model: &Model, at: usize) {
-        if self.question.is_none() {
-            self.asked += 1;
+    fn query_voter(&mut self, model: &Model, at: usize) {
+        if self.quorum_read.is_none() {
+            self.quorum_reads_begun += 1;
             let mut read = QuorumRead::new();
             if let Some(mutant) = model.mutant {
                 read.plant(mutant);
             }
-            self.question = Some((read, self.invariants.committed()));
+            self.quorum_read = Some((read, self.invariants.committed()));
         }
         let Some(answer) = self.nodes[at].raft.read_answer() else {
             return;
         };
-        let Some((read, committed)) = &mut self.question else {
+        let Some((read, committed)) = &mut self.quorum_read else {
             return;
         };
         if let Some(index) = read.answer(&answer) {
             self.stale |= index < *committed;
-            self.question = None;
+            self.quorum_read = None;
         }
     }
 
@@ -814,29 +814,29 @@ fn quorum_sizes_do_not_jump() {
 /// Lowering the commit size before raising the election size must be refused (rule Q4).
 #[test]
 fn quorum_sizes_change_in_the_right_order() {
-    let order = Model {
+    let model = Model {
         sizes: vec![(2, 1), (3, 1)],
         ..sizes()
     };
-    clean("from (2, 2) over (2, 1) to (3, 1)", &order);
-    caught(Mutant::IncompatibleQuorumStep, &order);
+    clean("from (2, 2) over (2, 1) to (3, 1)", &model);
+    caught(Mutant::IncompatibleQuorumStep, &model);
 }
 
 /// A quorum read needs as many answers as an election, or it can miss a commit while the commit
 /// size is being lowered.
 #[test]
 fn quorum_reads_are_never_stale() {
-    let questions = Model {
+    let quorum_reads = Model {
         sizes: vec![(3, 2), (3, 1)],
         changes: 2,
         entries: 0,
-        questions: 1,
+        quorum_reads: 1,
         candidates: 1,
         terms: 1,
         ..Model::default()
     };
-    clean("quorum reads", &questions);
-    caught(Mutant::ReadQuorumTooSmall, &questions);
+    clean("quorum reads", &quorum_reads);
+    caught(Mutant::ReadQuorumTooSmall, &quorum_reads);
 }
 
 /// A replica that lost entries does not vote until it has them again.

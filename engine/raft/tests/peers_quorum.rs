@@ -143,14 +143,19 @@ fn answer(directive: &Directive) -> String {
 }
 
 /// Runs a file of quorum cases, and returns their number.
-pub(crate) fn run_quorums(place: &str, text: &str) -> usize {
+pub(crate) fn run_quorums(case_name: &str, text: &str) -> usize {
     let directives = parse(text);
     for directive in &directives {
         let expected = directive.expected.last().expect("an answer").trim();
         // Strip a description that precedes the result on the same line, as in
         // `<empty majority quorum>∞`.
         let expected = expected.rsplit('>').next().unwrap_or(expected);
-        assert_eq!(answer(directive), expected, "{place}:{}", directive.line);
+        assert_eq!(
+            answer(directive),
+            expected,
+            "{case_name}:{}",
+            directive.line
+        );
     }
     directives.len()
 }
@@ -273,14 +278,14 @@ pub(crate) fn run_changes(file: &str, text: &str) -> usize {
             .map_err(|error| error_text(error, entering)),
         };
         let expected = directive.expected.first().expect("an answer");
-        let place = format!("{file}:{}", directive.line);
+        let case_name = format!("{file}:{}", directive.line);
         match next {
             Ok(next) => {
-                assert_eq!(&print(&next), expected, "{place}");
-                check_learners(&next, &directive.expected[1..], &place);
+                assert_eq!(&print(&next), expected, "{case_name}");
+                check_learners(&next, &directive.expected[1..], &case_name);
                 current = Some(forget_retired(next));
             }
-            Err(error) => assert_eq!(error, expected, "{place}"),
+            Err(error) => assert_eq!(error, expected, "{case_name}"),
         }
     }
     directives.len()
@@ -288,7 +293,7 @@ pub(crate) fn run_changes(file: &str, text: &str) -> usize {
 
 /// Checks the members and their roles against etcd's progress lines, such as
 /// `3: StateProbe match=0 next=1 learner`.
-fn check_learners(membership: &Membership, lines: &[String], place: &str) {
+fn check_learners(membership: &Membership, lines: &[String], case_name: &str) {
     let expected: Vec<(String, bool)> = lines
         .iter()
         .filter_map(|line| {
@@ -301,5 +306,5 @@ fn check_learners(membership: &Membership, lines: &[String], place: &str) {
         .iter()
         .map(|member| (member.node.to_string(), !member.votes()))
         .collect();
-    assert_eq!(ours, expected, "{place}");
+    assert_eq!(ours, expected, "{case_name}");
 }

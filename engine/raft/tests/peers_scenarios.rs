@@ -84,7 +84,7 @@ impl Scenario {
 
     fn run(&mut self, directive: &Directive) {
         let ids: Vec<NodeId> = directive.numbers().into_iter().map(NodeId).collect();
-        self.cluster.hear();
+        self.cluster.exchange_heartbeats();
         match directive.command.as_str() {
             "add-nodes" => self.add_nodes(directive),
             "campaign" => self
@@ -235,7 +235,7 @@ impl Scenario {
     fn tick(&mut self, id: NodeId, times: usize) {
         for _ in 0..times {
             self.cluster.now = self.cluster.now.plus(TIMEOUT);
-            self.cluster.hear();
+            self.cluster.exchange_heartbeats();
             self.cluster
                 .mutate(id, |raft, now, liveness| raft.tick(now, liveness));
         }
@@ -333,18 +333,18 @@ impl Scenario {
         if self.excused(line, "apply") {
             return;
         }
-        let place = format!("{}:{line}", self.name);
+        let location = format!("{}:{line}", self.name);
         for ((id, index), (term, kind, data)) in &self.applied {
             let node = &self.cluster.nodes[&NodeId(*id)];
             let index = Index(*index);
             assert!(
                 node.applied_upto >= index,
-                "{place} node {id} has not applied {index}"
+                "{location} node {id} has not applied {index}"
             );
             let Some(entry) = node.memory.get(index) else {
                 continue;
             };
-            assert_eq!(entry.term.0, *term, "{place} node {id} entry {index}");
+            assert_eq!(entry.term.0, *term, "{location} node {id} entry {index}");
             let ours = match &entry.data {
                 Data::Empty => ("EntryNormal", ""),
                 Data::Command(command) => ("EntryNormal", self.words[*command as usize].as_str()),
@@ -353,7 +353,7 @@ impl Scenario {
             assert_eq!(
                 ours,
                 (kind.trim_end_matches("V2"), data.as_str()),
-                "{place} node {id}"
+                "{location} node {id}"
             );
             self.compared += 1;
         }
@@ -366,7 +366,7 @@ impl Scenario {
                 assert_eq!(
                     node.applied_upto,
                     Index(*last),
-                    "{place} node {id} applied more"
+                    "{location} node {id} applied more"
                 );
             }
         }
@@ -376,8 +376,8 @@ impl Scenario {
         if self.excused(line, "role") {
             return;
         }
-        let asked = |id: &u32| among.is_none_or(|among| among.contains(id));
-        for (id, (role, term)) in self.roles.iter().filter(|(id, _)| asked(id)) {
+        let is_selected = |id: &u32| among.is_none_or(|among| among.contains(id));
+        for (id, (role, term)) in self.roles.iter().filter(|(id, _)| is_selected(id)) {
             let raft = self.cluster.raft(*id);
             let ours = role_name(raft.role());
             assert_eq!(

@@ -146,32 +146,32 @@ fn every_legal_change_of_up_to_seven_voters_keeps_quorums_that_meet() {
             let old = sets.old(from);
             assert!(check_pair(sets, &old, &old), "{sets:?} {from:?}");
             for to in sizes(sets.second + sets.common) {
-                let place = || format!("{sets:?} {from:?} {to:?}");
+                let case_name = || format!("{sets:?} {from:?} {to:?}");
                 match old.simple(&sets.changes(), Some(to)) {
                     Ok(new) => {
                         steps += 1;
-                        assert!(sets.first + sets.second <= 1, "{}", place());
-                        assert!(check_pair(sets, &old, &new), "{}", place());
-                        assert!(check_pair(sets, &new, &new), "{}", place());
+                        assert!(sets.first + sets.second <= 1, "{}", case_name());
+                        assert!(check_pair(sets, &old, &new), "{}", case_name());
+                        assert!(check_pair(sets, &new, &new), "{}", case_name());
                     }
                     Err(ChangeError::TooManyVoters) => {
-                        assert!(sets.first + sets.second > 1, "{}", place());
+                        assert!(sets.first + sets.second > 1, "{}", case_name());
                     }
                     Err(ChangeError::Incompatible) => {
                         refused += 1;
                         let mut new = old.enter_joint(&sets.changes(), Some(to), false);
                         new = new.and_then(|joint| joint.leave_joint());
                         let new = new.expect("the joint way is open");
-                        assert!(!check_pair(sets, &old, &new), "{}", place());
+                        assert!(!check_pair(sets, &old, &new), "{}", case_name());
                     }
-                    Err(other) => panic!("{}: {other}", place()),
+                    Err(other) => panic!("{}: {other}", case_name()),
                 }
                 let both = old.enter_joint(&sets.changes(), Some(to), true);
                 let both = both.expect("any voters may follow jointly");
                 let new = both.leave_joint().expect("joint");
                 joint += 1;
                 for (one, other) in [(&old, &both), (&both, &both), (&both, &new), (&new, &new)] {
-                    assert!(check_pair(sets, one, other), "{}", place());
+                    assert!(check_pair(sets, one, other), "{}", case_name());
                 }
             }
         }

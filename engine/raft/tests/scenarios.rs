@@ -93,7 +93,7 @@ impl Scenario {
             "reverse" => cluster.network.make_contiguous().reverse(),
             "sent" => return format!("{} in all", cluster.sent),
             "waits" => return self.waits(directive),
-            "ask" => return self.ask(&ids),
+            "ask" => return self.quorum_read(&ids),
             "renew" => cluster.mutate(ids[0], |raft, now, _| raft.renew(now)),
             "tell" => cluster.exchange_closed_timestamps(),
             "age" => return self.age(ids[0]),
@@ -153,7 +153,7 @@ impl Scenario {
         let count = directive.number("nodes").expect("nodes=n") as u32;
         let (learners, witnesses) = (directive.ids("learners"), directive.ids("witnesses"));
         let (sites, regions) = (directive.ids("sites"), directive.ids("regions"));
-        let place = |id: u32| {
+        let location = |id: u32| {
             let of = |list: &[u64]| list.get(id as usize - 1).copied().unwrap_or_default() as u16;
             Place {
                 site: of(&sites),
@@ -166,7 +166,7 @@ impl Scenario {
             _ => Kind::Voter,
         };
         let members: Vec<_> = (1..=count)
-            .map(|id| (NodeId(id), kind(id), place(id)))
+            .map(|id| (NodeId(id), kind(id), location(id)))
             .collect();
         let voters = members.iter().filter(|(_, kind, _)| kind.votes()).count();
         let quorum = directive.number("election").map(|election| {
@@ -218,12 +218,12 @@ impl Scenario {
     }
 
     /// Runs a quorum read that queries these nodes in order, until it has enough answers.
-    fn ask(&self, ids: &[NodeId]) -> String {
+    fn quorum_read(&self, ids: &[NodeId]) -> String {
         let mut read = QuorumRead::new();
-        for (asked, id) in ids.iter().enumerate() {
+        for (position, id) in ids.iter().enumerate() {
             let answer = self.cluster.raft(id.0).read_answer();
             if let Some(index) = answer.and_then(|answer| read.answer(&answer)) {
-                return format!("at {index}, after {} answers", asked + 1);
+                return format!("at {index}, after {} answers", position + 1);
             }
         }
         "not enough answers".into()

@@ -179,10 +179,10 @@ impl Chaos {
                     cluster.mutate(id, |raft, now, _| raft.renew(now));
                 }
             }
-            Event::Tell(at) => {
-                let waiting = cluster.statements.len();
+            Event::DeliverClosedTimestamp(at) => {
+                let waiting = cluster.closed_timestamps.len();
                 if waiting > 0 {
-                    cluster.tell(usize::from(at) % waiting);
+                    cluster.deliver_closed_timestamp(usize::from(at) % waiting);
                 }
             }
             Event::QuorumRead(order) => self.quorum_read(order),

@@ -18,7 +18,7 @@ fn now() -> std::time::Instant {
 /// Returns a batch of transfers among a million accounts, with either increasing or random ids.
 fn batch(random_ids: bool) -> Vec<Row> {
     let mut state = 1_u64;
-    let mut dice = || {
+    let mut random = || {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
@@ -29,12 +29,12 @@ fn batch(random_ids: bool) -> Vec<Row> {
         let mut put = |at: usize, value: u64| row[at..at + 8].copy_from_slice(&value.to_le_bytes());
         put(0, number as u64);
         if random_ids {
-            put(0, dice() << 32 | dice());
-            put(8, dice() << 32 | dice());
+            put(0, random() << 32 | random());
+            put(8, random() << 32 | random());
         }
-        put(16, dice() % 1_000_000);
-        put(32, dice() % 1_000_000);
-        put(48, dice() % 10_000);
+        put(16, random() % 1_000_000);
+        put(32, random() % 1_000_000);
+        put(48, random() % 10_000);
         put(112, 0x1_0000_02BC);
         row
     };

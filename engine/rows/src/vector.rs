@@ -87,8 +87,8 @@ pub fn equal(numbers: &[u32; 8], number: u32) -> u32 {
         x::_mm_movemask_epi8(bytes) as u32
     }
     #[cfg(not(target_arch = "x86_64"))]
-    (0..8).fold(0, |bits, place| {
-        bits | u32::from(numbers[place] == number) << place
+    (0..8).fold(0, |bits, position| {
+        bits | u32::from(numbers[position] == number) << position
     })
 }
 
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn each_equal_number_has_its_bit() {
         for bits in 0..256 {
-            let number = |place: usize| u32::MAX - u32::from(bits >> place & 1 == 0);
+            let number = |position: usize| u32::MAX - u32::from(bits >> position & 1 == 0);
             let numbers = core::array::from_fn(number);
             assert_eq!(super::equal(&numbers, u32::MAX), bits);
         }

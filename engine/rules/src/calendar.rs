@@ -136,8 +136,10 @@ impl Calendar {
     /// Returns the number of seconds by which local time is ahead of UTC at this time.
     #[must_use]
     pub fn offset_at(&self, time: u64) -> i32 {
-        let moment = Timestamp::from_second((time / SECOND) as i64).expect("64 bits end in 2554");
-        (self.time_zone()).map_or(self.offset_seconds, |zone| zone.to_offset(moment).seconds())
+        let instant = Timestamp::from_second((time / SECOND) as i64).expect("64 bits end in 2554");
+        (self.time_zone()).map_or(self.offset_seconds, |zone| {
+            zone.to_offset(instant).seconds()
+        })
     }
 
     fn time_zone(&self) -> Option<TimeZone> {

@@ -137,8 +137,8 @@ impl Judge {
     #[must_use]
     pub fn new(policy: Policy, marks: &[String]) -> Self {
         let bit = |name: &String| {
-            let place = marks.iter().take(32).position(|known| known == name);
-            1 << place.expect("the caller has added the policy's marks")
+            let position = marks.iter().take(32).position(|known| known == name);
+            1 << position.expect("the caller has added the policy's marks")
         };
         let bits = |names: &[String]| names.iter().map(bit).fold(0, |all, one| all | one);
         let of = |all: &Conditions| [bits(&all.debit_marks), bits(&all.credit_marks)];

@@ -12,8 +12,8 @@ const SECOND: u64 = 1_000_000_000;
 
 #[test]
 fn periods_adjoin_and_begin_at_the_stated_local_time() {
-    let mut dice = ChaCha8Rng::seed_from_u64(1);
-    let mut below = |bound: u64| dice.next_u64() % bound;
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut below = |bound: u64| random.next_u64() % bound;
     for _ in 0..20_000 {
         let mut calendar =
             Calendar::new([Every::Day, Every::Month, Every::Year][below(3) as usize]);
@@ -61,7 +61,7 @@ fn periods_adjoin_and_begin_at_the_stated_local_time() {
 
 #[test]
 fn periods_in_a_time_zone_adjoin_and_begin_when_its_clocks_say() {
-    let mut dice = ChaCha8Rng::seed_from_u64(2);
+    let mut random = ChaCha8Rng::seed_from_u64(2);
     for (name, rule) in [
         ("Europe/Berlin", "CET-1CEST,M3.5.0,M10.5.0/3"),
         ("America/Havana", "CST5CDT,M3.2.0/0,M11.1.0/1"),
@@ -74,13 +74,14 @@ fn periods_in_a_time_zone_adjoin_and_begin_when_its_clocks_say() {
         let changes = zone.following("2027-01-01T00:00Z".parse().expect("a time"));
         for change in changes.take(6).flat_map(|one| [one.timestamp(); 200]) {
             let mut calendar =
-                Calendar::new([Every::Day, Every::Week][dice.next_u32() as usize % 2]);
+                Calendar::new([Every::Day, Every::Week][random.next_u32() as usize % 2]);
             if calendar.every == Every::Week {
-                calendar.day += dice.next_u32() as u8 % 7;
+                calendar.day += random.next_u32() as u8 % 7;
             }
-            (calendar.seconds, calendar.zone) = (dice.next_u32() % 16 * 900, Zone::new(name, rule));
+            (calendar.seconds, calendar.zone) =
+                (random.next_u32() % 16 * 900, Zone::new(name, rule));
             let time = change.as_nanosecond() as u64 - 7_200 * SECOND
-                + dice.next_u64() % (14_400 * SECOND);
+                + random.next_u64() % (14_400 * SECOND);
             let period = calendar.period(time);
             assert!(
                 calendar.is_sound() && period.contains(time),

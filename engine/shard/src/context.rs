@@ -2,7 +2,7 @@
 //! repair.
 //!
 //! A service borrows the shared parts of the shard through `Context`, works within the budget of a
-//! `Slice`, and returns a `Wants` that says when it has to run again.
+//! `Slice`, and returns a `NextRun` that says when it has to run again.
 
 use net::fetch::FetchHead;
 use net::frame::Kind;
@@ -64,7 +64,7 @@ impl<I: Interfaces> Context<'_, I> {
 
     /// Sends a fetch request for a log entry or for part of a group's file to a peer. Returns the
     /// id of the request, or `None` if it could not be sent.
-    pub(crate) fn ask(
+    pub(crate) fn request_part(
         &mut self,
         to: NodeId,
         slot: u32,
@@ -90,7 +90,7 @@ impl<I: Interfaces> Context<'_, I> {
 
 /// The time at which a background service has to run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wants {
+pub(crate) enum NextRun {
     /// The service has work left and needs another turn immediately.
     Again,
     /// The service can wait for the next I/O event, but no longer than the deadline, if there is
@@ -98,7 +98,7 @@ pub(crate) enum Wants {
     Wait(Option<Time>),
 }
 
-impl Wants {
+impl NextRun {
     pub(crate) fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Again, _) | (_, Self::Again) => Self::Again,

@@ -25,14 +25,14 @@ use crate::history::reader::Reads;
 use crate::history::sealing::Sealing;
 
 /// The state of one shard's sealing, uploads, backfill and reads of the archived log.
-pub(crate) struct Histories {
+pub(crate) struct ArchivedLogs {
     pub(crate) sealing: Sealing,
     pub(crate) offloading: Offloading,
     pub(crate) backfill: Backfill,
     pub(crate) reads: Reads,
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Returns whether no sealing, upload, backfill or read of the archived log is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.sealing.is_idle()

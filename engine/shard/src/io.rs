@@ -59,7 +59,7 @@ impl<D: Device, T> Io<D, T> {
     /// Returns whether the log is short of space, because it has grown three quarters of the way
     /// from its retention size to its maximum size. Entries are then no longer kept for lagging
     /// peers.
-    pub(crate) fn presses(&self, setup: &Setup) -> bool {
+    pub(crate) fn is_short_of_space(&self, setup: &Setup) -> bool {
         let (segments, most) = self.wal.segments();
         let (kept, usable) = (self.segments_kept(setup), most.saturating_sub(2));
         segments * 4 >= kept + 3 * usable.max(kept)
@@ -78,8 +78,8 @@ pub(crate) trait DynWal {
     fn durable(&self) -> Lsn;
     fn entries(&self, group: u64) -> Option<(u64, u64)>;
     fn group_bytes(&self, group: u64) -> u64;
-    fn mark_peer(&mut self, index: usize, mark: &PeerMark);
-    fn adopt_marks(&mut self);
+    fn set_peer_watermark(&mut self, index: usize, watermark: &PeerMark);
+    fn adopt_watermarks(&mut self);
 }
 
 impl<D: Device> DynWal for Wal<D> {
@@ -95,11 +95,11 @@ impl<D: Device> DynWal for Wal<D> {
         Wal::group_bytes(self, group)
     }
 
-    fn mark_peer(&mut self, index: usize, mark: &PeerMark) {
-        Wal::mark_peer(self, index, mark);
+    fn set_peer_watermark(&mut self, index: usize, watermark: &PeerMark) {
+        Wal::mark_peer(self, index, watermark);
     }
 
-    fn adopt_marks(&mut self) {
+    fn adopt_watermarks(&mut self) {
         Wal::adopt_marks(self);
     }
 }

@@ -139,7 +139,7 @@ pub(crate) const MAINTENANCE_NS_URGENT: u64 = 500_000;
 
 /// The time for which background work waits for an idle turn before it takes a share of busy turns,
 /// in nanoseconds.
-pub(crate) const MAINTENANCE_PATIENCE_NS: u64 = 50_000_000;
+pub(crate) const MAINTENANCE_DEFERRAL_NS: u64 = 50_000_000;
 
 /// The minimum time that a turn gives to pending chapters, snapshots and restores, in nanoseconds.
 pub const MAINTENANCE_NS_MIN: u64 = 20_000;

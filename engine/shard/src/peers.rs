@@ -55,7 +55,7 @@ pub struct Peer {
     /// it.
     pub level: u8,
     /// The highest format level that the peer allows groups to reach without an upgrade command.
-    pub(crate) level_unasked: u8,
+    pub(crate) automatic_level: u8,
     /// True if the peer still has the disk with which the cluster was founded.
     pub(crate) is_founder: bool,
     round_trip: RoundTrip,
@@ -116,7 +116,7 @@ impl Peers {
                 connection: None,
                 incarnation: 0,
                 level: 0,
-                level_unasked: 0,
+                automatic_level: 0,
                 is_founder: false,
                 round_trip: RoundTrip::default(),
                 stalls: Stalls::default(),
@@ -215,7 +215,7 @@ impl Peer {
         if self.incarnation != incarnation {
             // The peer has restarted, so it may run another version and have another monotonic
             // clock.
-            (self.level, self.level_unasked, self.echo) = (0, 0, 0);
+            (self.level, self.automatic_level, self.echo) = (0, 0, 0);
         }
         self.incarnation = incarnation;
         self.outbox.clear();
@@ -359,12 +359,12 @@ impl Peer {
         let is_silent = self.connection.is_some() && now.since(self.quiet_since) >= timeout;
         if is_silent != self.was_silent {
             self.was_silent = is_silent;
-            let is_heard = self.connection.is_some();
+            let is_connected = self.connection.is_some();
             return match is_silent {
                 true => Some(Notice::PeerSilent(self.node)),
                 // A peer without a connection needs no notice, because the disconnection was
                 // already reported.
-                false => is_heard.then_some(Notice::PeerHeard(self.node)),
+                false => is_connected.then_some(Notice::PeerHeard(self.node)),
             };
         }
         if self.is_full != self.was_full {
@@ -393,7 +393,7 @@ mod tests {
         let silent = peer.change(10, Time(110));
         assert_eq!(silent, Some(Notice::PeerSilent(NodeId(2))));
         peer.quiet_since = Time(111);
-        let heard = peer.change(10, Time(112));
-        assert_eq!(heard, Some(Notice::PeerHeard(NodeId(2))));
+        let change = peer.change(10, Time(112));
+        assert_eq!(change, Some(Notice::PeerHeard(NodeId(2))));
     }
 }

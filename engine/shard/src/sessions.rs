@@ -205,8 +205,8 @@ impl<M: StateMachine> Sessions<M> {
         }
         // A payload that is too short for a client identity yields no batches, and is later refused
         // as malformed.
-        let told = U32::read_from_suffix(payload).ok();
-        Some(told.map_or((once, &[], None), |(batches, origin)| {
+        let suffix = U32::read_from_suffix(payload).ok();
+        Some(suffix.map_or((once, &[], None), |(batches, origin)| {
             (once, batches, Some(origin.get()))
         }))
     }
@@ -231,23 +231,29 @@ impl<M: StateMachine> Sessions<M> {
 
     /// Returns whether a request uses the session of another client's certificate. A keep-alive has
     /// the request number 0, names nobody and executes nothing.
-    fn is_anothers(&self, caller: Option<Caller>, asker: Asker) -> bool {
-        let caller = caller.filter(|caller| caller.is_client() && asker.number as u32 != 0);
-        let known = || Some((caller?, self.table.session_of(asker.client)?));
+    fn is_anothers(&self, caller: Option<Caller>, requester: Asker) -> bool {
+        let caller = caller.filter(|caller| caller.is_client() && requester.number as u32 != 0);
+        let known = || Some((caller?, self.table.session_of(requester.client)?));
         known().is_some_and(|(caller, [.., origin])| origins::is_anothers(origin, &caller))
     }
 
     /// Returns whether this is a new request from a gateway's client for which a table has no
     /// capacity.
-    fn has_to_wait(&self, once: Once, origin: Option<u32>, asker: Asker, payload: &[u8]) -> bool {
+    fn has_to_wait(
+        &self,
+        once: Once,
+        origin: Option<u32>,
+        requester: Asker,
+        payload: &[u8],
+    ) -> bool {
         let batches = Batches::parse(payload, once.event_bytes);
         if !batches.is_ok_and(|batches| !self.inner.has_room(once.inner, batches.elements())) {
             return false;
         }
-        let [session, request, known] = self.table.session_of(asker.client).unwrap_or_default();
+        let [session, request, known] = self.table.session_of(requester.client).unwrap_or_default();
         let origin = origin.unwrap_or(known);
         let is_certified = self.certifies_origins() && origins::is_of_ledger_client(origin);
-        origin != 0 && !is_certified && asker.number > number(session, request)
+        origin != 0 && !is_certified && requester.number > number(session, request)
     }
 
     fn certifies_origins(&self) -> bool {
@@ -273,7 +279,7 @@ impl<M: StateMachine> Sessions<M> {
     fn held_events<'a>(
         &self,
         once: Once,
-        asker: Asker,
+        requester: Asker,
         payload: &'a [u8],
     ) -> Option<Cow<'a, [u8]>> {
         self.inner.is_unfinished().then_some(())?;
@@ -284,20 +290,23 @@ impl<M: StateMachine> Sessions<M> {
             false => Cow::Borrowed(batches.elements()),
         };
         let is_new = || {
-            let [session, request, _] = self.table.session_of(asker.client).unwrap_or_default();
-            asker.number > number(session, request)
+            let [session, request, _] = self.table.session_of(requester.client).unwrap_or_default();
+            requester.number > number(session, request)
         };
         (self.inner.is_held(once.inner, &events) && is_new()).then_some(events)
     }
 
-    fn register(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+    fn register(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let origin = U32::read_from_bytes(command.payload).map_or(0, U32::get);
-        match self.table.register(asker.client, origin, command.index.0) {
+        match self
+            .table
+            .register(requester.client, origin, command.index.0)
+        {
             Found::New(session) => {
                 let start = reply.len();
                 judge(reply, command, session, Outcome::Done);
                 self.table
-                    .keep(asker.client, 0, command.index.0, &reply[start..]);
+                    .keep(requester.client, 0, command.index.0, &reply[start..]);
             }
             Found::Repeated(kept) => reply.extend_from_slice(kept),
             Found::Refused(outcome) => judge(reply, command, 0, outcome),
@@ -309,21 +318,21 @@ impl<M: StateMachine> Sessions<M> {
         once: Once,
         origin: Option<u32>,
         caller: Option<Caller>,
-        asker: Asker,
+        requester: Asker,
         command: Command<'_>,
         reply: &mut Vec<u8>,
     ) {
-        let (session, request) = ((asker.number >> 32) as u32, asker.number as u32);
+        let (session, request) = ((requester.number >> 32) as u32, requester.number as u32);
         if caller.is_none() && self.inner.needs_caller(once.inner) {
             return;
         }
-        if self.is_anothers(caller, asker) {
+        if self.is_anothers(caller, requester) {
             return judge(reply, command, session, Outcome::NoSession);
         }
-        if self.has_to_wait(once, origin, asker, command.payload) {
+        if self.has_to_wait(once, origin, requester, command.payload) {
             return write_verdict(reply, command, session, NO_ROOM);
         }
-        if let Some(payload) = &self.held_events(once, asker, command.payload) {
+        if let Some(payload) = &self.held_events(once, requester, command.payload) {
             let operation = once.inner;
             if let Some(held) = self.inner.held_commands() {
                 held.note_held(Command {
@@ -334,19 +343,19 @@ impl<M: StateMachine> Sessions<M> {
             }
             return write_verdict(reply, command, 0, NO_ROOM);
         }
-        let asked = Asked {
-            client: asker.client,
+        let request_id = Asked {
+            client: requester.client,
             session,
             request,
             origin,
         };
-        match self.table.find(&asked, command.index.0) {
+        match self.table.find(&request_id, command.index.0) {
             Found::New(session) => {
                 let start = reply.len();
                 self.run(once, caller, command, reply);
                 judge(reply, command, session, Outcome::Done);
                 self.table
-                    .keep(asker.client, request, command.index.0, &reply[start..]);
+                    .keep(requester.client, request, command.index.0, &reply[start..]);
             }
             Found::Repeated(kept) => {
                 reply.extend_from_slice(kept);
@@ -435,9 +444,14 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         }
     }
 
-    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+    fn admit_for(
+        &self,
+        requester: Asker,
+        operation: u8,
+        payload: &[u8],
+    ) -> Result<Admission, Refusal> {
         match self.named_once(operation, payload) {
-            Some((once, batches, origin)) if self.has_to_wait(once, origin, asker, batches) => {
+            Some((once, batches, origin)) if self.has_to_wait(once, origin, requester, batches) => {
                 Err(Refusal::Full)
             }
             _ => self.admit(operation, payload),
@@ -482,15 +496,15 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.apply_for(Asker::default(), command, reply);
     }
 
-    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+    fn apply_for(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let (caller, operation, payload) = self.split(command.operation, command.payload);
         if command.operation == REGISTER {
-            self.register(asker, command, reply);
+            self.register(requester, command, reply);
         } else if let Some((once, payload, origin)) = self.once(operation, payload) {
             let command = Command { payload, ..command };
-            self.carry_out(once, origin, caller, asker, command, reply);
+            self.carry_out(once, origin, caller, requester, command, reply);
         } else {
-            self.inner.apply_for(asker, command, reply);
+            self.inner.apply_for(requester, command, reply);
         }
     }
 

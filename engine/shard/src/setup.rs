@@ -156,7 +156,9 @@ impl Setup {
     pub fn by_rank(&self, group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
         let founders = placement::ranks_of(group.0, self.founders);
         let spare = self.founders..self.nodes.len();
-        founders.chain(spare).map(move |place| self.nodes[place])
+        founders
+            .chain(spare)
+            .map(move |position| self.nodes[position])
     }
 
     fn rank_of(&self, group: GroupId, node: NodeId) -> u32 {

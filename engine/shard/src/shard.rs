@@ -33,7 +33,7 @@ use raft::state_machine::StateMachine;
 use wal::{Device, Wal};
 
 use crate::clock::Clock;
-use crate::context::Wants;
+use crate::context::NextRun;
 use crate::group::Groups;
 use crate::io::Io;
 use crate::metrics::Metrics;
@@ -137,7 +137,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.decide(clock);
         let (shared, io, background) = (&mut self.shared, &mut self.io, &mut self.background);
         shared.turn.pulse(&mut shared.groups, has_room, clock);
-        let recalls = background.recall(shared, io, has_room, clock);
+        let prefetches = background.prefetch(shared, io, has_room, clock);
         shared.metrics.slow.has_done(Activity::Decide, clock);
         persist(&mut shared.groups, &mut shared.turn, &mut io.wal, now);
         (self.replication).send(shared, io, background, &mut self.sites, now);
@@ -163,8 +163,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if busy || left {
             metrics.watch.record(Stage::Turn, clock.now().since(began));
         }
-        match wants.and(reads).and(recalls) {
-            Wants::Wait(later) if !left => self.wait(later, clock),
+        match wants.and(reads).and(prefetches) {
+            NextRun::Wait(later) if !left => self.wait(later, clock),
             _ => NextTurn::Again,
         }
     }
@@ -181,11 +181,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Sends the turn's replies. The reads get their slices only then, so that they delay none of
     /// those. Returns `None` if the node must stop.
-    fn reply(&mut self, began: Time, clock: &impl Clock) -> Option<Wants> {
+    fn reply(&mut self, began: Time, clock: &impl Clock) -> Option<NextRun> {
         let (shared, io, clients) = (&mut self.shared, &mut self.io, &mut self.clients);
         send_replies(&mut shared.turn, io)?;
         if clients.reads.is_idle() {
-            return Some(Wants::Wait(None));
+            return Some(NextRun::Wait(None));
         }
         let wants = clients.read(shared, io, &mut self.background, began, clock);
         send_replies(&mut shared.turn, io)?;
@@ -215,7 +215,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Starts fetching the snapshots that Raft has requested, and does this turn's background work.
-    fn maintain(&mut self, began: Time, is_busy: bool, clock: &impl Clock) -> Wants {
+    fn maintain(&mut self, began: Time, is_busy: bool, clock: &impl Clock) -> NextRun {
         let (shared, io, background) = (&mut self.shared, &mut self.io, &mut self.background);
         for (slot, install) in shared.turn.installs.drain(..) {
             background.snapshots.fetches.want(slot, install, began);
@@ -224,10 +224,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let wants = background.run(context, reads, began, is_busy, &|| clock.now());
         let (old, positions) = (&background.snapshots.old, &mut self.disk_loss.positions);
         if wants.is_some() && old.is_lacking {
-            positions.tell_lacking(shared, &mut io.as_dyn(), old, self.members.own_levels());
+            positions.report_lacking(shared, &mut io.as_dyn(), old, self.members.own_levels());
         }
         io.transport.flush();
-        wants.unwrap_or(Wants::Wait(None))
+        wants.unwrap_or(NextRun::Wait(None))
     }
 
     /// Informs the groups about their log writes that have become durable.
@@ -269,20 +269,20 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// expected.
     fn decide(&mut self, clock: &impl Clock) {
         let (groups, turn) = (&mut self.shared.groups, &mut self.shared.turn);
-        if turn.asking.is_empty() {
+        if turn.deciding.is_empty() {
             return;
         }
         let (now, wall) = (clock.now(), clock.wall());
-        let history = &self.background.history;
-        let is_shut =
-            turn.storage == Persisted::Full || history.is_cut_off(&self.io, &self.shared.setup);
-        let expects_space = history.expects_space(&self.shared.metrics.space, now);
+        let archived_log = &self.background.archived_log;
+        let is_shut = turn.storage == Persisted::Full
+            || archived_log.is_cut_off(&self.io, &self.shared.setup);
+        let expects_space = archived_log.expects_space(&self.shared.metrics.space, now);
         let is_full = is_shut && !expects_space;
         let room = turn.write_queue.is_clear() && !is_shut;
         let snapshot_bytes = turn.write_queue.snapshot_bytes;
-        let asking = std::mem::take(&mut turn.asking);
-        for (at, &slot) in asking.iter().enumerate() {
-            look_ahead(groups, &asking[at + 1..]);
+        let slots = std::mem::take(&mut turn.deciding);
+        for (at, &slot) in slots.iter().enumerate() {
+            look_ahead(groups, &slots[at + 1..]);
             self.shutdown.refuse_late_writes(groups, turn, slot);
             let replica = &mut groups[slot];
             // Only a leader refuses requests for a full log. A follower redirects the client to the
@@ -303,7 +303,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 decide::refuse(replica, &mut turn.replies, Status::Busy);
             }
             if !replica.waiting.is_empty() && leads && (!room || is_crowded) {
-                turn.asking.push(slot);
+                turn.deciding.push(slot);
                 continue;
             }
             replica.is_asking = false;
@@ -347,11 +347,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let due = due.map(|(at, _)| replica.on_wall(at, clock.now(), clock.wall()));
             shared.turn.pulses.set(slot, due);
             if std::mem::take(&mut replica.files.has_receipt) {
-                background.history.sealing.counts.receipts += 1;
-                background.history.offloading.look_again = true;
+                background.archived_log.sealing.counts.receipts += 1;
+                background.archived_log.offloading.look_again = true;
                 shared.turn.look_at_log = true;
             }
-            background.history.offloading.applied(slot, replica);
+            background.archived_log.offloading.applied(slot, replica);
             if replica.is_ready {
                 shared.turn.ready.push(slot);
                 left = true;

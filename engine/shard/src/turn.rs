@@ -53,9 +53,9 @@ pub struct Turn {
     /// The number and the bytes of the requests that wait to be proposed.
     pub(crate) waiting: Waiting,
     /// The groups with requests to propose or reads to confirm, in order of arrival.
-    pub(crate) asking: Vec<u32>,
+    pub(crate) deciding: Vec<u32>,
     /// The groups whose prefetches may be able to continue, or whose horizon is due.
-    pub(crate) recalling: std::collections::BTreeSet<u32>,
+    pub(crate) prefetching: std::collections::BTreeSet<u32>,
     /// The groups with entries to apply or confirmed reads to answer, in the order in which they
     /// became ready.
     pub(crate) ready: Vec<u32>,
@@ -103,8 +103,8 @@ impl Turn {
                 for_chapters: write_queue.snapshot_bytes > 0,
                 ..Waiting::default()
             },
-            asking: Vec::new(),
-            recalling: Default::default(),
+            deciding: Vec::new(),
+            prefetching: Default::default(),
             ready: Vec::new(),
             touched: Vec::new(),
             installs: Vec::new(),
@@ -127,8 +127,8 @@ impl Turn {
         self.activity.was_done
             && self.write_queue.is_idle()
             && self.outbound.is_empty()
-            && self.asking.is_empty()
-            && self.recalling.is_empty()
+            && self.deciding.is_empty()
+            && self.prefetching.is_empty()
             && self.ready.is_empty()
             && self.installs.is_empty()
             && self.replies.is_clear()

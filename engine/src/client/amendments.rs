@@ -25,7 +25,7 @@ impl Client {
         &mut self,
         amendments: &[Amendment],
     ) -> Result<Vec<CreateResult>, ClientError> {
-        let mut places: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
+        let mut indexes: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
         for (at, one) in amendments.iter().enumerate() {
             let own = u64::from(one.ledger.get()) % self.layout.groups;
             let groups = if one.is_of_owner() {
@@ -33,24 +33,25 @@ impl Client {
             } else {
                 own..own + 1
             };
-            groups.for_each(|group| places.entry(group).or_default().push(at));
+            groups.for_each(|group| indexes.entry(group).or_default().push(at));
         }
         let mut results: Vec<Option<CreateResult>> = vec![None; amendments.len()];
         // Group 0 gets a mark last and loses it first, so an owner's mark that it shows is in every group.
-        let mut places = Vec::from_iter(places);
+        let mut indexes = Vec::from_iter(indexes);
         if !amendments.iter().all(Amendment::is_removal) {
-            places.reverse();
+            indexes.reverse();
         }
-        for (group, mut places) in places {
-            places.retain(|at| results[*at].as_ref().is_none_or(is_made));
-            for places in places.chunks(EVENTS_MAX) {
-                let events = Vec::from_iter(places.iter().map(|at| amendments[*at]));
+        for (group, mut indexes) in indexes {
+            indexes.retain(|at| results[*at].as_ref().is_none_or(is_made));
+            for indexes in indexes.chunks(EVENTS_MAX) {
+                let events = Vec::from_iter(indexes.iter().map(|at| amendments[*at]));
                 let reply =
                     self.request(GroupId(group), AMEND_ACCOUNTS, events.as_bytes().to_vec())?;
-                let told = <[CreateResult]>::ref_from_bytes_with_elems(&reply, places.len());
-                for (at, result) in places
+                let group_results =
+                    <[CreateResult]>::ref_from_bytes_with_elems(&reply, indexes.len());
+                for (at, result) in indexes
                     .iter()
-                    .zip(told.map_err(|_| ClientError::Refused(Status::Malformed))?)
+                    .zip(group_results.map_err(|_| ClientError::Refused(Status::Malformed))?)
                 {
                     results[*at] =
                         Some(results[*at].map_or(*result, |so_far| joined(so_far, *result)));

@@ -14,14 +14,14 @@ use raft::caller::Caller;
 use serde::Deserialize;
 
 use crate::client::nanos;
-use crate::client::search::{PATIENCE, Reply, Search};
+use crate::client::search::{Reply, Search, TIMEOUT};
 use crate::config::clock::SystemClock;
 use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 
 /// The time for which the client waits for further nodes after the first one has answered.
-const PATIENCE_MORE: Duration = Duration::from_millis(500);
+const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// A cluster as a client has found it: its layout, and where to look for its nodes again.
 #[derive(Clone, Debug)]
@@ -65,20 +65,20 @@ impl Discovery {
         Caller::new(&self.tls.as_ref()?.certificate().name.holder.to_string())
     }
 
-    /// Queries the nodes at `places` for the layout of their cluster. One node that answers is
+    /// Queries the nodes at `endpoints` for the layout of their cluster. One node that answers is
     /// enough. `timeout` applies to connecting to a node, and again to its answer.
     ///
     /// # Errors
     /// Fails if no node answers.
     pub fn new(
         cluster: u64,
-        places: &[Place],
+        endpoints: &[Place],
         tls: Option<Tls>,
         timeout: Duration,
     ) -> Result<Self, Undiscovered> {
-        let mut search = Search::new(cluster, places.to_vec(), tls.clone(), timeout);
+        let mut search = Search::new(cluster, endpoints.to_vec(), tls.clone(), timeout);
         search.begin(SystemClock.now());
-        let mut told: Option<ClusterAnswer> = None;
+        let mut best_answer: Option<ClusterAnswer> = None;
         let (mut found, mut failures) = (Vec::new(), Vec::new());
         let mut deadline = SystemClock.now().plus(nanos(timeout.saturating_mul(2)));
         while let Some(reply) = search.next(Duration::from_nanos(deadline.since(SystemClock.now())))
@@ -87,31 +87,37 @@ impl Discovery {
                 Reply::Found(node, answer) => {
                     found.push(node);
                     if !answer.addresses.is_empty() {
-                        deadline = deadline.min(SystemClock.now().plus(nanos(PATIENCE_MORE)));
+                        deadline = deadline.min(SystemClock.now().plus(nanos(GRACE_PERIOD)));
                     }
                     // A node that is starting or was removed knows less than the others.
-                    if (told.as_ref())
-                        .is_none_or(|told| told.addresses.len() < answer.addresses.len())
-                    {
-                        told = Some(answer);
+                    if (best_answer.as_ref()).is_none_or(|best_answer| {
+                        best_answer.addresses.len() < answer.addresses.len()
+                    }) {
+                        best_answer = Some(answer);
                     }
                 }
-                Reply::Failed(place, cause) => failures.push((place, cause)),
+                Reply::Failed(endpoint, cause) => failures.push((endpoint, cause)),
             }
         }
-        let Some(told) = told else {
-            let cause = |place: &Place| match failures.iter().position(|(at, _)| at == place) {
+        let Some(best_answer) = best_answer else {
+            let cause = |endpoint: &Place| match failures.iter().position(|(at, _)| at == endpoint)
+            {
                 Some(at) => failures.swap_remove(at),
-                None => (place.clone(), ClientError::TimedOut),
+                None => (endpoint.clone(), ClientError::TimedOut),
             };
-            let causes = places.iter().map(cause).collect();
+            let causes = endpoints.iter().map(cause).collect();
             return Err(Undiscovered { causes });
         };
         Ok(Self {
-            layout: Layout::new(cluster, told.located(&found), told.cores, told.groups_total),
+            layout: Layout::new(
+                cluster,
+                best_answer.located(&found),
+                best_answer.cores,
+                best_answer.groups_total,
+            ),
             tls,
-            given: places.to_vec(),
-            reported: told.members(),
+            given: endpoints.to_vec(),
+            reported: best_answer.members(),
         })
     }
 
@@ -138,7 +144,7 @@ impl Discovery {
     /// Returns the search with which a client finds these nodes again.
     pub(crate) fn search(&self) -> Search {
         let (given, tls) = (self.given.clone(), self.tls.clone());
-        Search::new(self.layout.cluster, given, tls, PATIENCE).knowing(self.reported.clone())
+        Search::new(self.layout.cluster, given, tls, TIMEOUT).knowing(self.reported.clone())
     }
 }
 
@@ -164,11 +170,14 @@ pub fn members(
     core: &mut ClientConnection,
     timeout: Duration,
 ) -> Result<Vec<(u32, Place)>, ClientError> {
-    Ok(ClusterAnswer::ask(core, timeout)?.members())
+    Ok(ClusterAnswer::fetch(core, timeout)?.members())
 }
 
 impl ClusterAnswer {
-    pub(super) fn ask(core: &mut ClientConnection, timeout: Duration) -> Result<Self, ClientError> {
+    pub(super) fn fetch(
+        core: &mut ClientConnection,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
         core.ask(&InspectHead {
             id: 1,
             topic: Topic::Layout,
@@ -188,7 +197,7 @@ impl ClusterAnswer {
                 .places
                 .get(at)
                 .and_then(|text| text.parse::<Place>().ok());
-            let named = named.filter(|place| place.fixed().is_none());
+            let named = named.filter(|endpoint| endpoint.fixed().is_none());
             Some((id, named.or_else(|| self.address(at).map(Place::from))?))
         };
         self.nodes.iter().enumerate().filter_map(member).collect()
@@ -204,8 +213,8 @@ impl ClusterAnswer {
     /// it was last `found`, or else at the one that the cluster reports.
     fn located(&self, found: &[NodeAddress]) -> Vec<NodeAddress> {
         let locate = |(at, &id): (usize, &u32)| {
-            let asked = found.iter().rfind(|node| node.id == id);
-            let address = asked
+            let last_found = found.iter().rfind(|node| node.id == id);
+            let address = last_found
                 .map(|node| node.address)
                 .or_else(|| self.address(at))?;
             Some(NodeAddress { id, address })
@@ -218,12 +227,12 @@ impl ClusterAnswer {
 mod tests {
     use super::*;
 
-    fn answer(places: &[&str]) -> ClusterAnswer {
+    fn answer(endpoints: &[&str]) -> ClusterAnswer {
         let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
         ClusterAnswer {
             nodes: vec![3, 1, 2],
             addresses: vec![at(30), at(10), SocketAddr::from(([0, 0, 0, 0], 20))],
-            places: places.iter().map(ToString::to_string).collect(),
+            places: endpoints.iter().map(ToString::to_string).collect(),
             cores: 1,
             groups_total: 1,
         }
@@ -247,9 +256,9 @@ mod tests {
 
     #[test]
     fn members_go_by_their_names_and_those_of_older_versions_by_their_addresses() {
-        let listed = |places: &[&str]| {
-            let members = answer(places).members().into_iter();
-            Vec::from_iter(members.map(|(id, place)| format!("{id}={place}"))).join(",")
+        let listed = |endpoints: &[&str]| {
+            let members = answer(endpoints).members().into_iter();
+            Vec::from_iter(members.map(|(id, endpoint)| format!("{id}={endpoint}"))).join(",")
         };
         assert_eq!(listed(&[]), "3=10.0.0.1:30,1=10.0.0.1:10");
         assert_eq!(

@@ -66,13 +66,13 @@ impl Client {
     /// # Errors
     /// Returns a `LogReadError` if no node answers or an answer is invalid.
     pub fn history(&mut self, group: GroupId, from: u64) -> Result<LogEntries, LogReadError> {
-        let mut reading = Reading::new(from);
+        let mut reading = LogRead::new(from);
         loop {
             let (index, offset) = reading.cursor;
             let body: Vec<u8> = [index.to_le_bytes(), offset.to_le_bytes()].concat();
             let answer = self.request(group, ENTRIES, body)?;
             if !reading.take(group, &answer)? {
-                return Ok(reading.told);
+                return Ok(reading.received);
             }
         }
     }
@@ -80,18 +80,18 @@ impl Client {
 
 /// The state of one read. An answer may end in the middle of an entry, and the read then continues
 /// until that entry is complete.
-struct Reading {
-    told: LogEntries,
+struct LogRead {
+    received: LogEntries,
     /// The head and beginning of an entry that has not arrived completely.
     begun: Option<(PieceHead, Vec<u8>)>,
     /// The next entry to request, and the offset in its payload.
     cursor: (u64, u64),
 }
 
-impl Reading {
+impl LogRead {
     fn new(from: u64) -> Self {
         Self {
-            told: LogEntries::default(),
+            received: LogEntries::default(),
             begun: None,
             cursor: (from, 0),
         }
@@ -103,11 +103,11 @@ impl Reading {
         let wrong = || LogReadError::Answer(group.0, index);
         let (AnswerHead { next, applied }, pieces) = parse(answer).ok_or_else(wrong)?;
         let next = (next.index.get(), next.offset.get());
-        self.told.applied = applied.get();
+        self.received.applied = applied.get();
         // The partly read entry was deleted between two answers. Return the complete entries first
         // if there are any, and report the gap in a result of its own.
         if self.begun.is_some() && pieces.is_empty() && next.0 > index {
-            self.told.next = if self.told.entries.is_empty() {
+            self.received.next = if self.received.entries.is_empty() {
                 next.0
             } else {
                 index
@@ -124,11 +124,11 @@ impl Reading {
             if payload.len() < of.bytes.get() as usize {
                 self.begun = Some((of, payload));
             } else {
-                self.told.entries.push(whole(&of, payload)?);
+                self.received.entries.push(whole(&of, payload)?);
             }
         }
         if self.begun.is_none() {
-            self.told.next = next.0;
+            self.received.next = next.0;
             return Ok(false);
         }
         if next <= (index, offset) {
@@ -192,39 +192,42 @@ mod tests {
 
     #[test]
     fn an_entry_in_two_answers_is_whole() {
-        let mut reading = Reading::new(5);
+        let mut reading = LogRead::new(5);
         let first = answer(6, 4, &[piece(5, 0, 10), piece(6, 0, 4)]);
         assert!(reading.take(GROUP, &first).expect("an answer"));
         assert_eq!(reading.cursor, (6, 4));
         let rest = answer(7, 0, &[piece(6, 4, 10)]);
         assert!(!reading.take(GROUP, &rest).expect("an answer"));
-        let indices = reading.told.entries.iter().map(|entry| entry.index);
+        let indices = reading.received.entries.iter().map(|entry| entry.index);
         assert_eq!(indices.collect::<Vec<_>>(), [5, 6]);
-        assert_eq!(reading.told.entries[1].payload, PAYLOAD);
-        assert_eq!((reading.told.next, reading.told.applied), (7, 9));
+        assert_eq!(reading.received.entries[1].payload, PAYLOAD);
+        assert_eq!((reading.received.next, reading.received.applied), (7, 9));
     }
 
     /// Entries that expire during a read: the gap is returned after the complete entries.
     #[test]
     fn an_entry_given_up_between_two_answers_is_a_gap() {
-        let mut reading = Reading::new(6);
+        let mut reading = LogRead::new(6);
         let begun = answer(6, 4, &[piece(6, 0, 4)]);
         assert!(reading.take(GROUP, &begun).expect("an answer"));
         let gone = answer(8, 0, &[]);
         assert!(!reading.take(GROUP, &gone).expect("an answer"));
-        assert!(reading.told.entries.is_empty());
-        assert_eq!(reading.told.next, 8);
+        assert!(reading.received.entries.is_empty());
+        assert_eq!(reading.received.next, 8);
 
-        let mut reading = Reading::new(5);
+        let mut reading = LogRead::new(5);
         let begun = answer(6, 4, &[piece(5, 0, 10), piece(6, 0, 4)]);
         assert!(reading.take(GROUP, &begun).expect("an answer"));
         assert!(!reading.take(GROUP, &gone).expect("an answer"));
-        assert_eq!((reading.told.entries.len(), reading.told.next), (1, 6));
+        assert_eq!(
+            (reading.received.entries.len(), reading.received.next),
+            (1, 6)
+        );
     }
 
     #[test]
     fn an_answer_that_does_not_go_on_is_refused() {
-        let mut reading = Reading::new(6);
+        let mut reading = LogRead::new(6);
         let begun = answer(6, 4, &[piece(6, 0, 4)]);
         assert!(reading.take(GROUP, &begun).expect("an answer"));
         for wrong in [
@@ -233,8 +236,11 @@ mod tests {
             answer(8, 0, &[piece(7, 0, 10)]),
             vec![0; 23],
         ] {
-            let told = reading.take(GROUP, &wrong);
-            assert!(matches!(told, Err(LogReadError::Answer(0, 6))), "{told:?}");
+            let received = reading.take(GROUP, &wrong);
+            assert!(
+                matches!(received, Err(LogReadError::Answer(0, 6))),
+                "{received:?}"
+            );
             reading.begun = Some((
                 PieceHead::read_from_prefix(&piece(6, 0, 4))
                     .expect("a head")

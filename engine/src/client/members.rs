@@ -24,7 +24,7 @@ use crate::network::addresses::place::Place;
 use crate::network::addresses::{Addresses, nowhere};
 use crate::storage::folder::FormatOptions;
 
-/// Queries the progress of a membership change in a core's groups. If `order` is given as
+/// Queries the progress of a membership change in a core's groups. If `change` is given as
 /// `(number, target)`, the core first proposes the target to each group that it leads and whose
 /// last change has a lower number. Returns `None` if the node's version does not support membership
 /// changes.
@@ -33,10 +33,10 @@ use crate::storage::folder::FormatOptions;
 /// Fails if the core does not answer or is still starting.
 pub fn progress(
     core: &mut ClientConnection,
-    order: Option<(u64, &Target)>,
+    change: Option<(u64, &Target)>,
     timeout: Duration,
 ) -> Result<Option<Progress>, ClientError> {
-    Ok(placed_progress(core, order, timeout)?.map(|placed| placed.progress))
+    Ok(placed_progress(core, change, timeout)?.map(|reported| reported.progress))
 }
 
 /// Acts as [`progress`], and also returns the node's site, address, keys and object store.
@@ -45,10 +45,10 @@ pub fn progress(
 /// Fails like [`progress`].
 pub fn placed_progress(
     core: &mut ClientConnection,
-    order: Option<(u64, &Target)>,
+    change: Option<(u64, &Target)>,
     timeout: Duration,
 ) -> Result<Option<Placed>, ClientError> {
-    let body = order.map(|(below, target)| order_body(below, target));
+    let body = change.map(|(below, target)| order_body(below, target));
     let body = Bytes::from(body.unwrap_or_default());
     core.send(&head(ORDER), std::slice::from_ref(&body), crc(&body))?;
     let frame = core.receive(timeout)?;
@@ -71,7 +71,7 @@ pub(crate) fn head(operation: u8) -> RequestHead {
     }
 }
 
-/// Formats `dir` for a node that joins a running cluster at the address `place`. `nodes` lists the
+/// Formats `dir` for a node that joins a running cluster at the address `endpoint`. `nodes` lists the
 /// current members. `options` must contain the founding layout, whether or not this node is a
 /// founder. A restored cluster refuses such a node; see [`format_joining_with_origin`].
 ///
@@ -80,10 +80,10 @@ pub(crate) fn head(operation: u8) -> RequestHead {
 pub fn format_joining(
     dir: &Path,
     options: FormatOptions,
-    place: &Place,
+    endpoint: &Place,
     nodes: &Nodes,
 ) -> Result<(), EngineError> {
-    format_joining_with_origin(dir, options, place, nodes, None)
+    format_joining_with_origin(dir, options, endpoint, nodes, None)
 }
 
 /// Formats a folder like [`format_joining`], for a cluster that may have been restored. `origin` is
@@ -94,7 +94,7 @@ pub fn format_joining(
 pub fn format_joining_with_origin(
     dir: &Path,
     mut options: FormatOptions,
-    place: &Place,
+    endpoint: &Place,
     nodes: &Nodes,
     origin: Option<Origin>,
 ) -> Result<(), EngineError> {
@@ -104,7 +104,7 @@ pub fn format_joining_with_origin(
         ..
     } = &mut options.layout;
     let (id, founders) = (options.node, listed.len());
-    let address = Addresses::layout_address(place, founders);
+    let address = Addresses::layout_address(endpoint, founders);
     if listed.iter().all(|founder| founder.id != id) {
         listed.push(NodeAddress { id, address });
     }
@@ -114,17 +114,18 @@ pub fn format_joining_with_origin(
         let mut named = known.and_then(|known| known.place.parse::<Place>().ok());
         // A node may have taken over the address of a founder that is gone or has moved. That founder
         // then gets a placeholder address.
-        let told = known.and_then(|known| known.address);
-        let told = told.filter(|told| {
+        let reported_address = known.and_then(|known| known.address);
+        let reported_address = reported_address.filter(|reported_address| {
             let mut others = taken.iter();
             others.all(|other| {
-                told.ip() != other.ip() || told.port().abs_diff(other.port()) >= *cores
+                reported_address.ip() != other.ip()
+                    || reported_address.port().abs_diff(other.port()) >= *cores
             })
         });
-        taken.extend(told);
-        node.address = told.unwrap_or_else(|| nowhere(rank, node.address.port()));
+        taken.extend(reported_address);
+        node.address = reported_address.unwrap_or_else(|| nowhere(rank, node.address.port()));
         if node.id == id {
-            (node.address, named) = (address, Some(place.clone()));
+            (node.address, named) = (address, Some(endpoint.clone()));
         }
         if let Some(name) = named.filter(|named| named.fixed().is_none()) {
             names = names.with_node(node.id, name);

@@ -27,30 +27,37 @@ const LATE_WAIT: Duration = Duration::from_millis(1);
 impl Client {
     /// Sends idempotent requests to their groups' leaders without waiting for one another, and
     /// returns the replies in the same order. A request that fails or times out has `None`.
-    pub(crate) fn request_all(&mut self, asks: &[Ask]) -> Vec<Option<Bytes>> {
-        let (mut results, began) = (vec![None; asks.len()], SystemClock.now());
-        let mut open = Vec::from_iter((0..asks.len()).map(|index| (index, Attempts::default())));
+    pub(crate) fn request_all(&mut self, requests: &[Ask]) -> Vec<Option<Bytes>> {
+        let (mut results, began) = (vec![None; requests.len()], SystemClock.now());
+        let mut open =
+            Vec::from_iter((0..requests.len()).map(|index| (index, Attempts::default())));
         self.overdue_at = began.plus(OVERDUE_NS);
         loop {
             self.follow_nodes();
             let sent = Vec::from_iter(open.iter_mut().map(|(index, attempts)| {
-                let (ask, group) = (&asks[*index], GroupId(asks[*index].group));
-                (self.leaders.next_node(group, &self.layout, attempts), ask)
+                let (request, group) = (&requests[*index], GroupId(requests[*index].group));
+                (
+                    self.leaders.next_node(group, &self.layout, attempts),
+                    request,
+                )
             }));
             // A slow group gets more time with each attempt.
             let timeout = ATTEMPT_MIN + Duration::from_nanos(SystemClock.now().since(began));
             let replies = self.exchange(&sent, Consistency::Linearizable, timeout);
             let (mut ended, mut pause) = (sent.into_iter().zip(replies), Duration::ZERO);
             open.retain_mut(|(index, attempts)| {
-                let ((node, ask), reply) = ended.next().expect("one for each open request");
-                let (group, outcome) = (GroupId(ask.group), self.outcome_of(node, reply.as_ref()));
+                let ((node, request), reply) = ended.next().expect("one for each open request");
+                let (group, outcome) = (
+                    GroupId(request.group),
+                    self.outcome_of(node, reply.as_ref()),
+                );
                 let is_open = matches!(outcome, Outcome::Elsewhere(_) | Outcome::Failed(_));
                 pause = pause.max(self.leaders.record(group, node, outcome, attempts));
                 results[*index] =
                     reply.and_then(|(head, body)| (head.status == Status::Ok).then_some(body));
                 is_open
             });
-            if open.is_empty() || SystemClock.now().since(began) >= nanos(self.patience) {
+            if open.is_empty() || SystemClock.now().since(began) >= nanos(self.timeout) {
                 return results;
             }
             thread::park_timeout(pause);
@@ -61,10 +68,10 @@ impl Client {
     pub(crate) fn read_with_leader(
         &mut self,
         node: NodeId,
-        ask: &Ask,
+        request: &Ask,
     ) -> Option<(Bytes, Option<NodeId>)> {
         let (head, body) = self
-            .exchange(&[(node, ask)], Consistency::Local, ATTEMPT_MIN)
+            .exchange(&[(node, request)], Consistency::Local, ATTEMPT_MIN)
             .pop()??;
         let leader = Some(NodeId(head.leader)).filter(|leader| leader.0 != 0);
         (head.status == Status::Ok).then_some((body, leader))
@@ -74,14 +81,14 @@ impl Client {
     /// that answers does. Any other replica may serve an ordinary read.
     #[doc(hidden)]
     pub fn read_at_leader(&mut self, group: u64, operation: u8) -> Option<Bytes> {
-        let ask = Ask {
+        let request = Ask {
             group,
             operation,
             body: Vec::new(),
         };
         let nodes = Vec::from_iter(self.layout().nodes.iter().map(|node| NodeId(node.id)));
         nodes.into_iter().find_map(|node| {
-            let (reply, leader) = self.read_with_leader(node, &ask)?;
+            let (reply, leader) = self.read_with_leader(node, &request)?;
             (leader == Some(node)).then_some(reply)
         })
     }
@@ -104,9 +111,9 @@ impl Client {
     /// Returns the placement that a node's core 0 reports.
     pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
         let mut connection = self.take_connection(node, 0, ATTEMPT_MIN).ok()?;
-        let placed = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;
+        let reported = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;
         self.connections.insert((node, 0), connection);
-        Some(placed.placement)
+        Some(reported.placement)
     }
 
     /// Returns the status of a node's core 0, without its groups.
@@ -139,30 +146,30 @@ impl Client {
     /// Sends each request to its node, and returns the replies that arrive in time.
     fn exchange(
         &mut self,
-        asks: &[(NodeId, &Ask)],
+        requests: &[(NodeId, &Ask)],
         consistency: Consistency,
-        patience: Duration,
+        timeout: Duration,
     ) -> Vec<Option<(ReplyHead, Bytes)>> {
         let first = self.number + 1;
         let mut by_core: BTreeMap<(NodeId, u16), Vec<(RequestHead, &Ask)>> = BTreeMap::new();
-        for (node, ask) in asks {
-            let group = GroupId(ask.group);
-            let head = self.begin_request(group, ask.operation, consistency);
+        for (node, request) in requests {
+            let group = GroupId(request.group);
+            let head = self.begin_request(group, request.operation, consistency);
             let core = (*node, self.layout.core_of(group));
-            by_core.entry(core).or_default().push((head, *ask));
+            by_core.entry(core).or_default().push((head, *request));
         }
         let (mut waiting, mut unreachable) = (Vec::new(), None);
-        for (core, asks) in by_core {
+        for (core, requests) in by_core {
             if unreachable != Some(core.0) {
-                match self.send_all(core.0, core.1, &asks) {
-                    Some(connection) => waiting.push((core, connection, asks.len())),
+                match self.send_all(core.0, core.1, &requests) {
+                    Some(connection) => waiting.push((core, connection, requests.len())),
                     None => unreachable = Some(core.0),
                 }
             }
         }
         let (mut replies, deadline) = (
-            vec![None; asks.len()],
-            SystemClock.now().plus(nanos(patience)),
+            vec![None; requests.len()],
+            SystemClock.now().plus(nanos(timeout)),
         );
         for (core, mut connection, count) in waiting {
             let is_complete = (0..count).try_for_each(|_| {
@@ -187,9 +194,9 @@ impl Client {
         requests: &[(RequestHead, &Ask)],
     ) -> Option<ClientConnection> {
         let mut connection = self.take_connection(node, core, ATTEMPT_MIN).ok()?;
-        for (head, ask) in requests {
-            let (caller, body) = (self.caller_name(), [ask.body.clone().into()]);
-            (connection.queue_for(caller, head, &body, crc(&ask.body))).ok()?;
+        for (head, request) in requests {
+            let (caller, body) = (self.caller_name(), [request.body.clone().into()]);
+            (connection.queue_for(caller, head, &body, crc(&request.body))).ok()?;
         }
         connection.flush().ok().map(|()| connection)
     }

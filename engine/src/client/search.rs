@@ -21,12 +21,12 @@ use raft::ids::Time;
 use crate::client::connect;
 use crate::client::discovery::ClusterAnswer;
 use crate::config::NodeAddress;
-use crate::network::addresses::name_resolver::{self, Answer};
+use crate::network::addresses::name_resolver::{self, LookupResult};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 
 /// The timeout for connecting to one node, and again for its answer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The time without a result after which a request makes its client search.
 pub(crate) const OVERDUE_NS: u64 = 1_000_000_000;
 /// The pause between two rounds. It doubles up to the maximum, so that waiting clients add little
@@ -58,7 +58,7 @@ pub(crate) struct Search {
     /// so that it does not wait for nodes that are down.
     verifies_addresses: bool,
     /// The addresses that this round has queried, and those whose threads have not answered yet.
-    asked: Vec<Place>,
+    queried: Vec<Place>,
     waiting: Vec<Place>,
     /// The nodes that this round has found at an address that the caller has given.
     found_as_given: BTreeSet<u32>,
@@ -84,7 +84,7 @@ impl Search {
             given,
             reported: BTreeMap::new(),
             verifies_addresses: false,
-            asked: Vec::new(),
+            queried: Vec::new(),
             waiting: Vec::new(),
             found_as_given: BTreeSet::new(),
             sender,
@@ -111,11 +111,11 @@ impl Search {
             false => (2 * self.pause_ns).min(PAUSE_MAX_NS),
         };
         self.next_round = now.plus(self.pause_ns);
-        self.asked.clone_from(&self.waiting);
+        self.queried.clone_from(&self.waiting);
         self.found_as_given.clear();
-        let places = self.given.iter().chain(self.reported.values());
-        for place in places.cloned().collect::<Vec<_>>() {
-            self.ask(place);
+        let endpoints = self.given.iter().chain(self.reported.values());
+        for endpoint in endpoints.cloned().collect::<Vec<_>>() {
+            self.query(endpoint);
         }
     }
 
@@ -135,13 +135,13 @@ impl Search {
                 .outcomes
                 .get_mut()
                 .unwrap_or_else(PoisonError::into_inner);
-            let (place, outcome) = outcomes.recv_timeout(wait).ok()?;
-            self.waiting.retain(|waiting| *waiting != place);
+            let (endpoint, outcome) = outcomes.recv_timeout(wait).ok()?;
+            self.waiting.retain(|waiting| *waiting != endpoint);
             let (node, answer) = match outcome {
                 Ok(found) => found,
-                Err(cause) => return Some(Reply::Failed(place, cause)),
+                Err(cause) => return Some(Reply::Failed(endpoint, cause)),
             };
-            if self.given.contains(&place) {
+            if self.given.contains(&endpoint) {
                 self.found_as_given.insert(node.id);
             } else if self.found_as_given.contains(&node.id) {
                 continue;
@@ -154,57 +154,57 @@ impl Search {
 
     /// Remembers the addresses that an answer names, and queries those that are new to this round.
     fn follow(&mut self, answer: &ClusterAnswer) {
-        for (id, place) in answer.members() {
+        for (id, endpoint) in answer.members() {
             if self.reported.len() == NODES_MAX && !self.reported.contains_key(&id) {
                 continue;
             }
-            self.reported.insert(id, place.clone());
-            let is_trusted = place.fixed().is_some() && !self.verifies_addresses;
+            self.reported.insert(id, endpoint.clone());
+            let is_trusted = endpoint.fixed().is_some() && !self.verifies_addresses;
             if !is_trusted && !self.found_as_given.contains(&id) {
-                self.ask(place);
+                self.query(endpoint);
             }
         }
     }
 
-    fn ask(&mut self, place: Place) {
-        if self.asked.contains(&place) {
+    fn query(&mut self, endpoint: Place) {
+        if self.queried.contains(&endpoint) {
             return;
         }
-        self.asked.push(place.clone());
-        self.waiting.push(place.clone());
+        self.queried.push(endpoint.clone());
+        self.waiting.push(endpoint.clone());
         let (cluster, tls, timeout) = (self.cluster, self.tls.clone(), self.timeout);
-        let (sender, asked) = (self.sender.clone(), place.clone());
-        let subscriber = move |addresses: Answer| {
-            let outcome = ask_place(cluster, addresses, tls.as_ref(), timeout);
+        let (sender, queried) = (self.sender.clone(), endpoint.clone());
+        let subscriber = move |addresses: LookupResult| {
+            let outcome = query_endpoint(cluster, addresses, tls.as_ref(), timeout);
             // The client may have been closed meanwhile.
-            let _ = sender.send((asked.clone(), outcome));
+            let _ = sender.send((queried.clone(), outcome));
             None
         };
-        if let Err(error) = name_resolver::subscribe(place.clone(), subscriber) {
+        if let Err(error) = name_resolver::subscribe(endpoint.clone(), subscriber) {
             // The receiver is a part of `self`, so sending cannot fail.
-            let _ = self.sender.send((place, Err(error.into())));
+            let _ = self.sender.send((endpoint, Err(error.into())));
         }
     }
 }
 
 /// Tries each IP address of a host until a node answers. If none does, a node's refusal is returned
 /// in preference to a failed connection, because it is more informative.
-fn ask_place(
+fn query_endpoint(
     cluster: u64,
-    addresses: Answer,
+    addresses: LookupResult,
     tls: Option<&Tls>,
     timeout: Duration,
 ) -> Result<(NodeAddress, ClusterAnswer), ClientError> {
-    let ask = |mut address: SocketAddr| -> Result<_, ClientError> {
+    let query = |mut address: SocketAddr| -> Result<_, ClientError> {
         let mut connection = connect(address, cluster, timeout, tls)?;
-        let answer = ClusterAnswer::ask(&mut connection, timeout)?;
+        let answer = ClusterAnswer::fetch(&mut connection, timeout)?;
         let (id, core) = (connection.welcome().node, connection.welcome().core);
         address.set_port(address.port().saturating_sub(core));
         Ok((NodeAddress { id, address }, answer))
     };
     let mut failure = None;
     for address in addresses? {
-        match ask(address) {
+        match query(address) {
             Ok(found) => return Ok(found),
             Err(refusal @ ClientError::Session(_)) => failure = Some(refusal),
             Err(error) => failure = failure.or(Some(error)),

@@ -19,7 +19,7 @@ pub(super) struct Wait {
     until: Time,
     latest: Time,
     /// The length of the wait in nanoseconds.
-    patience: u64,
+    timeout_ns: u64,
     has_probed: bool,
 }
 
@@ -30,7 +30,7 @@ impl Wait {
             probe: reads::about(head, PROBE, !head.id),
             until,
             latest,
-            patience: until.since(SystemClock.now()),
+            timeout_ns: until.since(SystemClock.now()),
             has_probed: false,
         }
     }
@@ -40,7 +40,7 @@ impl Wait {
         &mut self,
         connection: &mut ClientConnection,
     ) -> Result<Duration, ClientError> {
-        let is_due = self.until.since(SystemClock.now()) <= self.patience / 2;
+        let is_due = self.until.since(SystemClock.now()) <= self.timeout_ns / 2;
         if is_due && !self.has_probed && self.until < self.latest {
             self.has_probed = true;
             connection.send(&self.probe, &[], crc(&[]))?;
@@ -49,9 +49,9 @@ impl Wait {
     }
 
     /// Handles a reply that is not the one to the request.
-    pub(super) fn heard(&mut self, reply: &ReplyHead, body: &[u8]) {
+    pub(super) fn handle_other_reply(&mut self, reply: &ReplyHead, body: &[u8]) {
         if reply.id == self.probe.id && body == IN_PROGRESS {
-            self.until = self.latest.min(SystemClock.now().plus(self.patience));
+            self.until = self.latest.min(SystemClock.now().plus(self.timeout_ns));
             self.has_probed = false;
         }
     }

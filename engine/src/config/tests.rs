@@ -122,7 +122,7 @@ fn an_unknown_key_is_told_with_its_place_and_the_likely_meaning() {
 
 #[test]
 fn a_wrong_value_is_told_with_its_place() {
-    let place = |error: ConfigError| match error {
+    let position = |error: ConfigError| match error {
         ConfigError::Syntax {
             line,
             column,
@@ -130,13 +130,16 @@ fn a_wrong_value_is_told_with_its_place() {
         } => (line, column, message),
         other => panic!("a syntax error was expected: {other:?}"),
     };
-    assert_eq!(place(refused("cores = 2", "cores = \"two\"")).0, 3);
-    assert_eq!(place(refused("cores = 2", "cores = ")).0, 3);
-    assert_eq!(place(refused("cores = 2", "")).2, "missing field `cores`");
-    let (line, column, message) = place(refused("8MiB", "8MoB"));
+    assert_eq!(position(refused("cores = 2", "cores = \"two\"")).0, 3);
+    assert_eq!(position(refused("cores = 2", "cores = ")).0, 3);
+    assert_eq!(
+        position(refused("cores = 2", "")).2,
+        "missing field `cores`"
+    );
+    let (line, column, message) = position(refused("8MiB", "8MoB"));
     assert_eq!((line, column), (5, 11));
     assert!(message.contains("unknown unit"), "{message}");
-    assert_eq!(place(refused("127.0.0.1:7000", "localhost")).0, 12);
+    assert_eq!(position(refused("127.0.0.1:7000", "localhost")).0, 12);
 }
 
 #[test]

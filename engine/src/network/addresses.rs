@@ -63,15 +63,15 @@ struct TextNode {
 impl Addresses {
     /// Sets the address of a node's core 0; core `k` listens `k` ports higher.
     #[must_use]
-    pub fn with_node(mut self, node: u32, place: Place) -> Self {
-        self.nodes.insert(node, place);
+    pub fn with_node(mut self, node: u32, endpoint: Place) -> Self {
+        self.nodes.insert(node, endpoint);
         self
     }
 
     /// Sets the address on which this node's core 0 listens, whatever address others use.
     #[must_use]
-    pub fn with_listen(mut self, place: Place) -> Self {
-        self.listen = Some(place);
+    pub fn with_listen(mut self, endpoint: Place) -> Self {
+        self.listen = Some(endpoint);
         self
     }
 
@@ -85,9 +85,9 @@ impl Addresses {
     /// that cannot be resolved yet gets a placeholder address, and is resolved again when a node
     /// starts.
     #[must_use]
-    pub fn layout_address(place: &Place, rank: usize) -> SocketAddr {
-        let found = place.resolve().ok().and_then(|all| all.first().copied());
-        found.unwrap_or_else(|| nowhere(rank, place.port()))
+    pub fn layout_address(endpoint: &Place, rank: usize) -> SocketAddr {
+        let found = endpoint.resolve().ok().and_then(|all| all.first().copied());
+        found.unwrap_or_else(|| nowhere(rank, endpoint.port()))
     }
 
     /// Reads the address file of a data folder. Returns no overrides if the file does not exist.
@@ -116,8 +116,10 @@ impl Addresses {
     pub fn write(&self, dir: &Path) -> Result<(), EngineError> {
         let mut text = "# Where the nodes of this cluster are found. May be changed while the node is stopped.\n"
             .to_owned();
-        for (id, place) in &self.nodes {
-            text.push_str(&format!("\n[[node]]\nid = {id}\naddress = \"{place}\"\n"));
+        for (id, endpoint) in &self.nodes {
+            text.push_str(&format!(
+                "\n[[node]]\nid = {id}\naddress = \"{endpoint}\"\n"
+            ));
         }
         crate::config::files::replace_file(dir, FILE, &text)
     }
@@ -125,8 +127,8 @@ impl Addresses {
     /// Merges two sets of addresses. Where both have an address, that of `self` wins.
     #[must_use]
     pub fn or(mut self, others: Self) -> Self {
-        for (node, place) in others.nodes {
-            self.nodes.entry(node).or_insert(place);
+        for (node, endpoint) in others.nodes {
+            self.nodes.entry(node).or_insert(endpoint);
         }
         self.listen = self.listen.or(others.listen);
         self
@@ -138,7 +140,7 @@ impl Addresses {
     /// Returns `Config` if the ports of two nodes overlap.
     pub(crate) fn apply(&self, layout: &Layout) -> Result<Layout, EngineError> {
         let mut layout = layout.clone();
-        for (&id, place) in &self.nodes {
+        for (&id, endpoint) in &self.nodes {
             let Some(node) = layout.nodes.iter_mut().find(|node| node.id == id) else {
                 // The node may have joined after formatting, which only the groups' configurations
                 // record.
@@ -146,7 +148,7 @@ impl Addresses {
             };
             *node = NodeAddress {
                 id,
-                address: place.fixed().unwrap_or(node.address),
+                address: endpoint.fixed().unwrap_or(node.address),
             };
         }
         layout.check()?;
@@ -154,8 +156,10 @@ impl Addresses {
     }
 
     /// Returns each overridden node with its address.
-    pub(crate) fn places(&self) -> impl Iterator<Item = (NodeId, &Place)> {
-        self.nodes.iter().map(|(id, place)| (NodeId(*id), place))
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = (NodeId, &Place)> {
+        self.nodes
+            .iter()
+            .map(|(id, endpoint)| (NodeId(*id), endpoint))
     }
 
     /// Returns the address on which core 0 of `node` listens.
@@ -166,9 +170,9 @@ impl Addresses {
     pub(crate) fn listen(&self, layout: &Layout, node: NodeId) -> Result<SocketAddr, EngineError> {
         let known = layout.address_of(node, 0);
         let known = known.expect("a folder's node is in its layout");
-        let (place, is_told) = match (&self.listen, self.nodes.get(&node.0)) {
-            (Some(place), _) => (place, true),
-            (None, Some(place)) => (place, false),
+        let (endpoint, is_explicit) = match (&self.listen, self.nodes.get(&node.0)) {
+            (Some(endpoint), _) => (endpoint, true),
+            (None, Some(endpoint)) => (endpoint, false),
             (None, None) => return Ok(known),
         };
         let failed = |source| EngineError::Listen {
@@ -176,20 +180,20 @@ impl Addresses {
             address: known,
             source,
         };
-        let found = place.resolve().map_err(failed)?;
+        let found = endpoint.resolve().map_err(failed)?;
         let outward = found.iter().find(|found| !found.ip().is_loopback());
         let chosen = outward.or(found.first()).copied();
         let chosen = chosen.expect("a name that was found has an address");
         let others = || layout.nodes.iter().filter(|other| other.id != node.0);
-        let is_cut_off = place.fixed().is_none()
+        let is_cut_off = endpoint.fixed().is_none()
             && chosen.ip().is_loopback()
             && others().any(|other| !other.address.ip().is_loopback());
-        if is_cut_off && !is_told {
+        if is_cut_off && !is_explicit {
             let cause = format!(
-                "{place} is {} on this machine, where other nodes cannot reach it; give the address to listen on, as in --listen \
+                "{endpoint} is {} on this machine, where other nodes cannot reach it; give the address to listen on, as in --listen \
                  0.0.0.0:{}",
                 chosen.ip(),
-                place.port()
+                endpoint.port()
             );
             return Err(failed(io::Error::other(cause)));
         }

@@ -150,7 +150,7 @@ pub type Checked<T> = (TcpStream, T, Result<u32, Stranger>);
 /// The handle to a thread that checks accepted connections. The thread ends when it is dropped.
 #[derive(Debug)]
 pub struct UserCheck<T> {
-    asked: Sender<(TcpStream, T)>,
+    submitted: Sender<(TcpStream, T)>,
     checked: Receiver<Checked<T>>,
     waiting: usize,
 }
@@ -165,10 +165,10 @@ impl<T: Send + 'static> UserCheck<T> {
             let cause = format!("local users cannot be told apart without {TABLE}: {error}");
             io::Error::new(error.kind(), cause)
         })?;
-        let ((asked, questions), (answers, checked)) = (channel::<(TcpStream, T)>(), channel());
+        let ((submitted, unchecked), (answers, checked)) = (channel::<(TcpStream, T)>(), channel());
         let run = move || {
-            while let Ok(first) = questions.recv() {
-                let all: Vec<_> = [first].into_iter().chain(questions.try_iter()).collect();
+            while let Ok(first) = unchecked.recv() {
+                let all: Vec<_> = [first].into_iter().chain(unchecked.try_iter()).collect();
                 let streams: Vec<&TcpStream> = all.iter().map(|(stream, _)| stream).collect();
                 let owners = users.check(&streams);
                 for ((stream, tag), owner) in all.into_iter().zip(owners) {
@@ -182,7 +182,7 @@ impl<T: Send + 'static> UserCheck<T> {
         let thread = thread::Builder::new().name("quorate-users".to_owned());
         thread.spawn(run)?;
         Ok(Self {
-            asked,
+            submitted,
             checked,
             waiting: 0,
         })
@@ -197,7 +197,7 @@ impl<T: Send + 'static> UserCheck<T> {
 
     /// Hands a connection to the thread. Without room for it, the connection is closed.
     pub fn submit(&mut self, stream: TcpStream, tag: T) {
-        if self.has_room() && self.asked.send((stream, tag)).is_ok() {
+        if self.has_room() && self.submitted.send((stream, tag)).is_ok() {
             self.waiting += 1;
         }
     }

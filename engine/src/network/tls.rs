@@ -190,15 +190,15 @@ impl Watched {
     /// Records the result of a reload. `seen` holds the previous one's error, because an error is
     /// reported only when it occurs twice in a row.
     fn report(&self, trouble: Option<String>, seen: &mut Option<String>) {
-        let mut told = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         if trouble.is_none() || trouble == *seen {
-            if let Some(trouble) = trouble.as_ref().filter(|_| *told != trouble) {
+            if let Some(trouble) = trouble.as_ref().filter(|_| *reported != trouble) {
                 let dir = self.dir.display();
                 log::error!(
                     "the certificates in {dir} are invalid, the old ones stay in force: {trouble}"
                 );
             }
-            told.clone_from(&trouble);
+            reported.clone_from(&trouble);
         }
         *seen = trouble;
     }

@@ -79,7 +79,7 @@ impl NodeBuilder {
 
     /// Reads the key file of the object store unless that has been done, because it may be a pipe.
     pub(crate) fn with_cold_keys(mut self) -> Result<Self, EngineError> {
-        let cold = (self.options.history.as_ref()).and_then(|history| history.cold.as_ref());
+        let cold = (self.options.history.as_ref()).and_then(|archive| archive.cold.as_ref());
         if let (None, Some(cold)) = (&self.cold_keys, cold) {
             self.cold_keys = read_cold_keys(cold)?;
         }
@@ -113,7 +113,7 @@ impl NodeBuilder {
         // Helper threads start here, because a thread spawned by a core would inherit that core's CPU affinity.
         let layout = Folder::peek(dir, options.cluster)?;
         let archive_threads =
-            (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::ask));
+            (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::request));
         let archive_threads: Vec<_> = archive_threads.collect::<Result<_, _>>().map_err(failed)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
         if security.tls().is_some() || security.region().is_some() {

@@ -25,7 +25,7 @@ use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
 use crate::node::erased::{ErasedDevice, ErasedTransport};
 use crate::node::monitor::{self, Reporter};
-use crate::node::security::Report;
+use crate::node::security::SecurityReport;
 use crate::runtime::core::patiently;
 use crate::runtime::driver::wake::Wake;
 use crate::runtime::driver::{Build, CoreIo, Turn};
@@ -78,7 +78,7 @@ pub(crate) struct Host<M> {
     /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
-    pub(crate) report: Option<Report>,
+    pub(crate) report: Option<SecurityReport>,
     /// The handle through which the core publishes its reports, if the node has a monitor.
     pub(crate) reporter: Option<Reporter>,
     /// The handle for reporting events to the node's log.
@@ -332,12 +332,13 @@ impl<M: StateMachine + 'static> Host<M> {
         shard.set_aside_with(setting_aside(self.path.clone(), self.notices.clone()));
         let listen = self.addresses.listen(&self.layout, self.node).ok();
         // The peers look for a moved node at the address that `--nodes` gives it.
-        let placed = self.addresses.apply(&self.layout)?;
-        if placed.address_of(self.node, 0) != listen
-            && let Some(address) = placed.address_of(self.node, core)
+        let with_addresses = self.addresses.apply(&self.layout)?;
+        if with_addresses.address_of(self.node, 0) != listen
+            && let Some(address) = with_addresses.address_of(self.node, core)
         {
-            let mut places = self.addresses.places();
-            let is_named = places.any(|(node, place)| node == self.node && place.fixed().is_none());
+            let mut endpoints = self.addresses.endpoints();
+            let is_named =
+                endpoints.any(|(node, endpoint)| node == self.node && endpoint.fixed().is_none());
             shard.listens_apart_from(address, !is_named);
         }
         // The gateway opens when all cores have started, which may be before this one's first turn.
@@ -348,7 +349,7 @@ impl<M: StateMachine + 'static> Host<M> {
             .options
             .history
             .as_ref()
-            .and_then(|history| history.cold.as_ref());
+            .and_then(|archived_log| archived_log.cold.as_ref());
         let store = store.map(|store| cold::store::remote::effective_address(&store.address));
         shard.set_placement(&self.location, store.as_deref());
         shard.share_time(self.newest_time);
@@ -358,22 +359,27 @@ impl<M: StateMachine + 'static> Host<M> {
         let is_as_founded = self.founding == self.layout
             && !self.losses.is_disk_lost
             && first.is_some_and(|first| first.raft.membership().target().is_none());
-        for (node, place) in self.addresses.places() {
+        for (node, endpoint) in self.addresses.endpoints() {
             if core == 0 && is_as_founded && self.layout.address_of(node, 0).is_none() {
                 let text = super::plan::not_in_layout(node);
                 self.notices.say(Severity::Warning, "peers", 0, text);
             }
-            shard.pin_address(node, &place.to_string());
+            shard.pin_address(node, &endpoint.to_string());
         }
-        if let Some(history) = &self.options.history {
-            let opened = shard.open_history(history.of_core(self.layout.cluster));
+        if let Some(archived_log) = &self.options.history {
+            let opened = shard.open_history(archived_log.of_core(self.layout.cluster));
             opened.map_err(unopened)?;
         }
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));
             shard.limit_old_history(self.old_bytes_max);
         }
-        if let Some(region) = self.report.as_ref().and_then(Report::region).cloned() {
+        if let Some(region) = self
+            .report
+            .as_ref()
+            .and_then(SecurityReport::region)
+            .cloned()
+        {
             shard.set_status_annex(Box::new(move || {
                 let bank = region.findings().bank.clone();
                 bank.map(|bank| bank.to_reply()).unwrap_or_default()
@@ -381,7 +387,7 @@ impl<M: StateMachine + 'static> Host<M> {
         }
         if let Some(reporter) = self.reporter.filter(|_| core == 0) {
             shard.set_status_extension(Box::new(move || reporter.beside()));
-        } else if let Some(report) = self.report.filter(Report::has_news) {
+        } else if let Some(report) = self.report.filter(SecurityReport::has_news) {
             shard.set_status_extension(Box::new(move || report.to_json()));
         }
         Ok(shard)

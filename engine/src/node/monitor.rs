@@ -27,7 +27,7 @@ use crate::config::Options;
 use crate::config::clock::SystemClock;
 use crate::network::addresses::Addresses;
 use crate::network::addresses::place::Place;
-use crate::node::security::Report;
+use crate::node::security::SecurityReport;
 use crate::service::region::bank::{Bank, NodeReport};
 use crate::storage::folder::Folder;
 use crate::telemetry::notices::event::Event;
@@ -53,7 +53,7 @@ struct Inner {
 #[derive(Debug)]
 struct Opened {
     identity: Identity,
-    network: Report,
+    network: SecurityReport,
     cores: Vec<Mutex<CoreReport>>,
     slow_requests: Vec<Mutex<Vec<slow::SlowRequest>>>,
 }
@@ -176,7 +176,7 @@ impl Monitor {
         core: u16,
         folder: &Folder,
         addresses: &Addresses,
-        network: &Report,
+        network: &SecurityReport,
     ) -> Reporter {
         self.0.opened.get_or_init(|| Opened {
             identity: Identity {
@@ -184,9 +184,9 @@ impl Monitor {
                 node: folder.node().0,
                 log_dir: folder.core_dir(0),
                 names: addresses
-                    .places()
-                    .filter(|(_, place)| place.fixed().is_none())
-                    .map(|(node, place)| (node.0, place.clone()))
+                    .endpoints()
+                    .filter(|(_, endpoint)| endpoint.fixed().is_none())
+                    .map(|(node, endpoint)| (node.0, endpoint.clone()))
                     .collect(),
             },
             network: network.clone(),

@@ -18,7 +18,7 @@ use crate::node::NodeBuilder;
 use crate::node::security::Security;
 use crate::runtime::{cpus, driver};
 use crate::service::gateway::GatewaySecurity;
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 use crate::storage::folder::{self, Folder};
 use crate::storage::keys::{self, FolderKeys, KeysError, Provider};
 use crate::storage::offload_thread;
@@ -32,7 +32,7 @@ pub(super) struct Plan {
     pub(super) layout: Layout,
     pub(super) listen: SocketAddr,
     pub(super) of_gateway: GatewaySecurity,
-    pub(super) abroad: Option<Abroad>,
+    pub(super) remote: Option<RemoteRegions>,
 }
 
 impl Plan {
@@ -51,7 +51,7 @@ impl Plan {
         options.check(&layout)?;
         Ok(Self {
             listen: addresses.listen(&layout, node)?,
-            abroad: security.abroad(&layout)?,
+            remote: security.remote_regions(&layout)?,
             of_gateway,
             addresses,
             layout,
@@ -104,7 +104,7 @@ impl NodeBuilder {
         if let Some(region) = security.region() {
             ports.try_for_core(0, region.address_of(&layout, node)?)?;
         }
-        for (named, _) in plan.addresses.places() {
+        for (named, _) in plan.addresses.endpoints() {
             if layout.address_of(named, 0).is_none() {
                 log::warn!(target: TARGET, "{}", not_in_layout(named));
             }

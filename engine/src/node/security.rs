@@ -26,15 +26,15 @@ use crate::network::tls::Tls;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{GatewayOptions, GatewaySecurity};
 use crate::service::region::Region;
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{Notices, Severity};
 use crate::telemetry::trouble::Trouble;
 
 /// The name of the marker file in the data folder that records that the node has used TLS.
-const MARK: &str = "tls";
-const MARK_TEXT: &str =
+const MARKER_FILE: &str = "tls";
+const MARKER_TEXT: &str =
     "This node was started with --tls. Without it, it starts only with --trust-network.\n";
 
 /// A node's settings for TLS, encryption at rest and its region. All are off by default.
@@ -117,9 +117,14 @@ impl Security {
     ///
     /// # Errors
     /// Returns `Region` if the map lacks the cluster.
-    pub(crate) fn abroad(&self, layout: &Layout) -> Result<Option<Abroad>, EngineError> {
+    pub(crate) fn remote_regions(
+        &self,
+        layout: &Layout,
+    ) -> Result<Option<RemoteRegions>, EngineError> {
         let region = self.region.as_ref();
-        region.map(|region| Abroad::new(region, layout)).transpose()
+        region
+            .map(|region| RemoteRegions::new(region, layout))
+            .transpose()
     }
 
     /// The certificates, if there are any.
@@ -179,7 +184,9 @@ impl Security {
     ) -> Result<(), EngineError> {
         FolderKeys::check(self.keys(), dir)?;
         self.check_certificate(dir, layout, node)?;
-        self.tls.as_ref().map_or(Ok(()), |_| Self::mark(dir))
+        self.tls
+            .as_ref()
+            .map_or(Ok(()), |_| Self::write_marker(dir))
     }
 
     /// Checks the certificates like `check`, and changes nothing.
@@ -189,7 +196,7 @@ impl Security {
         layout: &Layout,
         node: NodeId,
     ) -> Result<(), EngineError> {
-        let path = dir.join(MARK);
+        let path = dir.join(MARKER_FILE);
         let Some(tls) = &self.tls else {
             return match path.exists() && !self.trusts_network {
                 true => Err(EngineError::TlsForgotten {
@@ -210,13 +217,13 @@ impl Security {
         Ok(())
     }
 
-    fn mark(dir: &Path) -> Result<(), EngineError> {
-        let path = dir.join(MARK);
+    fn write_marker(dir: &Path) -> Result<(), EngineError> {
+        let path = dir.join(MARKER_FILE);
         if path.exists() {
             return Ok(());
         }
         let write = |mut file: File| {
-            file.write_all(MARK_TEXT.as_bytes())?;
+            file.write_all(MARKER_TEXT.as_bytes())?;
             file.sync_all()
         };
         let written = File::create(&path).and_then(write);
@@ -226,7 +233,7 @@ impl Security {
 
 /// The network's part of the status of core 0.
 #[derive(Clone, Debug)]
-pub(crate) struct Report {
+pub(crate) struct SecurityReport {
     security: Security,
     /// The addresses on which other machines can connect without authentication.
     open: Vec<String>,
@@ -239,7 +246,7 @@ pub(crate) struct Report {
     pub(super) backup: Option<BackupAge>,
 }
 
-impl Report {
+impl SecurityReport {
     pub(crate) fn new(
         security: &Security,
         layout: &Layout,
@@ -271,7 +278,7 @@ impl Report {
     }
 
     /// Logs at the start which ports are open, or which certificate the node shows.
-    pub(crate) fn tell(&self, notices: &Notices) {
+    pub(crate) fn log_at_start(&self, notices: &Notices) {
         if let Some(tls) = &self.security.tls {
             let plain = match self.security.takes_plain {
                 true => "; also accepts connections without TLS",
@@ -302,13 +309,13 @@ impl Report {
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let mut told = json!({});
+        let mut status = json!({});
         if let Some(gateway) = &self.gateway {
-            told["tigerbeetle"] = json!(gateway.report());
+            status["tigerbeetle"] = json!(gateway.report());
         }
         if let Some(tls) = &self.security.tls {
             let (certificate, tally) = (tls.certificate(), tls.credentials().tally());
-            told["tls"] = json!({
+            status["tls"] = json!({
                 "name": certificate.name.to_string(),
                 "serial": certificate.serial,
                 "until": Date(certificate.until).to_string(),
@@ -319,21 +326,22 @@ impl Report {
             });
         }
         if let Some(keys) = &self.security.keys {
-            told["keys"] = json!({ "clear_records": keys.has_clear_records() });
+            status["keys"] = json!({ "clear_records": keys.has_clear_records() });
         }
         if let Some(backup) = &self.backup {
-            told["backup"] = backup.to_json(SystemClock.now());
+            status["backup"] = backup.to_json(SystemClock.now());
         }
         if let Some(region) = self.region().map(Region::refreshed) {
-            told["map"] = json!(format!("{:016x}", region.map().digest()));
-            told["map_parts"] = region.parts().collect();
-            told["map_clusters"] = json!(crate::service::region::reconcile::lineage(region.map()));
+            status["map"] = json!(format!("{:016x}", region.map().digest()));
+            status["map_parts"] = region.parts().collect();
+            status["map_clusters"] =
+                json!(crate::service::region::reconcile::lineage(region.map()));
         }
         let troubles = self.troubles();
         if !troubles.is_empty() {
-            told["troubles"] = troubles.iter().map(Trouble::to_json).collect();
+            status["troubles"] = troubles.iter().map(Trouble::to_json).collect();
         }
-        told
+        status
     }
 
     fn troubles(&self) -> Vec<Trouble> {

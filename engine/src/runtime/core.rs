@@ -164,7 +164,7 @@ impl Cores {
                 // that case.
                 let _ = news.send((core, News::Started(wake)));
             };
-            slice::ask();
+            slice::request();
             let run = || match io {
                 #[cfg(feature = "glommio")]
                 Io::Glommio => glommio::run(config, listener, build, &flag, started),

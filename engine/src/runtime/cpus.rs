@@ -17,7 +17,7 @@ use std::thread;
 
 use crate::config::error::EngineError;
 use crate::config::{Layout, Options};
-use crate::runtime::cpus::reservations::Claims;
+use crate::runtime::cpus::reservations::CpuReservations;
 use raft::ids::NodeId;
 
 /// Returns the CPU for each core of a node whose log is in `folder`, and the reservations of these
@@ -30,22 +30,22 @@ pub(crate) fn choose(
     node: NodeId,
     options: &Options,
     folder: &Path,
-) -> Result<(Vec<Option<usize>>, Claims), EngineError> {
+) -> Result<(Vec<Option<usize>>, CpuReservations), EngineError> {
     let near = || interrupts::processor_of(folder);
-    let mut claims = Claims::default();
+    let mut reserved = CpuReservations::default();
     if let Some(named) = listed(layout, options)? {
         // Reserve each listed CPU so that other nodes avoid it. The CPU is used even if that fails.
         for &cpu in named.iter().flatten() {
-            let _ = claims.take(cpu);
+            let _ = reserved.take(cpu);
         }
-        return Ok((named, claims));
+        return Ok((named, reserved));
     }
     let usable = quota().map_or_else(usable, |_| Vec::new());
-    let chosen = choose_from(&usable, near, layout, node, |cpu| claims.take(cpu));
+    let chosen = choose_from(&usable, near, layout, node, |cpu| reserved.take(cpu));
     if chosen.contains(&None) {
-        claims.clear();
+        reserved.clear();
     }
-    Ok((chosen, claims))
+    Ok((chosen, reserved))
 }
 
 /// Returns the CPUs that the options list, if they list any.

@@ -58,9 +58,9 @@ impl<'a> Mount<'a> {
     /// Parses a `mountinfo` line such as `36 35 0:31 /root /point options .. - type source
     /// options`.
     fn parse(line: &'a str) -> Option<Self> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut place = place.split(' ').skip(3);
-        let (root, point) = (place.next()?, place.next()?);
+        let (mount_fields, kind) = line.split_once(" - ")?;
+        let mut mount_fields = mount_fields.split(' ').skip(3);
+        let (root, point) = (mount_fields.next()?, mount_fields.next()?);
         let mut kind = kind.split(' ');
         let is_second_version = match kind.next()? {
             "cgroup2" => true,

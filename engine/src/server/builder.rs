@@ -26,7 +26,7 @@ use crate::server::{Server, ServerStopper};
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::{Gateway, with_sessions};
 use crate::service::region::peering_port::PeeringPort;
-use crate::service::restore_points::{LastMoment, Moments, Periods};
+use crate::service::restore_points::{FinalRestorePoint, Periods, RestorePoints};
 use crate::service::{node_services, spill};
 use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
@@ -263,7 +263,7 @@ impl ServerBuilder {
             self.stopper.awaits(last.clone());
             started(&node);
             let result = node.wait();
-            last.inspect(LastMoment::report);
+            last.inspect(FinalRestorePoint::report);
             drop(services);
             let is_stopped = self.stopper.attach(None);
             match result {
@@ -288,14 +288,14 @@ impl ServerBuilder {
         node: &Node,
         origin: Option<Origin>,
         accounts: Option<ChunkSource>,
-    ) -> Result<(Vec<ServiceThread>, Option<LastMoment>), EngineError> {
+    ) -> Result<(Vec<ServiceThread>, Option<FinalRestorePoint>), EngineError> {
         let failed = |source| EngineError::Start { core: 0, source };
         let (layout, id, security) = (node.layout(), node.id(), &self.node.security);
         let (tls, region) = (security.tls().cloned(), security.region());
-        let (moments, mut services) = (self.moments(node), Vec::new());
-        if let Some(moments) = &moments {
+        let (restore_points, mut services) = (self.restore_points(node), Vec::new());
+        if let Some(restore_points) = &restore_points {
             let rebuilding = Rebuilding {
-                node: moments.clone(),
+                node: restore_points.clone(),
                 dir: self.node.dir.clone(),
                 previous_store: self.node.old_history.previous_store.clone(),
                 origin,
@@ -309,8 +309,8 @@ impl ServerBuilder {
             services.push(port.thread);
         }
         services.extend(node_services::start(layout, id, tls, region).map_err(failed)?);
-        let (maker, last) = moments
-            .map(Moments::start)
+        let (maker, last) = restore_points
+            .map(RestorePoints::start)
             .transpose()
             .map_err(failed)?
             .unzip();
@@ -319,8 +319,8 @@ impl ServerBuilder {
     }
 
     /// Returns the settings of the backup's threads, if the node has an object store.
-    fn moments(&self, node: &Node) -> Option<Moments> {
-        Some(Moments {
+    fn restore_points(&self, node: &Node) -> Option<RestorePoints> {
+        Some(RestorePoints {
             cold: self.cold()?.clone(),
             expectation: node.expected_store.clone()?,
             age: self.node.backup.clone()?,

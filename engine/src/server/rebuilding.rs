@@ -34,7 +34,7 @@ use crate::config::origin::Origin;
 use crate::server::ledgers;
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::with_sessions;
-use crate::service::restore_points::{Moments, NodeStore, block_on};
+use crate::service::restore_points::{NodeStore, RestorePoints, block_on};
 use crate::telemetry::notices::TARGET;
 
 /// The folder in the data folder that has the files of a replay.
@@ -59,12 +59,12 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The time for which a node that stops lets the thread remove its files. One step of a replay can take
 /// longer, and the next start then removes them.
-const STOP_PATIENCE: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Everything that the thread needs.
 pub(super) struct Rebuilding {
     /// The node and its store, as the maker of restore points knows them.
-    pub(super) node: Moments,
+    pub(super) node: RestorePoints,
     pub(super) dir: PathBuf,
     pub(super) previous_store: Option<String>,
     pub(super) origin: Option<Origin>,
@@ -87,7 +87,7 @@ struct EmptyStore(String);
 
 impl Rebuilding {
     pub(super) fn start(self) -> io::Result<ServiceThread> {
-        ServiceThread::start("rebuilding", STOP_PATIENCE, move |stop| self.run(stop))
+        ServiceThread::start("rebuilding", STOP_TIMEOUT, move |stop| self.run(stop))
     }
 
     fn run(&self, stop: &AtomicBool) {
@@ -195,7 +195,7 @@ impl Rebuilding {
 
     /// Returns the cluster whose log the previous store has, and the time up to which that log
     /// belongs to this cluster's timeline.
-    async fn history_in_previous(&self, store: &Store) -> Result<(u64, u64), Failure> {
+    async fn timeline_in_previous(&self, store: &Store) -> Result<(u64, u64), Failure> {
         let route = catalog::route(store, None).await?;
         let (cluster, own) = (route.moment.source().cluster, self.node.layout.cluster);
         let is_other = match (self.node.expectation.remembered(), route.identity) {
@@ -231,8 +231,8 @@ impl Attempt<'_> {
         {
             // Without an expectation, the guard lets the reads of another store through.
             let mut previous = node.open_store_at(address, Expectation::default())?;
-            let history = async |store: &Store| rebuilding.history_in_previous(store).await;
-            let more = match self.watch.run(&mut previous, history)? {
+            let timeline = async |store: &Store| rebuilding.timeline_in_previous(store).await;
+            let more = match self.watch.run(&mut previous, timeline)? {
                 Ok((cluster, until)) => self.replay(&mut previous, cluster, until, &mut wanted)?,
                 Err(cause) if matches!(cause.downcast_ref(), Some(RouteError::Empty)) => {
                     return Err(EmptyStore(address.clone()).into());

@@ -44,7 +44,7 @@ pub use self::copy::GroupCopy;
 pub use self::error::RestoreFailure;
 pub use self::options::RestoreOptions;
 use self::record::Record;
-use self::run::Run;
+use self::run::RestoreRun;
 use self::source::Source;
 use crate::config::clock::SystemClock;
 pub use crate::config::origin::Origin;
@@ -150,7 +150,7 @@ fn restore_saved(
     accepts_loss: bool,
     report: Report<'_>,
 ) -> Result<Option<Origin>, RestoreFailure> {
-    let mut run = Run::open(options, record.backup, true, report)?;
+    let mut run = RestoreRun::open(options, record.backup, true, report)?;
     if run.time() != record.saved_at() {
         return Ok(None);
     }
@@ -173,13 +173,13 @@ fn restore_stored(
         None => newest_route(&mut source, &applied)?,
     };
     if let Some(record) = earlier {
-        run::check_history(record, record.reached.as_ref(), &mut source, &route)?;
+        run::check_timeline(record, record.reached.as_ref(), &mut source, &route)?;
         run::check_not_behind(record.saved_at().filter(|_| at.is_none()), &route)?;
     }
     if at.is_none() {
         source.check_newest(&route)?;
     }
-    let mut run = Run::open(options, record::Backup::of(&route), true, report)?;
+    let mut run = RestoreRun::open(options, record::Backup::of(&route), true, report)?;
     // A standby may have passed the route's restore point meanwhile.
     if at.is_none() && run.saved_at().is_some() {
         route = newest_route(&mut source, &run.applied())?;
@@ -214,7 +214,7 @@ pub fn follow(
             (Some(source), backup)
         }
     };
-    let mut run = Run::open(options, backup, false, report)?;
+    let mut run = RestoreRun::open(options, backup, false, report)?;
     let is_over = || is_stopped() || record::is_taken_over(&options.dir);
     let (mut checkpoint_at, mut is_stalled) = (0, false);
     while !is_over() {
@@ -242,7 +242,7 @@ pub fn follow(
 }
 
 /// Saves the state of a standby that ends with an error, because the store may not have it.
-fn keeping_state(run: &mut Run<'_>, mut error: RestoreFailure) -> RestoreFailure {
+fn keeping_state(run: &mut RestoreRun<'_>, mut error: RestoreFailure) -> RestoreFailure {
     // The error that ends the standby says more than a failure to save.
     let _ = run.checkpoint();
     if let RestoreFailure::OtherHistory { saved_at, .. } = &mut error {
@@ -254,7 +254,7 @@ fn keeping_state(run: &mut Run<'_>, mut error: RestoreFailure) -> RestoreFailure
 /// Brings a standby to the newest restore point.
 fn catch_up(
     options: &RestoreOptions,
-    run: &mut Run<'_>,
+    run: &mut RestoreRun<'_>,
     source: &mut Option<Source>,
     is_over: &dyn Fn() -> bool,
 ) -> Result<(), RestoreFailure> {

@@ -39,9 +39,9 @@ const SKIPPED_NS: u64 = 5_000_000_000;
 /// The pause after which the known leaders are no longer trusted.
 const STALE_NS: u64 = 250_000_000;
 
-struct Shared {
+struct RunnerState {
     layout: Layout,
-    place: usize,
+    node_index: usize,
     clock: Clock,
     map: RefCell<Option<Arc<Regions>>>,
     /// The time until which each cluster is skipped.
@@ -53,7 +53,7 @@ struct Shared {
 #[derive(Clone)]
 pub(crate) struct Calls {
     port: Port<(Ask, Consistency), Outcome>,
-    shared: Rc<Shared>,
+    shared: Rc<RunnerState>,
 }
 
 impl Calls {
@@ -62,8 +62,8 @@ impl Calls {
     }
 
     /// Returns the index of the local node in the layout.
-    pub(crate) fn place(&self) -> usize {
-        self.shared.place
+    pub(crate) fn node_index(&self) -> usize {
+        self.shared.node_index
     }
 
     /// Returns the map that is in force, if the cluster is a region.
@@ -85,22 +85,22 @@ impl Calls {
 
     /// Sends a request to the leader of a local group. A timeout has the status `Unavailable`.
     pub(crate) async fn request(&self, group: u64, operation: u8, body: Vec<u8>) -> Outcome {
-        let ask = Ask {
+        let call = Ask {
             group,
             operation,
             body,
         };
-        self.port.send((ask, Consistency::Linearizable)).await
+        self.port.send((call, Consistency::Linearizable)).await
     }
 
     /// Reads the local node's replica of a group.
     pub(crate) async fn read_local(&self, group: u64, operation: u8, body: Vec<u8>) -> Outcome {
-        let ask = Ask {
+        let call = Ask {
             group,
             operation,
             body,
         };
-        self.port.send((ask, Consistency::Local)).await
+        self.port.send((call, Consistency::Local)).await
     }
 
     /// Returns the groups that have open transactions in the local node's replicas, each with its
@@ -118,22 +118,22 @@ impl Calls {
     }
 
     /// Sends a request to another region. The answer is empty if the region gives none.
-    pub(crate) async fn ask_region(&self, ask: &Ask) -> Bytes {
-        let (cluster, Some(map)) = (address::cluster(ask.group), self.map()) else {
+    pub(crate) async fn request_region(&self, call: &Ask) -> Bytes {
+        let (cluster, Some(map)) = (address::cluster(call.group), self.map()) else {
             return Bytes::new();
         };
         if map.has_lost(cluster) {
             // A region that the map declares lost is treated as if it had come back with empty disks.
-            let count = ask.body.len() / size_of::<Resolve>();
+            let count = call.body.len() / size_of::<Resolve>();
             return Answer::default().as_bytes().repeat(count).into();
         }
-        let Shared { clock, skipped, .. } = &*self.shared;
+        let RunnerState { clock, skipped, .. } = &*self.shared;
         let is_skipped = skipped.borrow().get(&cluster) > Some(&Time(clock.now()));
         if is_skipped || map.of_cluster(cluster).is_none() {
             return Bytes::new();
         }
         let answer = self
-            .request(ask.group, ask.operation, ask.body.clone())
+            .request(call.group, call.operation, call.body.clone())
             .await;
         if answer.is_err() {
             skipped
@@ -164,15 +164,20 @@ impl std::fmt::Debug for Runner {
 }
 
 impl Runner {
-    /// Creates a runner without procedures for the node at the index `place`. The ids of its requests follow
+    /// Creates a runner without procedures for the node at the index `node_index`. The ids of its requests follow
     /// `first_id`, and the peering ports of a map get their node indexes as in [`Coordinator::in_region`].
     #[must_use]
-    pub fn new(layout: &Layout, place: usize, map: Option<&Arc<Regions>>, first_id: u64) -> Self {
+    pub fn new(
+        layout: &Layout,
+        node_index: usize,
+        map: Option<&Arc<Regions>>,
+        first_id: u64,
+    ) -> Self {
         let coordinator =
-            Coordinator::new(layout.clone(), place, Arc::default()).numbered_from(first_id);
-        let shared = Shared {
+            Coordinator::new(layout.clone(), node_index, Arc::default()).numbered_from(first_id);
+        let shared = RunnerState {
             layout: layout.clone(),
-            place,
+            node_index,
             clock: Clock::default(),
             map: RefCell::new(map.cloned()),
             skipped: RefCell::default(),
@@ -210,10 +215,10 @@ impl Runner {
     }
 
     /// Sends a request to a local group, and ignores its outcome.
-    pub fn submit(&mut self, ask: Ask) {
+    pub fn submit(&mut self, call: Ask) {
         let calls = self.calls.clone();
         (self.calls)
-            .spawn(async move { _ = calls.request(ask.group, ask.operation, ask.body).await });
+            .spawn(async move { _ = calls.request(call.group, call.operation, call.body).await });
     }
 
     /// Takes an answer as [`Coordinator::answer`] does.
@@ -229,8 +234,8 @@ impl Runner {
     }
 
     /// Learns that the connection to a core or a peering port was lost.
-    pub fn upstream_lost(&mut self, place: usize, core: u16, now: Time) {
-        self.coordinator.upstream_lost(place, core, now);
+    pub fn upstream_lost(&mut self, node_index: usize, core: u16, now: Time) {
+        self.coordinator.upstream_lost(node_index, core, now);
     }
 
     /// Returns the time at which [`Self::turn`] has work, unless an answer arrives earlier.
@@ -251,8 +256,8 @@ impl Runner {
             let procedures = &mut self.procedures;
             let all = async { procedures.retain_mut(|one| poll(one.as_mut()).is_pending()) };
             _ = self.calls.shared.clock.poll(pin!(all), now.0);
-            while let Some((token, (ask, consistency))) = self.calls.port.next_request() {
-                self.begin(token, ask, consistency, now);
+            while let Some((token, (call, consistency))) = self.calls.port.next_request() {
+                self.begin(token, call, consistency, now);
             }
         }
         self.coordinator.tick(false, now, &mut self.effects);
@@ -285,17 +290,17 @@ impl Runner {
         has_news
     }
 
-    fn begin(&mut self, token: u64, ask: Ask, consistency: Consistency, now: Time) {
+    fn begin(&mut self, token: u64, call: Ask, consistency: Consistency, now: Time) {
         if now.since(self.answered_at) > STALE_NS {
             self.coordinator.forget_leaders();
         }
-        let timeout = match address::cluster(ask.group) {
+        let timeout = match address::cluster(call.group) {
             0 => TIMEOUT_NS,
             _ => REMOTE_TIMEOUT_NS,
         };
         let id = self
             .coordinator
-            .call(ask, consistency, now, &mut self.effects);
+            .call(call, consistency, now, &mut self.effects);
         self.open.insert(id, (token, now, now.plus(timeout)));
     }
 }

@@ -59,7 +59,7 @@ use crate::service::gateway::acceptor::Acceptor;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::serve::{Common, EventLoop};
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
 /// must use the result as the group's state machine, whether or not it runs a gateway.
@@ -87,7 +87,7 @@ pub(crate) struct GatewaySecurity {
 #[derive(Debug, Default)]
 pub(crate) struct GatewaySetup {
     pub(crate) security: GatewaySecurity,
-    pub(crate) remote: Option<Abroad>,
+    pub(crate) remote: Option<RemoteRegions>,
     /// The bound on the staleness of reads, if the local node may answer them.
     pub(crate) stale_reads_ms: Option<u32>,
     pub(crate) lookup: Option<Lookup>,
@@ -158,10 +158,10 @@ impl Gateway {
         let users = setup.security.users.take();
         let acceptor = Acceptor::new(listener, polls[0].registry(), users, outlets);
         let mut acceptor = Some(acceptor.map_err(failed)?);
-        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let index = layout.nodes.iter().position(|known| known.id == node.0);
         let common = Common {
             layout,
-            place: place.expect("a folder's node is in its layout"),
+            node_index: index.expect("a folder's node is in its layout"),
             setup,
             counters: &counters,
             registrations: Arc::new(Registrations::of(wakers.clone())),
@@ -190,7 +190,7 @@ impl Gateway {
     fn spawn(&mut self, events: EventLoop, stopper: Stopper) -> io::Result<()> {
         let stop = Arc::clone(&self.flag);
         let body = move || {
-            slice::ask();
+            slice::request();
             let ended = catch_unwind(AssertUnwindSafe(|| events.run(&stop)));
             stopper.stop();
             ended.unwrap_or_else(|_| Err(io::Error::other("a thread of the gateway panicked")))

@@ -51,13 +51,13 @@ use raft::caller::Caller;
 use zerocopy::{Immutable, IntoBytes};
 
 use crate::client::discovery::Discovery;
-use crate::client::search::PATIENCE;
+use crate::client::search::TIMEOUT;
 use crate::config::Layout;
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::ledger_client::call::Ask;
+use crate::service::ledger_client::call::QueuedCall;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
 
@@ -120,7 +120,7 @@ impl LedgerClient {
     /// # Errors
     /// Returns `NoNode` or `Thread`.
     pub fn connect(cluster: u64, addresses: &[SocketAddr]) -> Result<Self, LedgerClientError> {
-        Self::connect_by_name(cluster, &places(addresses), None)
+        Self::connect_by_name(cluster, &endpoints(addresses), None)
     }
 
     /// Connects like [`LedgerClient::connect`], but over TLS. The certificates must be those of a
@@ -133,7 +133,7 @@ impl LedgerClient {
         addresses: &[SocketAddr],
         tls: Tls,
     ) -> Result<Self, LedgerClientError> {
-        Self::connect_by_name(cluster, &places(addresses), Some(tls))
+        Self::connect_by_name(cluster, &endpoints(addresses), Some(tls))
     }
 
     /// Connects like [`LedgerClient::connect`], to nodes that are given by host name or by address,
@@ -144,10 +144,10 @@ impl LedgerClient {
     /// Returns `NoNode` or `Thread`.
     pub fn connect_by_name(
         cluster: u64,
-        places: &[Place],
+        endpoints: &[Place],
         tls: Option<Tls>,
     ) -> Result<Self, LedgerClientError> {
-        let discovery = Discovery::new(cluster, places, tls, PATIENCE);
+        let discovery = Discovery::new(cluster, endpoints, tls, TIMEOUT);
         Self::discovered(discovery.map_err(|error| LedgerClientError::NoNode(error.into_cause()))?)
     }
 
@@ -222,7 +222,7 @@ impl LedgerClient {
         &self,
         accounts: &[Account],
     ) -> Result<Pending<CreateResult>, LedgerClientError> {
-        self.ask(operation::CREATE_ACCOUNTS, accounts)
+        self.submit(operation::CREATE_ACCOUNTS, accounts)
     }
 
     /// Creates transfers; a result for each, in order.
@@ -233,7 +233,7 @@ impl LedgerClient {
         &self,
         transfers: &[Transfer],
     ) -> Result<Pending<CreateResult>, LedgerClientError> {
-        self.ask(operation::CREATE_TRANSFERS, transfers)
+        self.submit(operation::CREATE_TRANSFERS, transfers)
     }
 
     /// Looks up accounts by id. Ids that do not exist are left out of the result.
@@ -241,7 +241,7 @@ impl LedgerClient {
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
     pub fn lookup_accounts(&self, ids: &[u128]) -> Result<Pending<Account>, LedgerClientError> {
-        self.ask(operation::LOOKUP_ACCOUNTS, &little_endian(ids))
+        self.submit(operation::LOOKUP_ACCOUNTS, &little_endian(ids))
     }
 
     /// Looks up transfers by id. Ids that do not exist are left out of the result.
@@ -249,7 +249,7 @@ impl LedgerClient {
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
     pub fn lookup_transfers(&self, ids: &[u128]) -> Result<Pending<Transfer>, LedgerClientError> {
-        self.ask(operation::LOOKUP_TRANSFERS, &little_endian(ids))
+        self.submit(operation::LOOKUP_TRANSFERS, &little_endian(ids))
     }
 
     /// Returns an account's transfers that match the filter, in order of time.
@@ -260,7 +260,7 @@ impl LedgerClient {
         &self,
         filter: &AccountFilter,
     ) -> Result<Pending<Transfer>, LedgerClientError> {
-        self.ask(
+        self.submit(
             operation::GET_ACCOUNT_TRANSFERS,
             std::slice::from_ref(filter),
         )
@@ -275,7 +275,7 @@ impl LedgerClient {
         &self,
         filter: &AccountFilter,
     ) -> Result<Pending<AccountBalance>, LedgerClientError> {
-        self.ask(
+        self.submit(
             operation::GET_ACCOUNT_BALANCES,
             std::slice::from_ref(filter),
         )
@@ -287,7 +287,7 @@ impl LedgerClient {
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
     pub fn balances_at(&self, moments: &[Moment]) -> Result<Pending<BalanceAt>, LedgerClientError> {
-        self.ask(operation::GET_BALANCES_AT, moments)
+        self.submit(operation::GET_BALANCES_AT, moments)
     }
 
     /// Returns the sums of an account's transfers by period. If `next` of the last record is not 0,
@@ -299,7 +299,7 @@ impl LedgerClient {
         &self,
         filter: &SumsFilter,
     ) -> Result<Pending<AccountSums>, LedgerClientError> {
-        self.ask(operation::GET_ACCOUNT_SUMS, std::slice::from_ref(filter))
+        self.submit(operation::GET_ACCOUNT_SUMS, std::slice::from_ref(filter))
     }
 
     /// Sets the amounts by which accounts may be overdrawn, and returns one result per change, in
@@ -312,7 +312,7 @@ impl LedgerClient {
         &self,
         changes: &[CreditLimit],
     ) -> Result<Pending<CreateResult>, LedgerClientError> {
-        self.ask(operation::SET_CREDIT_LIMITS, changes)
+        self.submit(operation::SET_CREDIT_LIMITS, changes)
     }
 
     /// Finds transfers by their fields and their amount, in order of time.
@@ -323,7 +323,7 @@ impl LedgerClient {
         &self,
         filter: &TransferFilter,
     ) -> Result<Pending<Transfer>, LedgerClientError> {
-        self.ask(operation::FIND_TRANSFERS, std::slice::from_ref(filter))
+        self.submit(operation::FIND_TRANSFERS, std::slice::from_ref(filter))
     }
 
     /// Returns the changes of an account's credit limit, newest first. The first one is the limit
@@ -335,7 +335,7 @@ impl LedgerClient {
         &self,
         filter: &CreditLimitFilter,
     ) -> Result<Pending<CreditLimit>, LedgerClientError> {
-        self.ask(operation::GET_CREDIT_LIMITS, std::slice::from_ref(filter))
+        self.submit(operation::GET_CREDIT_LIMITS, std::slice::from_ref(filter))
     }
 
     /// Finds accounts by their fields, in order of time.
@@ -346,7 +346,7 @@ impl LedgerClient {
         &self,
         filter: &QueryFilter,
     ) -> Result<Pending<Account>, LedgerClientError> {
-        self.ask(operation::QUERY_ACCOUNTS, std::slice::from_ref(filter))
+        self.submit(operation::QUERY_ACCOUNTS, std::slice::from_ref(filter))
     }
 
     /// Finds transfers by their fields, in order of time.
@@ -357,10 +357,10 @@ impl LedgerClient {
         &self,
         filter: &QueryFilter,
     ) -> Result<Pending<Transfer>, LedgerClientError> {
-        self.ask(operation::QUERY_TRANSFERS, std::slice::from_ref(filter))
+        self.submit(operation::QUERY_TRANSFERS, std::slice::from_ref(filter))
     }
 
-    fn ask<T: IntoBytes + Immutable, R>(
+    fn submit<T: IntoBytes + Immutable, R>(
         &self,
         operation: u8,
         elements: &[T],
@@ -369,11 +369,11 @@ impl LedgerClient {
         if elements.len() > events_max(operation, shape) {
             return Err(LedgerClientError::TooMuch);
         }
-        let (mut ask, pending) = Ask::new(operation, elements.as_bytes().to_vec());
-        (ask.caller, ask.read_option) = (self.caller, self.read_option);
+        let (mut call, pending) = QueuedCall::new(operation, elements.as_bytes().to_vec());
+        (call.caller, call.read_option) = (self.caller, self.read_option);
         match Operation::find(operation).is_some_and(|row| row.writes) {
-            true => self.worker.take(ask)?,
-            false => self.reader.take(ask)?,
+            true => self.worker.take(call)?,
+            false => self.reader.take(call)?,
         }
         Ok(pending)
     }
@@ -389,7 +389,7 @@ fn events_max(operation: u8, shape: Shape) -> usize {
     shape.events_max().min(most)
 }
 
-fn places(addresses: &[SocketAddr]) -> Vec<Place> {
+fn endpoints(addresses: &[SocketAddr]) -> Vec<Place> {
     addresses.iter().copied().map(Place::from).collect()
 }
 

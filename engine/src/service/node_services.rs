@@ -33,7 +33,7 @@ use crate::service::background::links::{Links, OTHER_SOURCE};
 use crate::service::background::thread::ServiceThread;
 use crate::service::region::Region;
 use crate::service::region::map_file::MapFile;
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 use crate::service::region::survey::Survey;
 use crate::service::region::watch::{self, Finding};
 
@@ -79,7 +79,7 @@ pub(crate) fn start(
     let waker = Arc::new(Waker::new(links.registry(), OTHER_SOURCE)?);
     let procedures = ServiceThread::start("transactions", Duration::ZERO, move |stop| {
         let mut runner = Runner::new(&layout, index, region.as_ref().map(Region::map), 0);
-        let remote = (region.as_ref()).and_then(|region| Abroad::new(region, &layout).ok());
+        let remote = (region.as_ref()).and_then(|region| RemoteRegions::new(region, &layout).ok());
         runner.spawn_reporting(move |finding| {
             region.iter().for_each(|region| finding.publish(region));
             if matches!(finding, Finding::OpenPayments(_)) {

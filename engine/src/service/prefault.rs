@@ -111,10 +111,10 @@ enum Plan {
 }
 
 impl Plan {
-    /// Returns how many prefaulted chunks to keep ready after `asked` chunks have been requested.
-    fn at_hand(self, asked: u64) -> u64 {
+    /// Returns how many prefaulted chunks to keep ready after `requested` chunks have been requested.
+    fn at_hand(self, requested: u64) -> u64 {
         match self {
-            Self::Ahead(_) => asked.clamp(AHEAD_MIN, AHEAD_MAX),
+            Self::Ahead(_) => requested.clamp(AHEAD_MIN, AHEAD_MAX),
             Self::All(all) => all,
         }
     }
@@ -134,25 +134,25 @@ impl Plan {
 }
 
 /// A request for a chunk, and whether it got one.
-struct Asked {
+struct ChunkRequest {
     got: bool,
 }
 
 /// Starts the prefault thread, and returns the source of its chunks.
 fn of(plan: Plan) -> std::io::Result<ChunkSource> {
     let (ready, prefault) = channel();
-    let (drawer, asked) = channel();
+    let (drawer, requested) = channel();
     let thread = thread::Builder::new().name(THREAD.to_owned());
     thread.spawn(move || {
-        slice::ask();
-        fill(&ready, &asked, plan);
+        slice::request();
+        fill(&ready, &requested, plan);
     })?;
     let prefault = Mutex::new((prefault, drawer));
     Ok(Arc::new(move |bytes| {
         let prefault = prefault.try_lock().ok()?;
         let chunk: Option<MmapMut> = prefault.0.try_recv().ok();
         // If the thread has ended, no more chunks will come.
-        let _ = prefault.1.send(Asked {
+        let _ = prefault.1.send(ChunkRequest {
             got: chunk.is_some(),
         });
         chunk.filter(|chunk| chunk.len() == bytes)
@@ -170,9 +170,9 @@ const fn chunks(wanted: u64, share: u64) -> u64 {
 }
 
 /// Runs until all chunks are made, all users are gone, or the system has no memory.
-fn fill(ready: &Sender<MmapMut>, asked: &Receiver<Asked>, plan: Plan) {
+fn fill(ready: &Sender<MmapMut>, requested: &Receiver<ChunkRequest>, plan: Plan) {
     let (mut demand, mut drawn) = (0, 0);
-    let mut note = |one: Asked| {
+    let mut note = |one: ChunkRequest| {
         demand += 1;
         drawn += u64::from(one.got);
         (demand, drawn)
@@ -180,7 +180,7 @@ fn fill(ready: &Sender<MmapMut>, asked: &Receiver<Asked>, plan: Plan) {
     let (mut wanted, mut gone) = (0, 0);
     for made in 0..plan.most() {
         while made - gone >= plan.at_hand(wanted) {
-            let Ok(one) = asked.recv() else {
+            let Ok(one) = requested.recv() else {
                 return;
             };
             (wanted, gone) = note(one);
@@ -194,7 +194,7 @@ fn fill(ready: &Sender<MmapMut>, asked: &Receiver<Asked>, plan: Plan) {
             let before = SystemClock.now();
             let _ = chunk.advise_range(Advice::PopulateWrite, start, TOUCHED_BYTES);
             let rest = Duration::from_nanos(SystemClock.now().since(before)) * plan.rests();
-            match asked.recv_timeout(rest) {
+            match requested.recv_timeout(rest) {
                 Ok(one) => (wanted, gone) = note(one),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_little_is_at_hand_and_more_the_more_is_asked_for() {
-        let at_hand = |asked| Plan::Ahead(1000).at_hand(asked);
+        let at_hand = |requested| Plan::Ahead(1000).at_hand(requested);
         assert_eq!((at_hand(0), at_hand(10)), (AHEAD_MIN, 10));
         assert_eq!(at_hand(1000), AHEAD_MAX);
         assert_eq!(Plan::All(1000).at_hand(0), 1000);

@@ -52,13 +52,13 @@ pub struct Region {
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
-    /// The value of [`Shared::changes`] at which `map` was taken.
+    /// The value of [`RegionState::changes`] at which `map` was taken.
     seen: u64,
-    shared: Arc<Shared>,
+    shared: Arc<RegionState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct RegionState {
     /// The number of changes to the map, the order of the deciders and the routes so far.
     changes: AtomicU64,
     findings: Mutex<Findings>,
@@ -117,7 +117,7 @@ impl Region {
             tls,
             listen: None,
             seen: 0,
-            shared: Arc::new(Shared {
+            shared: Arc::new(RegionState {
                 changes: AtomicU64::new(0),
                 findings: Mutex::new(findings),
             }),
@@ -187,8 +187,12 @@ impl Region {
     }
 
     /// File and line of the region at this position, for messages.
-    pub(crate) fn origin(&self, place: usize) -> String {
-        format!("{}, line {}", self.path.display(), self.map.line_of(place))
+    pub(crate) fn origin(&self, position: usize) -> String {
+        format!(
+            "{}, line {}",
+            self.path.display(),
+            self.map.line_of(position)
+        )
     }
 
     pub(crate) fn findings(&self) -> MutexGuard<'_, Findings> {
@@ -205,22 +209,22 @@ impl Region {
     ///
     /// # Errors
     /// Returns `Region` if the map lacks the cluster or does not match it.
-    pub(crate) fn place_of(&self, layout: &Layout) -> Result<usize, EngineError> {
-        let told = |source| EngineError::Region {
+    pub(crate) fn position_of(&self, layout: &Layout) -> Result<usize, EngineError> {
+        let error_of = |source| EngineError::Region {
             path: self.path.clone(),
             source,
         };
         let cluster = layout.cluster;
-        let place = self
+        let position = self
             .map
             .all
             .iter()
             .position(|region| region.cluster == cluster);
-        let place = place.ok_or_else(|| told(RegionError::NotThere { cluster }))?;
-        let region = &self.map.all[place];
+        let position = position.ok_or_else(|| error_of(RegionError::NotThere { cluster }))?;
+        let region = &self.map.all[position];
         let name = region.name.clone();
         if region.groups != layout.groups {
-            return Err(told(RegionError::Groups {
+            return Err(error_of(RegionError::Groups {
                 region: name,
                 told: region.groups,
                 found: layout.groups,
@@ -228,13 +232,13 @@ impl Region {
         }
         let holder = self.tls.certificate().name.holder;
         if Label::new(&name).map(Holder::Region) != Some(holder) {
-            return Err(told(RegionError::Certificate {
+            return Err(error_of(RegionError::Certificate {
                 found: holder.to_string(),
                 region: name,
                 cluster,
             }));
         }
-        Ok(place)
+        Ok(position)
     }
 
     /// The listening address of the node's peering port.
@@ -246,25 +250,25 @@ impl Region {
         layout: &Layout,
         node: NodeId,
     ) -> Result<SocketAddr, EngineError> {
-        let region = &self.map.all[self.place_of(layout)?];
-        let place = layout.nodes.iter().position(|known| known.id == node.0);
-        let place = place.expect("a folder's node is in its layout");
+        let region = &self.map.all[self.position_of(layout)?];
+        let position = layout.nodes.iter().position(|known| known.id == node.0);
+        let position = position.expect("a folder's node is in its layout");
         if let Some(address) = self.listen {
             return Ok(address);
         }
-        let told = |source| EngineError::Region {
+        let error_of = |source| EngineError::Region {
             path: self.path.clone(),
             source,
         };
-        let peering = region.peering.get(place).ok_or_else(|| {
-            told(RegionError::NoAddress {
+        let peering = region.peering.get(position).ok_or_else(|| {
+            error_of(RegionError::NoAddress {
                 region: region.name.clone(),
                 count: region.peering.len(),
-                place: place + 1,
+                place: position + 1,
             })
         })?;
         let found = host_and_port(peering).resolve();
-        let found = found.map_err(|error| told(RegionError::Name(error)))?;
+        let found = found.map_err(|error| error_of(RegionError::Name(error)))?;
         let outward = found.iter().find(|address| !address.ip().is_loopback());
         Ok(*outward.unwrap_or(&found[0]))
     }
@@ -283,13 +287,13 @@ impl Region {
 /// # Errors
 /// `Region`, with the error in the map and its line.
 pub fn read_map(path: &Path) -> Result<Regions, EngineError> {
-    let told = |source| EngineError::Region {
+    let error_of = |source| EngineError::Region {
         path: path.to_owned(),
         source,
     };
     let bytes = wal::whole_file::read(path, MAP_BYTES_MAX as u64);
-    let bytes = bytes.map_err(|error| told(RegionError::File(error)))?;
-    Regions::parse(&bytes).map_err(|error| told(error.into()))
+    let bytes = bytes.map_err(|error| error_of(RegionError::File(error)))?;
+    Regions::parse(&bytes).map_err(|error| error_of(error.into()))
 }
 
 /// Returns the host and the port of an entry of the map.

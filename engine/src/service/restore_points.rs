@@ -35,7 +35,7 @@ use transaction::Ask;
 use zerocopy::FromBytes;
 
 use self::comparison::Comparison;
-pub(crate) use self::last::LastMoment;
+pub(crate) use self::last::FinalRestorePoint;
 use crate::client::Client;
 use crate::config::Layout;
 use crate::config::archive::ColdOptions;
@@ -49,9 +49,9 @@ use crate::telemetry::notices::TARGET;
 /// The time between two checks of who leads group 0.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The time after which requests to groups are given up.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-const MARKS: Ask = Ask {
+const BARRIERS: Ask = Ask {
     group: 0,
     operation: GET_MARKS,
     body: Vec::new(),
@@ -78,7 +78,7 @@ pub(crate) type NodeStore = Enforced<Guard<Remote>>;
 
 /// Everything that the thread needs.
 #[derive(Clone)]
-pub(crate) struct Moments {
+pub(crate) struct RestorePoints {
     pub(crate) layout: Layout,
     pub(crate) node: NodeId,
     pub(crate) tls: Option<Tls>,
@@ -95,12 +95,14 @@ pub(crate) struct Moments {
 type Requests = Vec<(u64, Ask)>;
 type Answers = Vec<(u64, Option<Bytes>)>;
 
-impl Moments {
+impl RestorePoints {
     /// Starts the thread, which is awaited at a stop, and that of the final restore point.
-    pub(crate) fn start(self) -> io::Result<(ServiceThread, LastMoment)> {
-        let moments = Arc::new(self);
-        let last = LastMoment::start(Arc::clone(&moments))?;
-        let thread = ServiceThread::start("moments", Duration::MAX, move |stop| moments.run(stop))?;
+    pub(crate) fn start(self) -> io::Result<(ServiceThread, FinalRestorePoint)> {
+        let restore_points = Arc::new(self);
+        let last = FinalRestorePoint::start(Arc::clone(&restore_points))?;
+        let thread = ServiceThread::start("moments", Duration::MAX, move |stop| {
+            restore_points.run(stop)
+        })?;
         Ok((thread, last))
     }
 
@@ -111,7 +113,8 @@ impl Moments {
                 Err(obstacle) => self.age.hindered(&obstacle),
                 Ok(leader) if leader != self.node => {
                     let status = client.status_of(leader);
-                    self.age.heard(leader, status.as_ref(), SystemClock.now());
+                    self.age
+                        .record_leader_status(leader, status.as_ref(), SystemClock.now());
                     comparison.advance(self, &mut client, stop);
                 }
                 Ok(_) => {
@@ -133,18 +136,18 @@ impl Moments {
     pub(crate) fn client(&self) -> Client {
         let identity = u128::from(SystemClock.wall()) << 64 | u128::from(self.node.0);
         let mut client = Client::new(self.layout.clone(), identity);
-        client.set_patience(PATIENCE);
+        client.set_patience(TIMEOUT);
         self.tls.iter().cloned().fold(client, Client::with_tls)
     }
 
     /// Returns the leader of group 0 as this node knows it, if the group is at the backup's level.
     fn leader(&self, client: &mut Client) -> Result<NodeId, Obstacle> {
         let (reply, leader) = client
-            .read_with_leader(self.node, &MARKS)
+            .read_with_leader(self.node, &BARRIERS)
             .ok_or(Obstacle::Silent(0))?;
         let leader = leader.ok_or(Obstacle::Silent(0))?;
         match Marks::read_from_bytes(&reply) {
-            Ok(marks) if Features::of(marks.level).backup => Ok(leader),
+            Ok(barriers) if Features::of(barriers.level).backup => Ok(leader),
             _ => Err(Obstacle::Level(0)),
         }
     }
@@ -152,7 +155,7 @@ impl Moments {
     /// Fails unless this node may write into its store.
     pub(crate) fn check_store(&self, client: &mut Client) -> Result<(), Obstacle> {
         // After a linearizable read, a new leader has applied every version of the rules.
-        let is_current = client.request_all(&[MARKS]).pop().flatten().is_some();
+        let is_current = client.request_all(&[BARRIERS]).pop().flatten().is_some();
         match client.placement_of(self.node).filter(|_| is_current) {
             Some(placement) if placement.withholds_uploads => Err(Obstacle::Store(
                 "the rules do not list it, or this node lacks the keys of the others".to_owned(),
@@ -165,11 +168,11 @@ impl Moments {
     /// Makes restore points until the node stops, another node leads group 0, or the store is forbidden.
     fn lead(&self, client: &mut Client, stop: &AtomicBool) -> io::Result<()> {
         let (mut runner, groups) = (self.open_store()?, Groups::default());
-        let (store, (asks, answers)) = (runner.store(), self.start_asking()?);
-        let told = RefCell::new(None);
+        let (store, (sub_requests, answers)) = (runner.store(), self.start_requester()?);
+        let reported = RefCell::new(None);
         let on_report = |report: &Report| {
             self.age.made(report, Time(store.now()));
-            if told.replace(report.thinning_error.clone()) != report.thinning_error
+            if reported.replace(report.thinning_error.clone()) != report.thinning_error
                 && let Some(error) = &report.thinning_error
             {
                 log::warn!(target: TARGET, "old restore points were not removed from the store: {error}");
@@ -198,7 +201,7 @@ impl Moments {
             let _pending = poll_now(&mut runner, maker.as_mut());
             let requests = Vec::from_iter(std::iter::from_fn(|| groups.next_request()));
             if !requests.is_empty() {
-                asks.send(requests).map_err(io::Error::other)?;
+                sub_requests.send(requests).map_err(io::Error::other)?;
             }
             let until = runner.wake_at().map_or(look_at, |at| at.min(look_at));
             thread::park_timeout(Duration::from_nanos(
@@ -236,14 +239,14 @@ impl Moments {
         address: &str,
         expectation: Expectation,
     ) -> io::Result<Runner<NodeStore>> {
-        let keeper: Option<Box<dyn KeyKeeper>> = match (&self.cold_keys, &self.folder_keys) {
+        let key_provider: Option<Box<dyn KeyKeeper>> = match (&self.cold_keys, &self.folder_keys) {
             (Some(keys), _) => Some(Box::new(keys.clone())),
             (None, Some(keys)) => Some(Box::new(keys.provider())),
             (None, None) => None,
         };
         let location: Location = address.parse().map_err(io::Error::other)?;
-        let (is_encrypted, this) = (keeper.is_some(), thread::current());
-        let store = Remote::open(&location, keeper, Arc::new(move || this.unpark()));
+        let (is_encrypted, this) = (key_provider.is_some(), thread::current());
+        let store = Remote::open(&location, key_provider, Arc::new(move || this.unpark()));
         let guard = Guard::new(store.map_err(io::Error::other)?, is_encrypted, expectation);
         Ok(Runner::new(
             Enforced::new(guard, is_encrypted),
@@ -252,14 +255,14 @@ impl Moments {
     }
 
     /// Starts the thread that sends requests to the groups. It ends when the channels are dropped.
-    fn start_asking(&self) -> io::Result<(Sender<Requests>, Receiver<Answers>)> {
-        let ((asks, inbox), (outbox, answers)) = (channel::<Requests>(), channel());
+    fn start_requester(&self) -> io::Result<(Sender<Requests>, Receiver<Answers>)> {
+        let ((requests, inbox), (outbox, answers)) = (channel::<Requests>(), channel());
         let (mut client, maker) = (self.client(), thread::current());
         let serve = move || {
             while let Ok(first) = inbox.recv() {
                 let all = first.into_iter().chain(inbox.try_iter().flatten());
-                let (tokens, asks): (Vec<u64>, Vec<Ask>) = all.unzip();
-                let answers = tokens.into_iter().zip(client.request_all(&asks));
+                let (tokens, requests): (Vec<u64>, Vec<Ask>) = all.unzip();
+                let answers = tokens.into_iter().zip(client.request_all(&requests));
                 if outbox.send(answers.collect()).is_err() {
                     break;
                 }
@@ -269,7 +272,7 @@ impl Moments {
         thread::Builder::new()
             .name("moment-marks".to_owned())
             .spawn(serve)?;
-        Ok((asks, answers))
+        Ok((requests, answers))
     }
 }
 

@@ -42,7 +42,7 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
     let mut tried = chunk(folder, TRIED_BYTES)?;
     tried[0] = 1;
     let folder: PathBuf = folder.to_path_buf();
-    let (moved_before, told) = (mapping::pages_moved(), std::sync::Once::new());
+    let (moved_before, logged) = (mapping::pages_moved(), std::sync::Once::new());
     Ok(Arc::new(move |bytes| {
         let chunk = if mapping::pages_moved() > moved_before {
             Err(io::ErrorKind::StorageFull.into())
@@ -51,7 +51,7 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
         };
         chunk
             .inspect_err(|error| {
-                told.call_once(|| {
+                logged.call_once(|| {
                     let folder = folder.display();
                     let line = format!("accounts stay in memory, because no file can be made for them in {folder}: {error}");
                     // Log from another thread, because this runs in a core's turn and a logger may

@@ -247,13 +247,13 @@ impl Folder {
         listen: Option<&Place>,
     ) -> Result<(u64, Vec<Place>), EngineError> {
         let (own, mut layout, ..) = Self::read(dir, None, |_| Ok(()))?;
-        let mut places = Vec::from_iter(listen.cloned());
+        let mut endpoints = Vec::from_iter(listen.cloned());
         if let Some(all) = listen
             .and_then(Place::fixed)
             .filter(|address| address.ip().is_unspecified())
         {
-            places = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, all.port())).into()];
-            places.extend(
+            endpoints = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, all.port())).into()];
+            endpoints.extend(
                 all.is_ipv6()
                     .then(|| Place::from(SocketAddr::from((Ipv6Addr::LOCALHOST, all.port())))),
             );
@@ -261,10 +261,11 @@ impl Folder {
         let addresses = given.or(Addresses::read(dir)?);
         layout.nodes.sort_by_key(|node| node.id != own.0);
         for node in &layout.nodes {
-            let named = addresses.places().find(|(id, _)| id.0 == node.id);
-            places.push(named.map_or_else(|| node.address.into(), |(_, place)| place.clone()));
+            let named = addresses.endpoints().find(|(id, _)| id.0 == node.id);
+            endpoints
+                .push(named.map_or_else(|| node.address.into(), |(_, endpoint)| endpoint.clone()));
         }
-        Ok((layout.cluster, places))
+        Ok((layout.cluster, endpoints))
     }
 
     fn read<L>(
@@ -289,12 +290,12 @@ impl Folder {
         let lock = lock(dir)?;
         let text = read_description(&path)?;
         let (node, layout) = undescribe(dir, &path, &text)?;
-        if let Some(asked) = cluster.filter(|&asked| asked != layout.cluster) {
+        if let Some(requested) = cluster.filter(|&requested| requested != layout.cluster) {
             let found = layout.cluster;
             return Err(EngineError::WrongCluster {
                 dir: dir.to_owned(),
                 found,
-                asked,
+                asked: requested,
             });
         }
         Ok((node, layout, text, lock))

@@ -47,11 +47,11 @@ const BUDGET_BYTES: usize = 8 << 20;
 /// due.
 const REST: Duration = Duration::from_secs(60);
 /// The same refusal is logged once in this many seconds.
-const SAID_AGAIN: u64 = 600;
+const LOG_AGAIN_SECONDS: u64 = 600;
 /// The thread's nice value, which gives it a lower priority than the threads that serve clients.
 const NICENESS: i32 = 10;
 
-enum Order {
+enum OffloadCommand {
     /// Send all results to this core.
     Connect(Core),
     /// Upload a sealed segment.
@@ -85,7 +85,7 @@ pub(crate) struct OffloadThread(Arc<Coordinator>);
 
 #[derive(Debug)]
 struct Coordinator {
-    orders: Sender<Order>,
+    commands: Sender<OffloadCommand>,
     /// The statistics of all offload threads of the node.
     statistics: Arc<[Statistics]>,
     has_previous_store: bool,
@@ -100,7 +100,7 @@ impl OffloadThread {
     /// # Errors
     /// `ColdAddress`, `ColdStore`, and `Start` when the system has no thread left.
     pub(crate) fn start_all(
-        history: &ArchiveOptions,
+        archive: &ArchiveOptions,
         previous: Option<&str>,
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,
@@ -108,29 +108,30 @@ impl OffloadThread {
         layout: &Layout,
         notices: &Notices,
     ) -> Result<Vec<Self>, EngineError> {
-        let Some(options) = &history.cold else {
+        let Some(options) = &archive.cold else {
             return Ok(Vec::new());
         };
         let is_secret = cold_keys.is_some() || keys.is_some();
-        let open = |options: &ColdOptions, orders: &Sender<Order>| {
-            let keeper =
+        let open = |options: &ColdOptions, commands: &Sender<OffloadCommand>| {
+            let key_provider =
                 (cold_keys.clone().map(boxed)).or_else(|| Some(Box::new(keys?.provider())));
-            Remote::open(&location(options)?, keeper, waker(orders)).map_err(unusable(options))
+            Remote::open(&location(options)?, key_provider, waker(commands))
+                .map_err(unusable(options))
         };
         let statistics: Arc<[_]> = (0..layout.cores).map(|_| Statistics::default()).collect();
         let known_store = || KnownStore::read(dir, &options.address);
         let expectation = Expectation::new(layout.cluster, known_store().found());
         let start = |core: u16| {
-            let (orders, inbox) = channel();
-            let store = open(options, &orders)?;
+            let (commands, inbox) = channel();
+            let store = open(options, &commands)?;
             let previous = previous
-                .map(|address| open(&ColdOptions::at(address.to_owned()), &orders))
+                .map(|address| open(&ColdOptions::at(address.to_owned()), &commands))
                 .transpose()?;
             let has_previous_store = previous.is_some();
-            let mut settings = Settings::new(plan(history, options));
+            let mut settings = Settings::new(plan(archive, options));
             (settings.policy, settings.is_encrypted) = (options.stay.policy(), is_secret);
             // A core's share of the cache that cannot hold two files would download them again for every read.
-            let least = options.cache.0.min(2 * history.of_core(0).file_bytes);
+            let least = options.cache.0.min(2 * archive.of_core(0).file_bytes);
             settings.cache_bytes = least.max(options.cache.0 / u64::from(layout.cores));
             settings.resumes = uploads::of_core(dir, layout, core);
             settings.expectation = Some(expectation.clone());
@@ -149,7 +150,7 @@ impl OffloadThread {
                     statistics: &shared[usize::from(core)],
                     notices,
                     core: None,
-                    said: (0, Arc::from("")),
+                    last_logged: (0, Arc::from("")),
                 };
                 work.run(&inbox);
             };
@@ -158,7 +159,7 @@ impl OffloadThread {
                 .spawn(run)
                 .map_err(|source| EngineError::Start { core, source })?;
             Ok(Self(Arc::new(Coordinator {
-                orders,
+                commands,
                 statistics: Arc::clone(&statistics),
                 has_previous_store,
                 expectation: expectation.clone(),
@@ -185,7 +186,7 @@ impl OffloadThread {
             wake: wake.function(),
         };
         // If the thread has ended, no results come any more.
-        let _ = self.0.orders.send(Order::Connect(core));
+        let _ = self.0.commands.send(OffloadCommand::Connect(core));
         Box::new(OffloadClient {
             offload_thread: self.clone(),
             answers,
@@ -205,14 +206,14 @@ fn location(options: &ColdOptions) -> Result<Location, EngineError> {
 }
 
 /// Returns the function with which a store wakes the offload thread.
-fn waker(orders: &Sender<Order>) -> Arc<dyn Fn() + Send + Sync> {
-    let orders = orders.clone();
+fn waker(commands: &Sender<OffloadCommand>) -> Arc<dyn Fn() + Send + Sync> {
+    let commands = commands.clone();
     // The send fails only if the offload thread has ended.
-    Arc::new(move || drop(orders.send(Order::Woken)))
+    Arc::new(move || drop(commands.send(OffloadCommand::Woken)))
 }
 
-fn boxed(keeper: FileKeeper) -> Box<dyn KeyKeeper> {
-    Box::new(keeper)
+fn boxed(key_provider: FileKeeper) -> Box<dyn KeyKeeper> {
+    Box::new(key_provider)
 }
 
 fn unusable(options: &ColdOptions) -> impl FnOnce(OpenError) -> EngineError + use<> {
@@ -223,15 +224,15 @@ fn unusable(options: &ColdOptions) -> impl FnOnce(OpenError) -> EngineError + us
 /// Returns the error with which a start would refuse these options. It contacts and creates
 /// nothing.
 pub(crate) fn check(options: &ColdOptions) -> Result<(), EngineError> {
-    let (location, keeper) = (location(options)?, read_cold_keys(options)?.map(boxed));
-    let opened = Remote::open(&location, keeper, Arc::new(|| {}));
+    let (location, key_provider) = (location(options)?, read_cold_keys(options)?.map(boxed));
+    let opened = Remote::open(&location, key_provider, Arc::new(|| {}));
     opened.map(drop).map_err(unusable(options))
 }
 
 impl Drop for Coordinator {
     fn drop(&mut self) {
         // The send fails if the thread has already ended, which is fine.
-        let _ = self.orders.send(Order::End);
+        let _ = self.commands.send(OffloadCommand::End);
         if let Some(thread) = self.thread.take() {
             // The panic was already printed, and there is nothing to undo.
             let _ = thread.join();
@@ -241,8 +242,8 @@ impl Drop for Coordinator {
 
 /// Returns the configuration of store maintenance. Small files are merged up to the normal size of
 /// a sealed segment.
-fn plan(history: &ArchiveOptions, options: &ColdOptions) -> Plan {
-    let shape = history.of_core(0);
+fn plan(archive: &ArchiveOptions, options: &ColdOptions) -> Plan {
+    let shape = archive.of_core(0);
     Plan {
         grace: options.grace.as_secs(),
         every: options.chores_every.as_secs(),
@@ -265,14 +266,14 @@ impl StoreClient for OffloadClient {
         if self.waiting >= WAITING_MAX {
             return Err(upload);
         }
-        let order = Order::Store(upload);
-        match self.offload_thread.0.orders.send(order) {
+        let command = OffloadCommand::Store(upload);
+        match self.offload_thread.0.commands.send(command) {
             Ok(()) => {
                 self.waiting += 1;
                 Ok(())
             }
             Err(failed) => match failed.0 {
-                Order::Store(upload) => Err(upload),
+                OffloadCommand::Store(upload) => Err(upload),
                 _ => unreachable!("what was sent comes back"),
             },
         }
@@ -280,7 +281,11 @@ impl StoreClient for OffloadClient {
 
     fn allow_pages(&mut self, group: u64) {
         // If the thread has ended, nothing is uploaded any more.
-        let _ = self.offload_thread.0.orders.send(Order::AllowPages(group));
+        let _ = self
+            .offload_thread
+            .0
+            .commands
+            .send(OffloadCommand::AllowPages(group));
     }
 
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {
@@ -292,8 +297,8 @@ impl StoreClient for OffloadClient {
 
     fn find(&mut self, token: u64, group: u64, index: u64) -> bool {
         let has_room = self.finding < FINDING_MAX;
-        let order = Order::Find(token, group, index);
-        let is_sent = has_room && self.offload_thread.0.orders.send(order).is_ok();
+        let command = OffloadCommand::Find(token, group, index);
+        let is_sent = has_room && self.offload_thread.0.commands.send(command).is_ok();
         self.finding += usize::from(is_sent);
         is_sent
     }
@@ -310,8 +315,8 @@ impl StoreClient for OffloadClient {
         let _ = self
             .offload_thread
             .0
-            .orders
-            .send(Order::Tend(groups.to_vec()));
+            .commands
+            .send(OffloadCommand::Tend(groups.to_vec()));
     }
 
     fn has_previous_store(&self) -> bool {
@@ -322,10 +327,10 @@ impl StoreClient for OffloadClient {
         true
     }
 
-    fn order(&mut self, group: u64, order: orders::Order) {
-        let order = Order::Leader(group, order);
+    fn order(&mut self, group: u64, command: orders::Order) {
+        let command = OffloadCommand::Leader(group, command);
         // If the thread has ended, nothing is uploaded any more.
-        let _ = self.offload_thread.0.orders.send(order);
+        let _ = self.offload_thread.0.commands.send(command);
     }
 
     fn poll_events(&mut self, events: &mut Vec<(u64, Event)>) {
@@ -356,57 +361,57 @@ struct Work<'a> {
     /// The channels back to the core, once that has connected.
     core: Option<Core>,
     /// The Unix time in seconds and the text of the last refusal that was logged.
-    said: (u64, Arc<str>),
+    last_logged: (u64, Arc<str>),
 }
 
 impl Work<'_> {
     /// Takes requests, runs the uploader, and notifies the core.
-    fn run(mut self, orders: &Receiver<Order>) {
+    fn run(mut self, commands: &Receiver<OffloadCommand>) {
         // The lower priority is optional: without it everything works as well.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         loop {
             let now = SystemClock.now().0;
             let wake_at = self.uploader.wake_at(now);
-            let first = match orders
+            let first = match commands
                 .recv_timeout(wake_at.map_or(REST, |at| Duration::from_nanos(at - now)))
             {
-                Ok(order) => order,
-                Err(RecvTimeoutError::Timeout) => Order::Woken,
+                Ok(command) => command,
+                Err(RecvTimeoutError::Timeout) => OffloadCommand::Woken,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
             if !std::iter::once(first)
-                .chain(orders.try_iter())
-                .all(|order| self.take(order))
+                .chain(commands.try_iter())
+                .all(|command| self.take(command))
             {
                 return;
             }
             let (now, wall) = (SystemClock.now().0, SystemClock.wall());
             self.uploader.turn(now, wall, BUDGET_BYTES, &mut || now);
-            self.tell(wall / 1_000_000_000);
+            self.publish(wall / 1_000_000_000);
         }
     }
 
     /// Passes a request to the uploader. Returns false if the thread must end.
-    fn take(&mut self, order: Order) -> bool {
-        match order {
-            Order::Connect(core) => self.core = Some(core),
-            Order::Store(upload) => self.uploader.offer(upload),
-            Order::AllowPages(group) => self.uploader.allow_pages(group),
-            Order::Find(token, group, index) => self.uploader.find(token, group, index),
-            Order::Leader(group, order) => self.uploader.order(group, order),
-            Order::Tend(groups) => {
+    fn take(&mut self, command: OffloadCommand) -> bool {
+        match command {
+            OffloadCommand::Connect(core) => self.core = Some(core),
+            OffloadCommand::Store(upload) => self.uploader.offer(upload),
+            OffloadCommand::AllowPages(group) => self.uploader.allow_pages(group),
+            OffloadCommand::Find(token, group, index) => self.uploader.find(token, group, index),
+            OffloadCommand::Leader(group, command) => self.uploader.order(group, command),
+            OffloadCommand::Tend(groups) => {
                 for group in groups {
                     self.uploader
                         .tend(group, SystemClock.wall() / 1_000_000_000);
                 }
             }
-            Order::Woken => {}
-            Order::End => return false,
+            OffloadCommand::Woken => {}
+            OffloadCommand::End => return false,
         }
         true
     }
 
-    fn tell(&mut self, second: u64) {
+    fn publish(&mut self, second: u64) {
         if let Some(trouble) = self.uploader.next_trouble() {
             let text = format!("the object store: {trouble}");
             self.notices.say(Severity::Warning, "store", 0, text);
@@ -417,22 +422,22 @@ impl Work<'_> {
         if let Some(changed) = self.uploader.changed_resumes()
             && let Err(error) = uploads::write(&self.remembered, changed)
         {
-            let place = self.remembered.display();
+            let path = self.remembered.display();
             let text =
-                format!("cannot write {place}, so a restart repeats unfinished uploads: {error}");
+                format!("cannot write {path}, so a restart repeats unfinished uploads: {error}");
             self.notices.say(Severity::Warning, "uploads", 0, text);
         }
         if let Some((record, expectation)) = &mut self.known_store
             && let Err(error) = record.save(expectation.remembered())
         {
-            let place = record.path().display();
+            let path = record.path().display();
             let text = format!(
-                "cannot write {place}, so the next start would take an empty mount point for a new store: {error}"
+                "cannot write {path}, so the next start would take an empty mount point for a new store: {error}"
             );
             self.notices.say(Severity::Warning, "store record", 0, text);
         }
         self.statistics.set_counts(&self.uploader.counts());
-        self.tell_refusal(second);
+        self.report_refusal(second);
         while let Some((group, answer)) = self.uploader.next_answer() {
             let Some(core) = &self.core else {
                 continue;
@@ -450,27 +455,30 @@ impl Work<'_> {
 
     /// Reports since when the store refuses files, and logs when that begins, changes, persists and
     /// ends.
-    fn tell_refusal(&mut self, second: u64) {
+    fn report_refusal(&mut self, second: u64) {
         let refusal = self.uploader.refusal().map(Arc::<str>::from);
-        let Ok(mut told) = self.statistics.refusal.lock() else {
+        let Ok(mut reported) = self.statistics.refusal.lock() else {
             return;
         };
-        let since = told.as_ref().map_or(second, |told| told.0);
+        let since = reported.as_ref().map_or(second, |reported| reported.0);
         match &refusal {
-            Some(why) if self.said.1 != *why || second >= self.said.0 + SAID_AGAIN => {
+            Some(why)
+                if self.last_logged.1 != *why
+                    || second >= self.last_logged.0 + LOG_AGAIN_SECONDS =>
+            {
                 let text = format!(
                     "the object store has refused sealed segments since second {since}; they stay on this node: {why}"
                 );
                 self.notices.say(Severity::Warning, "not stored", 0, text);
-                self.said = (second, Arc::clone(why));
+                self.last_logged = (second, Arc::clone(why));
             }
-            None if told.is_some() => {
+            None if reported.is_some() => {
                 let text = "the object store accepts sealed segments again".to_owned();
                 self.notices.say(Severity::Info, "stored", 0, text);
-                self.said = (0, Arc::from(""));
+                self.last_logged = (0, Arc::from(""));
             }
             _ => {}
         }
-        *told = refusal.map(|why| (since, why));
+        *reported = refusal.map(|why| (since, why));
     }
 }

@@ -24,7 +24,7 @@ const BYTES_MAX: u64 = 16 << 20;
 
 /// The record of one unfinished upload, stored as one line of JSON.
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct UploadLine {
     #[serde(flatten)]
     segment: Segment,
     upload: String,
@@ -54,7 +54,7 @@ pub(crate) fn of_core(dir: &Path, layout: &Layout, core: u16) -> Vec<(Segment, R
 fn read(path: &Path) -> Vec<(Segment, Resume)> {
     let text = crate::config::text::read(path, BYTES_MAX).unwrap_or_default();
     let line = |line: &str| {
-        let line: Line = serde_json::from_str(line).ok()?;
+        let line: UploadLine = serde_json::from_str(line).ok()?;
         let resume = Resume {
             upload: line.upload,
             key: line.key.map(WrappedKey),
@@ -72,7 +72,7 @@ fn read(path: &Path) -> Vec<(Segment, Resume)> {
 pub(crate) fn write(path: &Path, uploads: &BTreeMap<Segment, Resume>) -> io::Result<()> {
     let mut text = String::new();
     for (segment, resume) in uploads {
-        let line = Line {
+        let line = UploadLine {
             segment: *segment,
             upload: resume.upload.clone(),
             key: resume.key.as_ref().map(|key| key.0.clone()),

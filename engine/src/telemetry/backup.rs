@@ -45,7 +45,7 @@ struct Known {
     cause: Option<(String, String)>,
     stop: Stop,
     /// True if this node's store lacks a restore point that the leader has stored in its own.
-    lacks_moment: bool,
+    lacks_restore_point: bool,
     /// For each group, the last chapter that this node has failed to rebuild from the log.
     unrebuilt: BTreeMap<u64, Value>,
 }
@@ -53,7 +53,7 @@ struct Known {
 /// The progress of a node's wait for its final restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
-    NotAsked,
+    NotRequested,
     Until(Time),
     Met,
 }
@@ -71,8 +71,8 @@ impl BackupAge {
             newest: None,
             is_maker: false,
             cause: None,
-            stop: Stop::NotAsked,
-            lacks_moment: false,
+            stop: Stop::NotRequested,
+            lacks_restore_point: false,
             unrebuilt: BTreeMap::new(),
         })))
     }
@@ -106,8 +106,8 @@ impl BackupAge {
     }
 
     /// Records the status of the other node that leads group 0, or `None` if it has not answered.
-    pub(crate) fn heard(&self, leader: NodeId, status: Option<&Value>, now: Time) {
-        let (mut known, told) = (
+    pub(crate) fn record_leader_status(&self, leader: NodeId, status: Option<&Value>, now: Time) {
+        let (mut known, reported) = (
             self.known(),
             status.map(|status| &status["beside"]["backup"]),
         );
@@ -118,18 +118,18 @@ impl BackupAge {
             ))
         };
         known.is_maker = false;
-        known.cause = match told {
+        known.cause = match reported {
             None => leader("and does not answer"),
             Some(Value::Null) => leader("and has no --cold"),
-            Some(told) => {
-                let newest = told["newest_ns"].as_u64();
-                if let Some(age) = told["age_ns"].as_u64()
+            Some(reported) => {
+                let newest = reported["newest_ns"].as_u64();
+                if let Some(age) = reported["age_ns"].as_u64()
                     && (newest.is_some() || known.newest.is_none())
                 {
                     (known.complete_at, known.newest) =
                         (i128::from(now.0) - i128::from(age), newest);
                 }
-                let text = |name: &str| told[name].as_str().map(str::to_owned);
+                let text = |name: &str| reported[name].as_str().map(str::to_owned);
                 text("waits_for").zip(text("cause"))
             }
         };
@@ -149,8 +149,8 @@ impl BackupAge {
             .filter(|_| age < i128::from(OLD_NS_MIN) && known.cause.is_none())
     }
 
-    pub(crate) fn set_lacks_moment(&self, lacks_moment: bool) {
-        self.known().lacks_moment = lacks_moment;
+    pub(crate) fn set_lacks_restore_point(&self, lacks_restore_point: bool) {
+        self.known().lacks_restore_point = lacks_restore_point;
     }
 
     /// Records why a chapter was not rebuilt. `has_looked` is false if a store was not there.
@@ -169,7 +169,7 @@ impl BackupAge {
     /// Records that the node stops, and waits for its final restore point at most until this time.
     pub(crate) fn begin_stop(&self, until: Time) {
         let mut known = self.known();
-        if known.stop == Stop::NotAsked {
+        if known.stop == Stop::NotRequested {
             known.stop = Stop::Until(until);
         }
     }
@@ -203,7 +203,7 @@ impl BackupAge {
             "age_ns": age,
             "newest_ns": known.newest,
             "is_maker": known.is_maker,
-            "lacks_moment": known.lacks_moment && !known.is_maker,
+            "lacks_moment": known.lacks_restore_point && !known.is_maker,
             "unrebuilt": Vec::from_iter(known.unrebuilt.values()),
             "waits_for": waits_for,
             "cause": cause,
@@ -286,10 +286,10 @@ mod tests {
     #[test]
     fn a_follower_copies_the_age_and_keeps_counting_when_it_takes_over() {
         let age = BackupAge::new(2 * SECOND, 0, at(0));
-        let told = json!({"beside": {"backup": {"age_ns": 3 * SECOND, "newest_ns": 77}}});
-        age.heard(NodeId(2), Some(&told), at(100));
+        let reported = json!({"beside": {"backup": {"age_ns": 3 * SECOND, "newest_ns": 77}}});
+        age.record_leader_status(NodeId(2), Some(&reported), at(100));
         assert_eq!(age.to_json(at(101))["age_ns"], 4 * SECOND);
-        age.heard(NodeId(3), Some(&json!({})), at(102));
+        age.record_leader_status(NodeId(3), Some(&json!({})), at(102));
         assert_eq!(
             age.to_json(at(117))["trouble"]["text"],
             "the backup lacks the last 20 s: node 3 leads group 0 and has no --cold"

@@ -62,13 +62,13 @@ enum Message {
 impl Notices {
     /// Passes on an event of a core's shard. Safe in a core's turn: neither waits nor allocates.
     pub(crate) fn core(&self, core: u16, notice: Notice) {
-        self.tell(Message::Core(core, notice));
+        self.enqueue(Message::Core(core, notice));
     }
 
     /// Reports that a core begins to read its log. Progress lines are written periodically until
     /// the returned guard is dropped.
     pub(crate) fn recovery(&self, core: u16) -> Recovery {
-        self.tell(Message::Recovery(core, true));
+        self.enqueue(Message::Recovery(core, true));
         Recovery {
             notices: self.clone(),
             core,
@@ -81,16 +81,16 @@ impl Notices {
     /// limit.
     pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if self.queue.is_some() {
-            self.tell(Message::Line(
+            self.enqueue(Message::Line(
                 Key::Text(kind, subject),
-                Event::said(severity, kind, text),
+                Event::of_text(severity, kind, text),
             ));
         }
     }
 
-    fn tell(&self, told: Message) {
+    fn enqueue(&self, message: Message) {
         if let Some(queue) = &self.queue
-            && let Err(TrySendError::Full(_)) = queue.try_send(told)
+            && let Err(TrySendError::Full(_)) = queue.try_send(message)
         {
             self.left_out.fetch_add(1, Ordering::Relaxed);
         }
@@ -120,7 +120,7 @@ impl Recovery {
 
 impl Drop for Recovery {
     fn drop(&mut self) {
-        self.notices.tell(Message::Recovery(self.core, false));
+        self.notices.enqueue(Message::Recovery(self.core, false));
     }
 }
 
@@ -185,7 +185,7 @@ impl NoticeWriter {
 
     /// Sets the node id that prefixes all later lines.
     pub(crate) fn is_of(&self, node: NodeId) {
-        self.notices.tell(Message::Node(node));
+        self.notices.enqueue(Message::Node(node));
     }
 }
 
@@ -216,12 +216,12 @@ impl<W: FnMut(&Event)> Coordinator<W> {
     fn run(mut self, inbox: &Receiver<Message>) {
         loop {
             let due = [self.limit.next_due(), self.progress.next_due()];
-            let told = match due.into_iter().flatten().min() {
+            let message = match due.into_iter().flatten().min() {
                 None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(due) => inbox.recv_timeout(Duration::from_nanos(due.since(SystemClock.now()))),
             };
             let now = SystemClock.now();
-            match told {
+            match message {
                 Ok(Message::Node(node)) => self.node = Some(node),
                 Ok(Message::Core(core, notice)) => {
                     let key = Key::of(&notice);
@@ -238,7 +238,7 @@ impl<W: FnMut(&Event)> Coordinator<W> {
                 }
             }
             self.limit.expire(now, &mut self.write);
-            if let Some(line) = self.progress.tell(now, progress::bytes_read) {
+            if let Some(line) = self.progress.next_line(now, progress::bytes_read) {
                 self.take(Key::Text("progress", 0), None, line, now);
             }
         }

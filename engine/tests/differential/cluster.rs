@@ -153,7 +153,7 @@ impl Cluster {
     fn answer(&mut self, head: &RequestHead, payload: &[u8], out: &mut Vec<Effect>) {
         (self.index, self.wall) = (self.index + 1, self.wall + 50_000);
         let (group, operation) = (&mut self.groups[head.group as usize], head.operation);
-        let asker = Asker {
+        let sender = Asker {
             client: head.client,
             number: head.number,
         };
@@ -164,9 +164,9 @@ impl Cluster {
             payload,
         };
         let (mut reply, mut body) = (head.reply(Status::Ok), Vec::new());
-        match group.admit_for(asker, operation, payload) {
+        match group.admit_for(sender, operation, payload) {
             Ok(Admission::Read) => group.query(operation, payload, &mut body),
-            Ok(_) => group.apply_for(asker, command, &mut body),
+            Ok(_) => group.apply_for(sender, command, &mut body),
             Err(_) if group.level() == 0 => reply.status = Status::Unavailable,
             Err(refusal) => panic!("operation {operation} is refused: {refusal:?}"),
         }

@@ -19,7 +19,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 pub(crate) const CLUSTER: u64 = 77;
 /// A timeout that only a hanging test reaches.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time after which an unanswered request is sent again, as TigerBeetle's clients do.
 const REPEAT: Duration = Duration::from_secs(2);
 
@@ -92,7 +92,7 @@ impl Caller {
 
     /// Returns the next message, or `None` if the gateway has closed the connection.
     pub(crate) fn receive(&mut self) -> Option<Frame> {
-        let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+        let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         self.receive_until(deadline).expect("an answer in time")
     }
 
@@ -127,8 +127,8 @@ impl Caller {
 
     /// Repeats a request with this number until it is answered, and stores the reply's context. The
     /// first gateway may leave it to a leader that is gone.
-    pub(crate) fn ask(&mut self, bytes: &[u8], number: u32) -> (Reply, Bytes) {
-        let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+    pub(crate) fn repeat_until_answered(&mut self, bytes: &[u8], number: u32) -> (Reply, Bytes) {
+        let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         while SystemClock.now() < deadline {
             self.send(bytes);
             let until = SystemClock.now().plus(REPEAT.as_nanos() as u64);
@@ -173,7 +173,7 @@ impl Caller {
 
     pub(crate) fn register(&mut self) {
         let bytes = self.bytes_of(0, REGISTER, &[0; 256]);
-        let (reply, body) = self.ask(&bytes, 0);
+        let (reply, body) = self.repeat_until_answered(&bytes, 0);
         assert_eq!(body.len(), 64);
         assert_eq!(body[..4], (1_048_320_u32).to_le_bytes());
         self.session = reply.commit;
@@ -188,7 +188,7 @@ impl Caller {
     pub(crate) fn request(&mut self, operation: u8, body: &[u8]) -> Bytes {
         self.number += 1;
         let bytes = self.bytes_of(self.number, operation, body);
-        let (reply, body) = self.ask(&bytes, self.number);
+        let (reply, body) = self.repeat_until_answered(&bytes, self.number);
         assert_eq!(reply.number, self.number);
         assert_eq!(reply.operation, operation);
         body

@@ -141,14 +141,14 @@ fn every_kind_of_change_is_told_in_order_with_the_balances_after_it() {
     assert_eq!(caller.create_transfers(&events), [CREATED; 6]);
     // Without any writes, the last reservation still expires.
     wait_until("it expires", || changes(&mut caller, 0, 100).len() >= 7);
-    let told = changes(&mut caller, 0, 100);
-    let kinds: Vec<(u128, u8)> = told
+    let received = changes(&mut caller, 0, 100);
+    let kinds: Vec<(u128, u8)> = received
         .iter()
         .map(|change| (change.transfer_id.get(), change.kind))
         .collect();
     let expected = [(1, 0), (2, 1), (3, 1), (4, 1), (5, 2), (6, 3), (4, 4)];
     assert_eq!(kinds, expected);
-    let balances: Vec<(u128, u128)> = told
+    let balances: Vec<(u128, u128)> = received
         .iter()
         .map(|change| {
             let debit = &change.debit_account;
@@ -157,7 +157,7 @@ fn every_kind_of_change_is_told_in_order_with_the_balances_after_it() {
         .collect();
     let expected = [(0, 1), (10, 1), (20, 1), (30, 1), (20, 8), (10, 8), (0, 8)];
     assert_eq!(balances, expected);
-    assert!(told.is_sorted_by_key(|change| change.timestamp.get()));
+    assert!(received.is_sorted_by_key(|change| change.timestamp.get()));
     // Reading page by page must give the same events.
     let mut paged = Vec::new();
     let mut from = 0;
@@ -167,5 +167,5 @@ fn every_kind_of_change_is_told_in_order_with_the_balances_after_it() {
         from = last.timestamp.get() + 1;
         paged.extend(page);
     }
-    assert_eq!(paged.as_bytes(), told.as_bytes());
+    assert_eq!(paged.as_bytes(), received.as_bytes());
 }

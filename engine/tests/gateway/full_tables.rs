@@ -55,13 +55,13 @@ fn a_request_whose_room_was_taken_after_its_admission_is_not_remembered() {
     let mut machine = with_sessions(GroupId(0), Ledger::new(limits).expect("valid limits"));
     machine.raise(LONG_BOOKS_LEVEL);
     let mut apply = |client: u32, request, operation, payload: &[u8]| {
-        let asker = Asker {
+        let sender = Asker {
             client: client.into(),
             number: sessions::number(client, request),
         };
         let (index, mut reply) = (Index(1), Vec::new());
         machine.apply_for(
-            asker,
+            sender,
             Command {
                 index,
                 time: 1,
@@ -79,9 +79,9 @@ fn a_request_whose_room_was_taken_after_its_admission_is_not_remembered() {
     apply(own, 0, sessions::REGISTER, &[]);
     let two = batch([account(1, 1), account(2, 1)].as_bytes(), 128);
     assert_eq!(apply(official, 1, CREATE_ACCOUNTS_ONCE, &two), None);
-    let told = apply(own, 1, CREATE_ACCOUNTS_ONCE, &two).expect("it knows the status");
-    assert_eq!(statuses(&told), [CREATED, 1001]);
+    let received = apply(own, 1, CREATE_ACCOUNTS_ONCE, &two).expect("it knows the status");
+    assert_eq!(statuses(&received), [CREATED, 1001]);
     apply(own, 2, RAISE_LIMITS, [2_u64, 0, 0].as_bytes());
-    let told = apply(official, 1, CREATE_ACCOUNTS_ONCE, &two).expect("there is room");
-    assert_eq!(statuses(&told), [21, CREATED]);
+    let received = apply(official, 1, CREATE_ACCOUNTS_ONCE, &two).expect("there is room");
+    assert_eq!(statuses(&received), [21, CREATED]);
 }

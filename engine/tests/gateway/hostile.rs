@@ -106,9 +106,11 @@ fn sizes_and_counts_that_lie_are_refused() {
     let mut body = Vec::new();
     batches::close(&mut body, 0, &counts, 128);
     hostile.number = 1;
-    let told = hostile.request(CREATE_TRANSFERS, &body);
+    let results = hostile.request(CREATE_TRANSFERS, &body);
     assert_eq!(
-        batches::Batches::parse(&told, 16).expect("batches").len(),
+        batches::Batches::parse(&results, 16)
+            .expect("batches")
+            .len(),
         60_000
     );
     is_served(&mut customer, 300);

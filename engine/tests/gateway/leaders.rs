@@ -15,8 +15,8 @@ use crate::gateway::{Bank, CREATED};
 const EXISTS: u32 = 46;
 
 /// Returns the index of the node that leads group 0, according to the view in a gateway's pong.
-fn leader(bank: &Bank, asked: usize) -> usize {
-    let mut caller = Caller::connect(bank.gateway(asked), 1);
+fn leader(bank: &Bank, queried: usize) -> usize {
+    let mut caller = Caller::connect(bank.gateway(queried), 1);
     let mut view = 0;
     wait_until("a node leads", || {
         view = caller.ping().envelope.view;
@@ -87,7 +87,7 @@ fn a_query_that_reaches_all_gateways_is_executed_by_one() {
     filter.limit = 2.into();
     let body = batch(filter.as_bytes(), size_of::<QueryFilter>());
     let bytes = caller.bytes_of(2, QUERY_ACCOUNTS, &body);
-    let mut copies = [0, 1, 2].map(|place| caller.reconnect(bank.gateway(place)));
+    let mut copies = [0, 1, 2].map(|index| caller.reconnect(bank.gateway(index)));
     let counts = || [0, 1, 2].map(|at| ["replies", "ignored"].map(|name| bank.count(at, name)));
     let before = counts();
     copies.iter_mut().for_each(|copy| copy.send(&bytes));
@@ -95,11 +95,11 @@ fn a_query_that_reaches_all_gateways_is_executed_by_one() {
         counts().iter().zip(&before).all(|(now, then)| now != then)
     });
     let replied = (0..3).filter(|&at| counts()[at][0] > before[at][0]);
-    let [place] = replied.collect::<Vec<usize>>()[..] else {
+    let [index] = replied.collect::<Vec<usize>>()[..] else {
         panic!("{before:?}, and then {:?}", counts());
     };
     assert_eq!(
-        copies[place].reply().1.len(),
+        copies[index].reply().1.len(),
         3 * 128,
         "two rows and a trailer"
     );
@@ -128,13 +128,13 @@ fn a_leader_that_stops_loses_and_doubles_nothing(io: Io) {
     let pair = |id| [transfer(id, 1, 1, 2), transfer(id + 1, 2, 3, 4)];
     assert_eq!(caller.create_transfers(&pair(1)), [CREATED; 2]);
     let bytes = caller.bytes_of(3, CREATE_TRANSFERS, &batch(pair(3).as_bytes(), 128));
-    let (_, first) = caller.ask(&bytes, 3);
+    let (_, first) = caller.repeat_until_answered(&bytes, 3);
     bank.stop(leads);
     // Retry as if the reply had been lost. The next leader must give the same reply, and the money
     // must have moved once.
     let mut caller = caller.reconnect(bank.gateway((leads + 1) % 3));
     caller.envelope.view = 0;
-    assert_eq!(caller.ask(&bytes, 3).1, first);
+    assert_eq!(caller.repeat_until_answered(&bytes, 3).1, first);
     caller.number = 3;
     assert_eq!(caller.balance(1), (2, 0));
     assert_eq!(

@@ -30,10 +30,10 @@ fn money_moves(io: Io) {
         transfer(4, 3, 6, 5),
         transfer(5, 2, 3, 6),
     ];
-    let told = caller.create_transfers(&transfers);
-    assert_eq!(told[..4], [CREATED; 4]);
+    let results = caller.create_transfers(&transfers);
+    assert_eq!(results[..4], [CREATED; 4]);
     assert_eq!(
-        told[4], 22,
+        results[4], 22,
         "credit_account_not_found: it is in another ledger's group"
     );
     assert_eq!(caller.balance(1), (1, 0));
@@ -70,17 +70,17 @@ fn a_chain_over_groups_happens_as_a_whole_and_a_pending_transfer_is_found() {
         transfer.flags = TransferFlags::LINKED.0.into();
         transfer
     };
-    let told = caller.create_transfers(&[
+    let results = caller.create_transfers(&[
         linked(transfer(1, 1, 1, 2)),
         transfer(2, 2, 3, 4),
         linked(transfer(3, 2, 3, 4)),
         transfer(4, 2, 4, 3),
     ]);
-    assert_eq!(told, [CREATED; 4]);
+    assert_eq!(results, [CREATED; 4]);
     assert_eq!((caller.balance(1), caller.balance(3)), ((1, 0), (2, 1)));
-    let told = caller.create_transfers(&[linked(transfer(7, 1, 1, 2)), transfer(8, 2, 3, 99)]);
+    let results = caller.create_transfers(&[linked(transfer(7, 1, 1, 2)), transfer(8, 2, 3, 99)]);
     assert_eq!(
-        told,
+        results,
         [1, 22],
         "credit_account_not_found, and nothing happens"
     );
@@ -105,13 +105,13 @@ fn batches_are_requests_of_their_own() {
     open.flags = TransferFlags::LINKED.0.into();
     let mut body = [open, transfer(2, 1, 1, 2)].as_bytes().to_vec();
     net::tigerbeetle::batches::close(&mut body, 0, &[1, 0, 1], 128);
-    let told = caller.request(CREATE_TRANSFERS, &body);
+    let results = caller.request(CREATE_TRANSFERS, &body);
     assert_eq!(
-        statuses(&told),
+        statuses(&results),
         [2, CREATED],
         "the chain ends with its batch"
     );
-    let counts: Vec<usize> = net::tigerbeetle::batches::Batches::parse(&told, 16)
+    let counts: Vec<usize> = net::tigerbeetle::batches::Batches::parse(&results, 16)
         .expect("batches")
         .counts()
         .collect();
@@ -175,11 +175,15 @@ fn a_session_outlives_its_node() {
 }
 
 /// Builds a request that causes its session to be evicted.
-type Ask<'a> = &'a dyn Fn(&mut Caller) -> Vec<u8>;
+type BuildRequest<'a> = &'a dyn Fn(&mut Caller) -> Vec<u8>;
 
-fn evicted(bank: &Bank, client: u128, ask: impl FnOnce(&mut Caller) -> Vec<u8>) -> Reason {
+fn evicted(
+    bank: &Bank,
+    client: u128,
+    build_request: impl FnOnce(&mut Caller) -> Vec<u8>,
+) -> Reason {
     let mut caller = Caller::registered(bank.gateway(0), client);
-    let bytes = ask(&mut caller);
+    let bytes = build_request(&mut caller);
     caller.send(&bytes);
     caller.reason()
 }
@@ -201,10 +205,10 @@ fn sessions_end_with_the_protocols_reasons() {
     );
     for patch in 0..=10 {
         let mut caller = release(Release::new(0, 17, patch));
-        let (_, told) = caller.reply();
-        assert_eq!(told.len(), 64, "0.17.{patch}");
+        let (_, results) = caller.reply();
+        assert_eq!(results.len(), 64, "0.17.{patch}");
     }
-    let checks: [(Reason, Ask<'_>); 8] = [
+    let checks: [(Reason, BuildRequest<'_>); 8] = [
         (Reason::InvalidOperation, &|caller| {
             caller.bytes_of(1, 139, &ids)
         }),
@@ -233,8 +237,12 @@ fn sessions_end_with_the_protocols_reasons() {
             caller.bytes_of(1, LOOKUP_ACCOUNTS, &ids)
         }),
     ];
-    for (at, (reason, ask)) in checks.into_iter().enumerate() {
-        assert_eq!(evicted(&bank, 600 + at as u128, ask), reason, "case {at}");
+    for (at, (reason, build_request)) in checks.into_iter().enumerate() {
+        assert_eq!(
+            evicted(&bank, 600 + at as u128, build_request),
+            reason,
+            "case {at}"
+        );
     }
     let stale = evicted(&bank, 700, |caller| {
         caller.session -= 1;
@@ -276,14 +284,14 @@ fn forgets_only_who_is_gone(cores: u16) {
         [CREATED; 2]
     );
     let gone = Caller::registered(bank.gateway(0), 3);
-    let place = bank.gateway(0);
+    let address = bank.gateway(0);
     gone.stream
         .shutdown(std::net::Shutdown::Both)
         .expect("it was open");
     // Register more short-lived sessions than a group stores.
     let most = shard::limits::SESSIONS_MAX as u128;
     for client in 0..most + 44 {
-        Caller::registered(place, 1000 + client);
+        Caller::registered(address, 1000 + client);
         if client % 50 == 0 {
             assert_eq!(reader.balance(1), (0, 0), "reads leave no trace");
         }
@@ -291,7 +299,7 @@ fn forgets_only_who_is_gone(cores: u16) {
     // Wait until the gateway's cache of the session, which lasts one second, has expired.
     std::thread::park_timeout(Duration::from_millis(1100));
     let ids = batch(&1_u128.to_le_bytes(), 16);
-    let mut gone = gone.reconnect(place);
+    let mut gone = gone.reconnect(address);
     let bytes = gone.bytes_of(1, LOOKUP_ACCOUNTS, &ids);
     gone.send(&bytes);
     assert_eq!(gone.reason(), Reason::NoSession);

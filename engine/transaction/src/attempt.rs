@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
-//! the *gate*. A chain with intents (level 5) goes through the step `Gate` if another cluster decides,
+//! the *gate*. A chain with intents (level 5) goes through the step `HomeGroup` if another cluster decides,
 //! or if the chain is aborted before the home group has reserved. Such a chain starts another attempt
 //! if, and only if, the home group's record says [`RESTARTED`], or that a resolver has voided it. All
 //! coordinators of a request therefore agree on whether it has ended.
@@ -25,8 +25,8 @@ pub(crate) use ledger::transaction::RESTARTED;
 use ledger::transaction::{Answer, CONCEALED, HELD, State};
 use ledger::transfer::Transfer;
 
-pub(crate) use self::intents::Order;
-pub(crate) use self::sub_requests::Question;
+pub(crate) use self::intents::IntentState;
+pub(crate) use self::sub_requests::SubRequest;
 use crate::carrier::Across;
 use crate::legacy::reservations;
 use crate::mutants::{Mutant, is_planted};
@@ -38,7 +38,7 @@ use crate::{Garbled, address};
 const BUSY_MAX: u32 = 2_000;
 /// The number of "busy" answers from remote groups after which a chain fails. It is low because
 /// each retry costs a round trip between regions.
-const BUSY_ABROAD_MAX: u32 = 20;
+const BUSY_REMOTE_MAX: u32 = 20;
 /// The number of rounds, about a third of a second, for which an attempt keeps its reservations
 /// while another transaction holds its ids. It must release them long before a resolver considers
 /// it abandoned.
@@ -46,7 +46,7 @@ const HELD_ROUNDS_MAX: u32 = 8;
 /// The same limit for an attempt that is in the wait queue of an account in another region. It keeps
 /// its position there when it restarts, so it loses little, and an older payment in the other direction
 /// may be waiting for it.
-const IN_LINE_ROUNDS_MAX: u32 = 1;
+const IN_QUEUE_ROUNDS_MAX: u32 = 1;
 /// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
 /// The status of a chain that posts or voids an expired pending transfer. Clients see it as
@@ -61,7 +61,7 @@ pub(crate) fn is_confidential(status: u32) -> bool {
 
 /// The phase of the two-phase commit that an attempt is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Step {
+pub(crate) enum CommitStep {
     /// The other groups are queried for the ids of the chain's accounts, so that a chain which must
     /// fail leaves no record.
     Screen,
@@ -74,9 +74,9 @@ pub(crate) enum Step {
     /// region.
     Delegate,
     /// The groups of remote regions reserve their events. On the shortcut, the decider decides too.
-    ReserveAbroad,
+    ReserveRemote,
     /// The home group delegates the transaction to its decider, or withdraws it.
-    Gate,
+    HomeGroup,
     /// The deciding group posts or voids its part, which is the commit point.
     Decide,
     /// The other local groups apply the decision. Remote groups are notified later, and nobody
@@ -87,15 +87,15 @@ pub(crate) enum Step {
 
 /// The backoff before the next round of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wait {
+pub(crate) enum Backoff {
     No,
     /// A table is full, so the coordinator retries after a short pause, a limited number of times.
     Briefly,
     /// The chain has this position in an account's wait queue, and that queue is advancing. The pause
     /// is proportional to the position.
-    InLine(u32),
+    InQueue(u32),
     /// The chain waits for another coordinator or a resolver, so the pause grows exponentially.
-    Patiently,
+    Exponential,
 }
 
 /// The reason why a chain failed: the index of the failed event, and its status.
@@ -108,7 +108,7 @@ pub(crate) struct CommitAttempt {
     across: Option<Across>,
     parts: Vec<Part>,
     /// The index in `parts` of the home group, which is the first group in the client's region.
-    gate: usize,
+    home_part: usize,
     /// The index in `parts` of the deciding group.
     decider: usize,
     /// True if the groups have recorded a different decider than this coordinator chose.
@@ -117,14 +117,14 @@ pub(crate) struct CommitAttempt {
     is_decider_silent: bool,
     /// True while the attempt is on the shortcut.
     takes_shortcut: bool,
-    step: Step,
+    step: CommitStep,
     /// The reason for aborting the chain, or `None` while it can still be posted.
-    broken: Option<Reason>,
+    abort_reason: Option<Reason>,
     busy: u32,
     held_rounds: u32,
     /// The state of a chain that runs in a [`crate::sequence::Sequence`]. Without it, the chain has
     /// reservations instead of intents, and a single attempt.
-    order: Option<Order>,
+    intents: Option<IntentState>,
 }
 
 impl CommitAttempt {
@@ -137,29 +137,29 @@ impl CommitAttempt {
         across: Option<Across>,
     ) -> Self {
         let mut parts: Vec<Part> = Vec::new();
-        for (place, &group) in groups.iter().enumerate() {
+        for (position, &group) in groups.iter().enumerate() {
             match parts.iter_mut().find(|part| part.group == group) {
-                Some(part) => part.places.push(place),
-                None => parts.push(Part::new(group, vec![place], across)),
+                Some(part) => part.positions.push(position),
+                None => parts.push(Part::new(group, vec![position], across)),
             }
         }
-        let gate = parts.iter().position(|part| !part.is_abroad);
-        let gate = gate.expect("a chain has an event at home");
+        let home_part = parts.iter().position(|part| !part.is_remote);
+        let home_part = home_part.expect("a chain has an event at home");
         let mut attempt = Self {
             number,
             events,
             across,
             parts,
-            gate,
-            decider: gate,
+            home_part,
+            decider: home_part,
             is_redirected: false,
             is_decider_silent: false,
             takes_shortcut: false,
-            step: Step::Reserve,
-            broken: None,
+            step: CommitStep::Reserve,
+            abort_reason: None,
             busy: 0,
             held_rounds: 0,
-            order: None,
+            intents: None,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
             attempt.decides(decider);
@@ -173,7 +173,7 @@ impl CommitAttempt {
         let known = self.parts.iter().position(|part| part.group == group);
         self.decider = known.unwrap_or_else(|| {
             self.parts.push(Part {
-                is_abroad: true,
+                is_remote: true,
                 ..Part::new(group, Vec::new(), None)
             });
             self.parts.len() - 1
@@ -181,60 +181,60 @@ impl CommitAttempt {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.step == Step::Done
+        self.step == CommitStep::Done
     }
 
-    pub(crate) fn is_abroad(&self, part: usize) -> bool {
-        self.parts[part].is_abroad
+    pub(crate) fn is_remote(&self, part: usize) -> bool {
+        self.parts[part].is_remote
     }
 
-    fn at_home(&self) -> impl Iterator<Item = &Part> {
-        self.parts.iter().filter(|part| !part.is_abroad)
+    fn local_parts(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().filter(|part| !part.is_remote)
     }
 
     fn is_reserving(&self) -> bool {
         matches!(
             self.step,
-            Step::Reserve | Step::CheckIds | Step::ReserveAbroad
+            CommitStep::Reserve | CommitStep::CheckIds | CommitStep::ReserveRemote
         )
     }
 
     /// Records the answer of the part with index `at`, and returns the backoff for the next round.
-    pub(crate) fn answered(&mut self, at: usize, answer: Answer) -> Result<Wait, Garbled> {
+    pub(crate) fn answered(&mut self, at: usize, answer: Answer) -> Result<Backoff, Garbled> {
         let state = State::from_number(answer.state.get()).ok_or(Garbled)?;
         let (step, is_reserving) = (self.step, self.is_reserving());
-        let reserved_at = self.parts[self.gate]
+        let reserved_at = self.parts[self.home_part]
             .answer
             .map(|answer| answer.timestamp.get());
         let part = self.parts.get_mut(at).ok_or(Garbled)?;
-        if let Some(order) = self.order.as_mut().filter(|_| is_reserving)
+        if let Some(intents) = self.intents.as_mut().filter(|_| is_reserving)
             && state == State::Busy
         {
-            order.is_blocked = true;
+            intents.is_blocked = true;
             // The chain may only be waiting for earlier chains of its own request.
-            if !order.is_first {
-                return Ok(Wait::No);
+            if !intents.is_first {
+                return Ok(Backoff::No);
             }
-            if answer.status == HELD && !order.is_trial {
-                let since = if part.is_abroad {
+            if answer.status == HELD && !intents.is_combined {
+                let since = if part.is_remote {
                     reserved_at
                 } else {
                     Some(answer.timestamp.get())
                 };
-                order.waits_since = order.waits_since.or(since);
+                intents.waits_since = intents.waits_since.or(since);
             }
         }
         if is_reserving {
             let is_held = state == State::Busy && answer.status.get() == HELD;
-            part.is_held = is_held && self.order.is_some();
-            part.is_in_line = part.is_held && answer.event > 0;
+            part.is_held = is_held && self.intents.is_some();
+            part.is_queued = part.is_held && answer.event > 0;
         }
         if state == State::Busy {
             let position = answer.event.get();
-            let is_in_line = is_reserving && part.is_in_line && !part.is_abroad;
+            let is_queued = is_reserving && part.is_queued && !part.is_remote;
             let wait = self.busy(at);
-            return Ok(if is_in_line {
-                Wait::InLine(position)
+            return Ok(if is_queued {
+                Backoff::InQueue(position)
             } else {
                 wait
             });
@@ -244,44 +244,48 @@ impl CommitAttempt {
             match step {
                 // "Unknown" is not a valid answer to a reserve request, so it is treated as no
                 // answer.
-                Step::ReserveAbroad => self.unheard(at, &mut Vec::new()),
+                CommitStep::ReserveRemote => self.timed_out(at, &mut Vec::new()),
                 // The group has lost its data, including the reservation, so it can no longer post.
-                Step::Delegate | Step::Gate | Step::Decide => {
-                    self.broken.get_or_insert((0, GIVEN_UP));
+                CommitStep::Delegate | CommitStep::HomeGroup | CommitStep::Decide => {
+                    self.abort_reason.get_or_insert((0, GIVEN_UP));
                 }
-                Step::Follow => part.is_left = true,
-                Step::Screen | Step::Reserve | Step::CheckIds | Step::Done => {}
+                CommitStep::Follow => part.is_left = true,
+                CommitStep::Screen
+                | CommitStep::Reserve
+                | CommitStep::CheckIds
+                | CommitStep::Done => {}
             }
         }
-        Ok(Wait::No)
+        Ok(Backoff::No)
     }
 
     /// Counts a "busy" answer and returns the backoff. After too many such answers, it aborts or
     /// restarts the attempt.
-    fn busy(&mut self, at: usize) -> Wait {
+    fn busy(&mut self, at: usize) -> Backoff {
         if !self.is_reserving() {
-            return Wait::Patiently;
+            return Backoff::Exponential;
         }
         let part = &mut self.parts[at];
         self.busy += u32::from(!part.is_held);
-        let status = match (part.is_held, part.is_abroad) {
+        let status = match (part.is_held, part.is_remote) {
             // The ids may be held by a retry of this same chain, which may yet be posted. Reporting
             // a failure could then be wrong, so the chain keeps waiting.
             (true, false) => is_planted(Mutant::HolderNotAwaited).then_some(GIVEN_UP),
-            (true, true) if part.is_in_line => {
-                (self.held_rounds > IN_LINE_ROUNDS_MAX).then_some(RESTARTED)
+            (true, true) if part.is_queued => {
+                (self.held_rounds > IN_QUEUE_ROUNDS_MAX).then_some(RESTARTED)
             }
             (true, true) => (self.held_rounds > HELD_ROUNDS_MAX).then_some(RESTARTED),
             (false, false) => (self.busy > BUSY_MAX).then_some(GIVEN_UP),
-            (false, true) => (self.busy > BUSY_ABROAD_MAX).then_some(GIVEN_UP),
+            (false, true) => (self.busy > BUSY_REMOTE_MAX).then_some(GIVEN_UP),
         };
         if let Some(status) = status {
-            self.broken.get_or_insert((part.first_place(), status));
+            self.abort_reason
+                .get_or_insert((part.first_position(), status));
             part.answer = Some(Answer::default());
         }
         match part.is_held {
-            true => Wait::Patiently,
-            false => Wait::Briefly,
+            true => Backoff::Exponential,
+            false => Backoff::Briefly,
         }
     }
 
@@ -289,9 +293,9 @@ impl CommitAttempt {
     /// reserving. If the group did reserve, the decision will release that reservation. An
     /// unresponsive decider is removed from `deciders`, so that later attempts of this request
     /// choose another.
-    pub(crate) fn unheard(&mut self, at: usize, deciders: &mut Vec<u64>) {
-        self.is_decider_silent |= self.step == Step::Decide;
-        if self.step != Step::ReserveAbroad {
+    pub(crate) fn timed_out(&mut self, at: usize, deciders: &mut Vec<u64>) {
+        self.is_decider_silent |= self.step == CommitStep::Decide;
+        if self.step != CommitStep::ReserveRemote {
             return;
         }
         let part = &mut self.parts[at];
@@ -309,8 +313,11 @@ impl CommitAttempt {
         part.is_silent = status == GIVEN_UP;
         // A restart with another decider is pointless if a region with events is unresponsive too,
         // so that failure takes precedence.
-        if self.broken.is_none_or(|(_, status)| status == RESTARTED) {
-            self.broken = Some((part.first_place(), status));
+        if self
+            .abort_reason
+            .is_none_or(|(_, status)| status == RESTARTED)
+        {
+            self.abort_reason = Some((part.first_position(), status));
         }
     }
 
@@ -318,67 +325,70 @@ impl CommitAttempt {
     /// a group was busy.
     pub(crate) fn advance(&mut self) {
         let next = match self.step {
-            Step::Reserve => self.after_home(),
-            Step::Delegate => self.after_delegating(),
-            Step::ReserveAbroad => self.after_vote().or_else(|| self.after_abroad()),
-            Step::Gate => self.after_gate(),
-            Step::Decide => self.outcome_at(self.decider).or_else(|| {
+            CommitStep::Reserve => self.after_local_reserve(),
+            CommitStep::Delegate => self.after_delegating(),
+            CommitStep::ReserveRemote => self.after_vote().or_else(|| self.after_remote_reserve()),
+            CommitStep::HomeGroup => self.after_home_group(),
+            CommitStep::Decide => self.outcome_at(self.decider).or_else(|| {
                 // If this coordinator cannot reach the decider, a resolver that can may already have
                 // applied the outcome at the home group.
-                self.order?;
-                self.outcome_at(self.gate)
+                self.intents?;
+                self.outcome_at(self.home_part)
             }),
-            Step::Screen | Step::CheckIds | Step::Follow | Step::Done => None,
+            CommitStep::Screen | CommitStep::CheckIds | CommitStep::Follow | CommitStep::Done => {
+                None
+            }
         };
         self.enter(next.unwrap_or(self.step));
     }
 
-    fn enter(&mut self, step: Step) {
-        if matches!(step, Step::Delegate | Step::Gate) {
+    fn enter(&mut self, step: CommitStep) {
+        if matches!(step, CommitStep::Delegate | CommitStep::HomeGroup) {
             // Discard the home group's earlier answer, because only a new one proves that it has
             // processed the delegation or withdrawal.
-            self.parts[self.gate].answer = None;
+            self.parts[self.home_part].answer = None;
         }
         self.step = step;
-        if self.step == Step::Follow {
+        if self.step == CommitStep::Follow {
             let mut followed = self.parts.iter().filter(|part| part.is_followed());
             if followed.all(Part::has_ended) || is_planted(Mutant::FollowForgotten) {
-                self.step = Step::Done;
-                self.adopt_cause_from_gate();
+                self.step = CommitStep::Done;
+                self.adopt_cause_from_home_group();
             }
         }
     }
 
     /// Returns the step that follows the local groups' answers to the reserve requests, or `None` to
     /// repeat the requests.
-    fn after_home(&mut self) -> Option<Step> {
-        if self.at_home().any(|part| part.answer.is_none()) {
+    fn after_local_reserve(&mut self) -> Option<CommitStep> {
+        if self.local_parts().any(|part| part.answer.is_none()) {
             let held = self.gives_way()?;
-            self.broken.get_or_insert((held, RESTARTED));
+            self.abort_reason.get_or_insert((held, RESTARTED));
         }
-        self.broken = self.failure();
-        self.agree();
+        self.abort_reason = self.failure();
+        self.adopt_recorded_decider();
         if let Some(part) = self
             .parts
             .iter()
             .find(|part| part.group == address::NOWHERE)
         {
             let status = CreateTransferStatus::DebitAccountNotFound.number();
-            self.broken.get_or_insert((part.first_place(), status));
+            self.abort_reason
+                .get_or_insert((part.first_position(), status));
         }
-        if self.order.is_some_and(|order| order.is_last) {
-            let abroad = self.parts.iter().find(|part| part.is_abroad);
-            self.broken
-                .get_or_insert((abroad.map_or(0, Part::first_place), GIVEN_UP));
+        if self.intents.is_some_and(|intents| intents.is_last) {
+            let remote = self.parts.iter().find(|part| part.is_remote);
+            self.abort_reason
+                .get_or_insert((remote.map_or(0, Part::first_position), GIVEN_UP));
         }
-        let is_valid = self.broken.is_none() && self.at_home().all(Part::is_reserved);
-        if is_valid && self.order.is_some_and(|order| order.checks_ids) {
+        let is_valid = self.abort_reason.is_none() && self.local_parts().all(Part::is_reserved);
+        if is_valid && self.intents.is_some_and(|intents| intents.checks_ids) {
             self.held_rounds = 0;
-            return Some(Step::CheckIds);
+            return Some(CommitStep::CheckIds);
         } else if is_valid && self.across.is_some() {
             // The counters restart, because remote regions have separate retry limits.
             (self.busy, self.held_rounds) = (0, 0);
-            return Some(self.first_step_abroad());
+            return Some(self.first_remote_step());
         }
         Some(self.after_reserving())
     }
@@ -390,77 +400,79 @@ impl CommitAttempt {
     /// deadlock, an attempt waits only for groups with higher addresses than all groups in which it
     /// has reserved (wait-die).
     fn gives_way(&mut self) -> Option<usize> {
-        let held = self.at_home().filter(|part| part.is_held);
-        let (group, place) = held.map(|part| (part.group, part.first_place())).min()?;
-        if self.is_trial() {
+        let held = self.local_parts().filter(|part| part.is_held);
+        let (group, position) = held.map(|part| (part.group, part.first_position())).min()?;
+        if self.is_combined() {
             self.held_rounds += HELD_ROUNDS_MAX / 2;
-            return (self.held_rounds > HELD_ROUNDS_MAX).then_some(place);
+            return (self.held_rounds > HELD_ROUNDS_MAX).then_some(position);
         }
-        let reserved = self.at_home().filter(|part| part.is_reserved());
+        let reserved = self.local_parts().filter(|part| part.is_reserved());
         let highest = reserved.map(|part| part.group).max()?;
         self.held_rounds += 1;
-        (highest > group || self.held_rounds > HELD_ROUNDS_MAX).then_some(place)
+        (highest > group || self.held_rounds > HELD_ROUNDS_MAX).then_some(position)
     }
 
     /// Returns the step that follows the remote groups' answers to the reserve requests, or `None` to
     /// repeat the requests.
-    fn after_abroad(&mut self) -> Option<Step> {
-        let mut asked = self.parts.iter().filter(|part| !part.is_left);
-        if asked.any(|part| part.answer.is_none()) {
+    fn after_remote_reserve(&mut self) -> Option<CommitStep> {
+        let mut participants = self.parts.iter().filter(|part| !part.is_left);
+        if participants.any(|part| part.answer.is_none()) {
             self.held_rounds += u32::from(self.parts.iter().any(|part| part.is_held));
             return None;
         }
-        self.broken = self.failure();
-        self.agree();
+        self.abort_reason = self.failure();
+        self.adopt_recorded_decider();
         Some(self.after_reserving())
     }
 
     /// Returns the step after the request to the home group to delegate or to withdraw, or `None` to
     /// repeat the request.
-    fn after_gate(&mut self) -> Option<Step> {
-        if !self.parts[self.gate].is_reserved() {
-            return self.outcome_at(self.gate);
+    fn after_home_group(&mut self) -> Option<CommitStep> {
+        if !self.parts[self.home_part].is_reserved() {
+            return self.outcome_at(self.home_part);
         }
-        self.agree();
-        Some(Step::Decide)
+        self.adopt_recorded_decider();
+        Some(CommitStep::Decide)
     }
 
     /// Adopts the outcome that a part has recorded, whatever this coordinator requested. Returns
     /// `None` if the part has not ended.
-    fn outcome_at(&mut self, at: usize) -> Option<Step> {
-        self.broken = match self.parts[at].state()? {
+    fn outcome_at(&mut self, at: usize) -> Option<CommitStep> {
+        self.abort_reason = match self.parts[at].state()? {
             State::Posted => None,
-            State::Void | State::Refused => self.reason().or(self.broken).or(Some((0, GIVEN_UP))),
+            State::Void | State::Refused => {
+                self.reason().or(self.abort_reason).or(Some((0, GIVEN_UP)))
+            }
             State::Unknown | State::Reserved | State::Busy => return None,
         };
-        Some(Step::Follow)
+        Some(CommitStep::Follow)
     }
 
     /// Returns the step after the reserve phase: one that obtains the decision, or `Follow` if the
     /// outcome is already known.
-    fn after_reserving(&mut self) -> Step {
+    fn after_reserving(&mut self) -> CommitStep {
         // A remote group's outcome is trusted only if that group is the decider.
-        let counts = |at: usize, part: &Part| !part.is_abroad || at == self.decider;
+        let counts = |at: usize, part: &Part| !part.is_remote || at == self.decider;
         let parts = self.parts.iter().enumerate();
         let ended = parts.filter(|(at, part)| counts(*at, part) && part.has_outcome());
         let ended: Vec<Option<State>> = ended.map(|(_, part)| part.state()).collect();
         if ended.contains(&Some(State::Posted)) {
-            self.broken = None;
+            self.abort_reason = None;
         }
-        let (gate, decider) = (&self.parts[self.gate], &self.parts[self.decider]);
-        let step = match gate.state() {
-            _ if self.order.is_none() => {
+        let (home_part, decider) = (&self.parts[self.home_part], &self.parts[self.decider]);
+        let step = match home_part.state() {
+            _ if self.intents.is_none() => {
                 reservations::step_after_reserving(decider, !ended.is_empty(), self.is_redirected)
             }
             // The home group's record belongs to a different chain with the same number, so it says
             // nothing about the other parts.
-            Some(State::Refused) if gate.status() == RESTARTED => Step::Done,
-            _ if gate.has_outcome() => Step::Follow,
-            Some(State::Reserved) if self.decider == self.gate => Step::Decide,
-            _ => Step::Gate,
+            Some(State::Refused) if home_part.status() == RESTARTED => CommitStep::Done,
+            _ if home_part.has_outcome() => CommitStep::Follow,
+            Some(State::Reserved) if self.decider == self.home_part => CommitStep::Decide,
+            _ => CommitStep::HomeGroup,
         };
-        if is_planted(Mutant::PostsOnOneYes) && step == Step::Decide {
-            self.broken = None;
+        if is_planted(Mutant::PostsOnOneYes) && step == CommitStep::Decide {
+            self.abort_reason = None;
         }
         step
     }
@@ -470,8 +482,8 @@ impl CommitAttempt {
     /// A group keeps the first decider that it is given, which may come from another coordinator
     /// with a different map. Only that decider may end the transaction, so a transaction whose
     /// groups recorded different deciders cannot be posted.
-    fn agree(&mut self) {
-        let first = self.at_home().find(|part| part.is_reserved());
+    fn adopt_recorded_decider(&mut self) {
+        let first = self.local_parts().find(|part| part.is_reserved());
         let recorded = first.and_then(Part::decider);
         let Some(recorded) = recorded.filter(|_| !is_planted(Mutant::DeciderForgotten)) else {
             return;
@@ -479,11 +491,11 @@ impl CommitAttempt {
         let decider = self.own_name_of(recorded);
         if self.parts[self.decider].group != decider {
             let former = &mut self.parts[self.decider];
-            former.is_left |= former.places.is_empty();
+            former.is_left |= former.positions.is_empty();
             self.decides(decider);
             self.is_redirected = true;
         }
-        let has_intents = self.order.is_some();
+        let has_intents = self.intents.is_some();
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
@@ -495,39 +507,43 @@ impl CommitAttempt {
         }
         if differs {
             let status = if has_intents { RESTARTED } else { GIVEN_UP };
-            self.broken.get_or_insert((0, status));
+            self.abort_reason.get_or_insert((0, status));
         }
     }
 
     /// Returns a group's address in the form that this chain uses. A local group's address may be
     /// written with or without its cluster.
     fn own_name_of(&self, group: u64) -> u64 {
-        let is_at_home = [0, address::owner(self.number)].contains(&address::cluster(group));
-        let is_it =
-            |part: &&Part| is_at_home && address::group(part.group) == address::group(group);
-        self.at_home().find(is_it).map_or(group, |part| part.group)
+        let is_local = [0, address::owner(self.number)].contains(&address::cluster(group));
+        let is_it = |part: &&Part| is_local && address::group(part.group) == address::group(group);
+        self.local_parts()
+            .find(is_it)
+            .map_or(group, |part| part.group)
     }
 
     /// Returns the reason for aborting the attempt after the groups have answered, if there is one.
     fn failure(&self) -> Option<Reason> {
         // An attempt that gives way lacks the answers of some groups, so its first failed event is
         // unknown.
-        let restart = self.broken.filter(|(_, status)| *status == RESTARTED);
-        let objection = self.objection().map(|found| {
-            if self.is_trial() {
+        let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
+        let first_failed_event = self.first_failed_event().map(|found| {
+            if self.is_combined() {
                 (0, RESTARTED)
             } else {
                 found
             }
         });
-        self.reason().or(restart).or(objection).or(self.broken)
+        self.reason()
+            .or(restart)
+            .or(first_failed_event)
+            .or(self.abort_reason)
     }
 
     /// Returns the earliest event that has failed in an intent, with its status.
-    fn objection(&self) -> Option<Reason> {
-        let intents = self.parts.iter().filter(|_| self.order.is_some());
+    fn first_failed_event(&self) -> Option<Reason> {
+        let intents = self.parts.iter().filter(|_| self.intents.is_some());
         intents
-            .filter_map(Part::objection)
+            .filter_map(Part::failed_event)
             .chain(self.open_end())
             .min()
     }
@@ -542,9 +558,9 @@ impl CommitAttempt {
                 State::Refused => Some((part.blamed(&answer), part.status())),
                 // A remote region that does not decide may blame only its own events.
                 State::Void
-                    if part.is_abroad && at != self.decider && !part.places.contains(&event) =>
+                    if part.is_remote && at != self.decider && !part.positions.contains(&event) =>
                 {
-                    Some((part.first_place(), GIVEN_UP))
+                    Some((part.first_position(), GIVEN_UP))
                 }
                 State::Void => Some((event, part.status())),
                 _ => None,
@@ -553,10 +569,10 @@ impl CommitAttempt {
             Some((answer.status == CONCEALED, reason?))
         });
         let (is_concealed, (event, status)) = reasons.min()?;
-        if is_concealed && self.is_voided_by_vote() && !self.parts[self.gate].has_outcome() {
+        if is_concealed && self.is_voided_by_vote() && !self.parts[self.home_part].has_outcome() {
             // Only the payee knows the cause. If it has not reported the cause, the next attempt
             // queries it again.
-            return self.objection().or(Some((0, RESTARTED)));
+            return self.first_failed_event().or(Some((0, RESTARTED)));
         }
         Some((event.min(self.events.len() - 1), status))
     }
@@ -564,8 +580,8 @@ impl CommitAttempt {
     /// Returns the failure that is reported to the client. A repeated payment answers `exists` at its
     /// first event, as in one group, although only the local groups get requests.
     fn reported(&self, event: usize, status: u32) -> Reason {
-        let is_first_at_home = event == self.parts[self.gate].first_place();
-        match is_first_at_home
+        let is_first_local = event == self.parts[self.home_part].first_position();
+        match is_first_local
             && status == CreateTransferStatus::Exists.number()
             && self.across.is_some()
         {
@@ -578,24 +594,28 @@ impl CommitAttempt {
     /// home group's, because remote clocks are not used.
     pub(crate) fn results(&self) -> Vec<CreateResult> {
         let mut results = vec![CreateResult::new(0, 0); self.events.len()];
-        let moment = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());
+        let timestamp_of = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());
         let created = |at| CreateResult::new(at, CreateTransferStatus::Created.number());
-        let here = moment(&self.parts[self.gate]);
-        let broken = self
-            .broken
+        let here = timestamp_of(&self.parts[self.home_part]);
+        let abort_reason = self
+            .abort_reason
             .map(|(event, status)| self.reported(event, status));
         for part in &self.parts {
-            let at = if part.is_abroad { here } else { moment(part) };
-            let own_answer = part.answer.filter(|_| !part.is_abroad);
+            let at = if part.is_remote {
+                here
+            } else {
+                timestamp_of(part)
+            };
+            let own_answer = part.answer.filter(|_| !part.is_remote);
             let step = 1 + own_answer.map_or(0, |answer| u64::from(answer.skipped.get()));
-            for (own, &place) in part.places.iter().enumerate() {
-                results[place] = match broken {
-                    None if self.imports() => created(self.events[place].timestamp.get()),
+            for (own, &position) in part.positions.iter().enumerate() {
+                results[position] = match abort_reason {
+                    None if self.imports() => created(self.events[position].timestamp.get()),
                     None => created(at + own as u64 * step),
-                    Some((event, RESTARTED | EXPIRED_PENDING)) if event == place => {
+                    Some((event, RESTARTED | EXPIRED_PENDING)) if event == position => {
                         CreateResult::new(at, GIVEN_UP)
                     }
-                    Some((event, status)) if event == place => CreateResult::new(at, status),
+                    Some((event, status)) if event == position => CreateResult::new(at, status),
                     Some(_) => {
                         CreateResult::new(at, CreateTransferStatus::LinkedEventFailed.number())
                     }

@@ -94,7 +94,7 @@ impl Border<'_> {
             }
             operation::RESOLVE => {
                 let all = resolves(body)?.iter();
-                all.map(|asked| Verdict::Passes(self.resolve(from, asked)))
+                all.map(|requested| Verdict::Passes(self.resolve(from, requested)))
                     .collect()
             }
             _ => return None,
@@ -102,12 +102,12 @@ impl Border<'_> {
     }
 
     fn reserve(&self, from: &Region, group: u64, head: &Reserve, events: &[Transfer]) -> Verdict {
-        let broken = self.objection(from, head).map(|reason| (0, reason));
-        let mut places = events.iter().enumerate();
+        let broken = self.refusal_of_head(from, head).map(|reason| (0, reason));
+        let mut numbered_events = events.iter().enumerate();
         let broken = broken.or_else(|| {
-            places.find_map(|(place, event)| {
-                let reason = self.objection_to(from, group, head, event)?;
-                Some((place as u32, reason))
+            numbered_events.find_map(|(index, event)| {
+                let reason = self.refusal_of_event(from, group, head, event)?;
+                Some((index as u32, reason))
             })
         });
         let Some((event, reason)) = broken else {
@@ -128,7 +128,7 @@ impl Border<'_> {
         Verdict::Refused(answer, reason)
     }
 
-    fn objection(&self, from: &Region, head: &Reserve) -> Option<Reason> {
+    fn refusal_of_head(&self, from: &Region, head: &Reserve) -> Option<Reason> {
         let decider = address::cluster(head.first_group.get());
         let decides = |region: &Region| {
             (region.decides || region.cluster == from.cluster)
@@ -143,7 +143,7 @@ impl Border<'_> {
         }
     }
 
-    fn objection_to(
+    fn refusal_of_event(
         &self,
         from: &Region,
         group: u64,
@@ -155,8 +155,8 @@ impl Border<'_> {
             return (!is_decision).then_some(Reason::NoDecision);
         }
         let (ledger, debited) = (event.ledger.get(), event.debit_account_id.get());
-        let keeper = self.regions.keeper_of(ledger);
-        let is_kept = keeper.is_some_and(|place| self.regions.all[place].name == self.own.name);
+        let owner = self.regions.keeper_of(ledger);
+        let is_kept = owner.is_some_and(|index| self.regions.all[index].name == self.own.name);
         if !is_kept || u64::from(ledger) % self.own.groups != group {
             return Some(Reason::NotKeptHere(ledger));
         }
@@ -181,25 +181,25 @@ impl Border<'_> {
 
     /// Returns the sanitized resolve request. If the sender may not end the transaction, the
     /// request is reduced to a query of its state.
-    fn resolve(&self, from: &Region, asked: &Resolve) -> Vec<u8> {
-        let is_its = address::owner(asked.number.get()) == from.cluster as u32;
-        let number = asked.number.get();
+    fn resolve(&self, from: &Region, requested: &Resolve) -> Vec<u8> {
+        let is_its = address::owner(requested.number.get()) == from.cluster as u32;
+        let number = requested.number.get();
         // Only a reconciliation may end the transactions of a cluster that has a successor.
         let is_known_to_few =
             numbers::is_hashed(number) && self.regions.of_cluster(address::owner(number)).is_some();
         let is_guarded =
             self.is_anothers(from, number) && !is_known_to_few && !is_planted(Mutant::AnybodyVoids);
-        let voids = asked.posts.get() == 0 && self.own.decides && !is_guarded;
+        let voids = requested.posts.get() == 0 && self.own.decides && !is_guarded;
         let posts = match is_its || voids {
-            true => asked.posts.get(),
+            true => requested.posts.get(),
             false => TELL,
         };
-        let asked = Resolve {
+        let requested = Resolve {
             after: 0.into(),
             posts: posts.into(),
-            ..asked.with_flags(0)
+            ..requested.with_flags(0)
         };
-        asked.as_bytes().to_vec()
+        requested.as_bytes().to_vec()
     }
 }
 
@@ -220,8 +220,8 @@ fn allowed_context(from: &Region, stated: &Context) -> Context {
 /// cost no log entry.
 #[must_use]
 pub fn operation_for(operation: u8, passed: &[u8]) -> u8 {
-    let only_tells = |all: &[Resolve]| all.iter().all(|one| one.posts.get() == TELL);
-    match operation == operation::RESOLVE && resolves(passed).is_some_and(only_tells) {
+    let only_queries = |all: &[Resolve]| all.iter().all(|one| one.posts.get() == TELL);
+    match operation == operation::RESOLVE && resolves(passed).is_some_and(only_queries) {
         true => operation::GET_TRANSACTION_STATES,
         false => operation,
     }
@@ -253,10 +253,10 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             (Verdict::Passes(_), Err(_)) => break,
         };
         // Any region may query a state, and the group that has the failed event knows the cause anyway.
-        let is_question =
+        let is_query =
             |passed: &[u8]| Resolve::ref_from_bytes(passed).is_ok_and(|one| one.posts == TELL);
         if is_confidential(answer.status.get())
-            && matches!(verdict, Verdict::Passes(passed) if is_question(passed))
+            && matches!(verdict, Verdict::Passes(passed) if is_query(passed))
         {
             (answer.event, answer.status) = (0.into(), CONCEALED.into());
         }

@@ -63,9 +63,10 @@ pub fn check(bytes: &[u8]) -> usize {
 
 /// Cuts one answer for each request from the front of `bytes`. Returns `None` if the bytes run out
 /// or there are no requests.
-fn answers<'a>(asks: &[Ask], bytes: &mut &'a [u8]) -> Option<Vec<&'a [u8]>> {
+fn answers<'a>(requests: &[Ask], bytes: &mut &'a [u8]) -> Option<Vec<&'a [u8]>> {
     let answer = |_| bytes.split_off(..size_of::<ledger::transaction::Answer>());
-    asks.iter()
+    requests
+        .iter()
         .map(answer)
         .collect::<Option<Vec<_>>>()
         .filter(|all| !all.is_empty())
@@ -90,13 +91,13 @@ fn carry(bytes: &[u8]) {
         };
         let (mut carrier, mut rest) = (Carrier::new(vec![chain], 0), bytes);
         loop {
-            let asks = carrier.asks();
-            if asks.is_empty() {
+            let requests = carrier.asks();
+            if requests.is_empty() {
                 let _ = carrier.news();
                 assert_eq!(carrier.results()[0].len(), 2, "a result for each event");
                 break;
             }
-            if answers(&asks, &mut rest).is_none_or(|all| carrier.answered(&all).is_err()) {
+            if answers(&requests, &mut rest).is_none_or(|all| carrier.answered(&all).is_err()) {
                 break;
             }
         }
@@ -120,20 +121,20 @@ fn vote(bytes: &[u8]) {
 }
 
 fn resolve(mut bytes: &[u8]) {
-    let home = Home {
+    let local_region = Home {
         cluster: 1,
         patience_ns: 0,
     };
-    let (mut resolver, _) = Resolver::begin_at(0, u64::MAX, Some(home), 0);
+    let (mut resolver, _) = Resolver::begin_at(0, u64::MAX, Some(local_region), 0);
     let open = OpenTransaction {
         number: number(2, 1, 1, 0).into(),
         first_group: address::of(2, 0).into(),
         ..OpenTransaction::new_zeroed()
     };
-    let mut asks = resolver
+    let mut requests = resolver
         .answered(&[open.as_bytes()])
         .expect("its own group's answer");
-    while let Some(all) = answers(&asks, &mut bytes) {
-        asks = resolver.answered(&all).unwrap_or_default();
+    while let Some(all) = answers(&requests, &mut bytes) {
+        requests = resolver.answered(&all).unwrap_or_default();
     }
 }

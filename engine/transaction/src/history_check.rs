@@ -24,7 +24,7 @@ use crate::{Ask, address};
 #[derive(Debug)]
 pub struct HistoryCheck {
     /// The lower 32 bits of the local cluster's number.
-    home: u32,
+    local_cluster: u32,
     group: u64,
     /// The progress with each partner, by its address.
     confirmed: BTreeMap<u64, Confirmed>,
@@ -52,11 +52,11 @@ pub struct Inquiry {
 }
 
 impl HistoryCheck {
-    /// Begins to check the partners of a group of the cluster `home`.
+    /// Begins to check the partners of a group of the cluster `local_cluster`.
     #[must_use]
-    pub const fn new(home: u32, group: u64) -> Self {
+    pub const fn new(local_cluster: u32, group: u64) -> Self {
         Self {
-            home,
+            local_cluster,
             group,
             confirmed: BTreeMap::new(),
         }
@@ -70,8 +70,8 @@ impl HistoryCheck {
             let partner = payments[0].partner.get();
             // A successor answers for the payments of the cluster from which it was restored.
             let current = map.current_address(partner)?;
-            let is_asked = address::cluster(current) != self.home;
-            if !is_asked || payments.iter().any(PartnerPayment::is_missing) {
+            let is_remote = address::cluster(current) != self.local_cluster;
+            if !is_remote || payments.iter().any(PartnerPayment::is_missing) {
                 return None;
             }
             let confirmed = self.confirmed.get(&partner).copied();
@@ -79,14 +79,14 @@ impl HistoryCheck {
             let newer = payments.iter().filter(|one| one.timestamp.get() >= since);
             let witness = confirmed.map(|confirmed| confirmed.witness);
             let payments: Vec<PartnerPayment> = witness.into_iter().chain(newer.copied()).collect();
-            let tell = |one: &PartnerPayment| Resolve {
+            let query_state = |one: &PartnerPayment| Resolve {
                 number: one.number,
                 posts: TELL.into(),
                 ..Resolve::default()
             };
-            let ask = Ask::resolving(current, payments.iter().map(tell));
+            let request = Ask::resolving(current, payments.iter().map(query_state));
             Some(Inquiry {
-                ask,
+                ask: request,
                 payments,
                 confirmed,
             })
@@ -149,15 +149,16 @@ mod tests {
             payment
         });
         let inquiry = check.inquiries(&payments, &map).remove(0);
-        let asked = Vec::from_iter(inquiry.payments.iter().map(|one| one.timestamp.get()));
-        let answers = asked.iter().map(|at| Answer {
+        let queried = Vec::from_iter(inquiry.payments.iter().map(|one| one.timestamp.get()));
+        let answers = queried.iter().map(|at| Answer {
             state: (there[*at as usize - 1].0 as u32).into(),
             timestamp: there[*at as usize - 1].1.into(),
             ..Answer::default()
         });
-        let mark = check.answered(&inquiry, Vec::from_iter(answers).as_bytes());
-        let missing = mark.map(|mark| PartnerPayment::read_from_bytes(&mark.body).expect("one"));
-        (asked, missing.map(|payment| payment.timestamp.get()))
+        let flag_request = check.answered(&inquiry, Vec::from_iter(answers).as_bytes());
+        let missing = flag_request
+            .map(|flag_request| PartnerPayment::read_from_bytes(&flag_request.body).expect("one"));
+        (queried, missing.map(|payment| payment.timestamp.get()))
     }
 
     #[test]

@@ -24,8 +24,8 @@ impl ChainCoordinator {
         match self {
             Self::Intents(sequence) => (sequence.asks(), sequence.take_news()),
             Self::Reservations(carrier) => match carrier.asks() {
-                asks if asks.is_empty() => (asks, carrier.news()),
-                asks => (asks, Vec::new()),
+                requests if requests.is_empty() => (requests, carrier.news()),
+                requests => (requests, Vec::new()),
             },
         }
     }

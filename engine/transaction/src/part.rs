@@ -16,19 +16,19 @@ pub(crate) struct Part {
     pub(crate) group: u64,
     /// The indexes of this group's events in the chain. The list is empty for a group that only
     /// records the decision.
-    pub(crate) places: Vec<usize>,
+    pub(crate) positions: Vec<usize>,
     /// The indexes of the events in other regions, if this group is the home group and checks them
     /// against its rules.
     pub(crate) outgoing: Vec<usize>,
     /// True if the group is in a remote region.
-    pub(crate) is_abroad: bool,
+    pub(crate) is_remote: bool,
     /// True if this coordinator leaves the group to others, because the group recorded a different
     /// decider or lost its reservation.
     pub(crate) is_left: bool,
     /// True if the group's last answer was that another transaction holds one of the ids.
     pub(crate) is_held: bool,
     /// True if that answer also put the chain in a wait queue that is advancing.
-    pub(crate) is_in_line: bool,
+    pub(crate) is_queued: bool,
     /// True if the group is in a remote region that did not answer the request to reserve, and no other
     /// decider can replace it.
     pub(crate) is_silent: bool,
@@ -36,15 +36,15 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(crate) fn new(group: u64, places: Vec<usize>, across: Option<Across>) -> Self {
+    pub(crate) fn new(group: u64, positions: Vec<usize>, across: Option<Across>) -> Self {
         Self {
             group,
-            places,
+            positions,
             outgoing: Vec::new(),
-            is_abroad: across.is_some_and(|across| address::cluster(group) != across.home),
+            is_remote: across.is_some_and(|across| address::cluster(group) != across.home),
             is_left: false,
             is_held: false,
-            is_in_line: false,
+            is_queued: false,
             is_silent: false,
             answer: None,
         }
@@ -88,19 +88,19 @@ impl Part {
     /// Returns the index in the chain of the event that an answer blames, which counts only the
     /// events that the group has received.
     pub(crate) fn blamed(&self, answer: &Answer) -> usize {
-        let place = self
-            .places
+        let position = self
+            .positions
             .iter()
             .chain(&self.outgoing)
             .nth(answer.event.get() as usize);
-        place.copied().unwrap_or(self.first_place())
+        position.copied().unwrap_or(self.first_position())
     }
 
     /// Returns the event that violates a rule and its status, if the group's intent has one.
-    pub(crate) fn objection(&self) -> Option<(usize, u32)> {
+    pub(crate) fn failed_event(&self) -> Option<(usize, u32)> {
         let answer = (self.answer).filter(|answer| self.is_reserved() && answer.status != 0)?;
         let status = match self.status() {
-            GIVEN_UP if !self.is_abroad => EXPIRED_PENDING,
+            GIVEN_UP if !self.is_remote => EXPIRED_PENDING,
             status => status,
         };
         Some((self.blamed(&answer), status))
@@ -114,14 +114,14 @@ impl Part {
         match status {
             NUMBER_TAKEN | RESTARTED => RESTARTED,
             CONCEALED => GIVEN_UP,
-            _ if self.is_abroad && !is_known => GIVEN_UP,
+            _ if self.is_remote && !is_known => GIVEN_UP,
             _ => status,
         }
     }
 
     /// Returns the index in the chain of the group's first event.
-    pub(crate) fn first_place(&self) -> usize {
-        self.places.first().copied().unwrap_or(0)
+    pub(crate) fn first_position(&self) -> usize {
+        self.positions.first().copied().unwrap_or(0)
     }
 
     /// Returns the deciding group that this group recorded with its reservation.
@@ -131,12 +131,12 @@ impl Part {
 
     /// Returns whether the client's reply must wait until this group has applied the decision.
     pub(crate) fn is_followed(&self) -> bool {
-        !self.is_abroad && !self.is_left
+        !self.is_remote && !self.is_left
     }
 
     /// Returns the `after` timestamp to send to this group. It is 0 for a remote group, because the
     /// clocks of different regions are never compared.
-    pub(crate) fn moment(&self, after: u64) -> u64 {
-        if self.is_abroad { 0 } else { after }
+    pub(crate) fn after_to_send(&self, after: u64) -> u64 {
+        if self.is_remote { 0 } else { after }
     }
 }

@@ -87,7 +87,7 @@ impl Reconciler {
     #[must_use]
     pub fn new(map: &Regions, options: Options) -> Self {
         let exchange = Exchange::default();
-        let run = run::Run::new(map.clone(), options, exchange.clone());
+        let run = run::ReconciliationRun::new(map.clone(), options, exchange.clone());
         Self {
             exchange,
             run: Box::pin(run.finish()),
@@ -105,9 +105,9 @@ impl Reconciler {
         if let Poll::Ready(result) = executor::poll(self.run.as_mut()) {
             return Step::Done(result);
         }
-        let (round, asks) = self.exchange.0.next_request().unwrap_or_default();
+        let (round, requests) = self.exchange.0.next_request().unwrap_or_default();
         self.round = round;
-        Step::Ask(asks)
+        Step::Ask(requests)
     }
 
     /// Runs the reconciliation to its end with a function that answers each round of requests.
@@ -121,7 +121,7 @@ impl Reconciler {
         let mut answers = Vec::new();
         loop {
             match self.step(answers) {
-                Step::Ask(asks) => answers = answer(&asks),
+                Step::Ask(requests) => answers = answer(&requests),
                 Step::Done(result) => return result,
             }
         }

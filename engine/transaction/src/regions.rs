@@ -136,15 +136,15 @@ impl Regions {
         read::regions(bytes)
     }
 
-    fn new(patience_ns: u64, all: Vec<Region>, lines: Vec<usize>) -> Self {
-        let kept = all.iter().enumerate().flat_map(|(place, region)| {
+    fn new(timeout_ns: u64, all: Vec<Region>, lines: Vec<usize>) -> Self {
+        let kept = all.iter().enumerate().flat_map(|(index, region)| {
             let ledgers = region.ledgers.iter();
-            ledgers.map(move |&(from, to)| (from, to, place))
+            ledgers.map(move |&(from, to)| (from, to, index))
         });
         let mut kept: Vec<_> = kept.collect();
         kept.sort_unstable();
         Self {
-            patience_ns,
+            patience_ns: timeout_ns,
             rate: None,
             lost: Vec::new(),
             all,
@@ -158,16 +158,16 @@ impl Regions {
 
     /// Returns the line of the file at which the region with this index begins.
     #[must_use]
-    pub fn line_of(&self, place: usize) -> usize {
-        self.lines[place]
+    pub fn line_of(&self, index: usize) -> usize {
+        self.lines[index]
     }
 
     /// Returns the index of the region that keeps a ledger, if there is one.
     #[must_use]
     pub fn keeper_of(&self, ledger: u32) -> Option<usize> {
         let after = self.kept.partition_point(|(from, ..)| *from <= ledger);
-        let (_, to, place) = *self.kept.get(after.checked_sub(1)?)?;
-        (ledger <= to).then_some(place)
+        let (_, to, index) = *self.kept.get(after.checked_sub(1)?)?;
+        (ledger <= to).then_some(index)
     }
 
     /// Returns the region with this name.
@@ -359,9 +359,9 @@ pub fn check(bytes: &[u8]) {
     assert_eq!(again.map(|again| again.digest()), Ok(map.digest()));
     for region in &map.all {
         for &(from, to) in &region.ledgers {
-            let keeper = |ledger| map.keeper_of(ledger).map(|place| &map.all[place].name);
+            let owner = |ledger| map.keeper_of(ledger).map(|index| &map.all[index].name);
             assert_eq!(
-                (keeper(from), keeper(to)),
+                (owner(from), owner(to)),
                 (Some(&region.name), Some(&region.name))
             );
         }

@@ -43,11 +43,11 @@ enum Phase {
     /// Lists the open transactions of the group.
     List,
     /// Lists the home groups of these transactions.
-    ListGates(Vec<OpenTransaction>),
+    ListHomeGroups(Vec<OpenTransaction>),
     /// Queries the deciders and then the home groups, in this order, for the outcomes.
     Decide {
         open: Vec<OpenTransaction>,
-        gates: Vec<OpenTransaction>,
+        home_groups: Vec<OpenTransaction>,
     },
     Done,
 }
@@ -66,16 +66,16 @@ pub struct Home {
 pub struct Resolver {
     group: u64,
     now: u64,
-    home: Option<Home>,
+    local_region: Option<Home>,
     /// The transaction number from which the next round continues.
     next: u128,
     filter: OpenFilter,
-    asks_gates: bool,
+    queries_home_groups: bool,
     /// The successor of each cluster that has one.
     successors: BTreeMap<u32, u64>,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
-    asked: Vec<usize>,
+    request_sizes: Vec<usize>,
 }
 
 impl Resolver {
@@ -89,7 +89,7 @@ impl Resolver {
     /// Starts a round like `begin`, for a group that may belong to a region. The round considers
     /// only transaction numbers from `from` on.
     #[must_use]
-    pub fn begin_at(group: u64, now: u64, home: Option<Home>, from: u128) -> (Self, Ask) {
+    pub fn begin_at(group: u64, now: u64, local_region: Option<Home>, from: u128) -> (Self, Ask) {
         let filter = OpenFilter {
             before: now.saturating_sub(PATIENCE_NS).into(),
             limit: AT_ONCE.into(),
@@ -99,22 +99,22 @@ impl Resolver {
         let resolver = Self {
             group,
             now,
-            home,
+            local_region,
             next: 0,
             filter,
-            asks_gates: false,
+            queries_home_groups: false,
             successors: BTreeMap::new(),
             phase: Phase::List,
-            asked: Vec::new(),
+            request_sizes: Vec::new(),
         };
-        let ask = resolver.list();
-        (resolver, ask)
+        let request = resolver.list();
+        (resolver, request)
     }
 
     /// Makes the round query the home groups (gates) too. The group must run a version that knows level 5.
     #[must_use]
     pub const fn asking_gates(mut self) -> Self {
-        self.asks_gates = true;
+        self.queries_home_groups = true;
         self
     }
 
@@ -158,26 +158,31 @@ impl Resolver {
         if !is_across(open) {
             return true;
         }
-        let home = self.home.as_ref();
-        home.is_some_and(|home| open.since.get() < self.now.saturating_sub(home.patience_ns))
+        let local_region = self.local_region.as_ref();
+        local_region.is_some_and(|local_region| {
+            open.since.get() < self.now.saturating_sub(local_region.patience_ns)
+        })
     }
 
     /// Returns whether a group's address is in the resolver's own cluster.
     fn is_local(&self, group: u64) -> bool {
         let cluster = address::cluster(group);
-        cluster == 0 || self.home.is_some_and(|home| home.cluster == cluster)
+        cluster == 0
+            || self
+                .local_region
+                .is_some_and(|local_region| local_region.cluster == cluster)
     }
 
     /// Returns one answer for each transaction that was queried, or `None` where the reply was missing
     /// or invalid.
     fn ends<B: AsRef<[u8]>>(&self, answers: &[B]) -> Vec<Option<Answer>> {
         let mut ends = Vec::new();
-        for (answer, asked) in answers.iter().zip(&self.asked) {
-            match crate::answers(answer.as_ref(), *asked) {
+        for (answer, count) in answers.iter().zip(&self.request_sizes) {
+            match crate::answers(answer.as_ref(), *count) {
                 Some(answers) => ends.extend(answers.iter().copied().map(Some)),
                 // A malformed reply from one decider must not block the transactions of other
                 // deciders.
-                None => ends.resize(ends.len() + asked, None),
+                None => ends.resize(ends.len() + count, None),
             }
         }
         ends
@@ -197,36 +202,41 @@ impl Resolver {
                     self.next = last.number.get() + 1;
                 }
                 let open = self.abandoned(listed);
-                if self.asks_gates && open.iter().any(is_across) {
-                    self.phase = Phase::ListGates(open);
+                if self.queries_home_groups && open.iter().any(is_across) {
+                    self.phase = Phase::ListHomeGroups(open);
                     self.filter.reserved.set(BY_GATE);
                     return Ok(vec![self.list()]);
                 }
-                Ok(self.ask_for_outcomes(open, Vec::new()))
+                Ok(self.outcome_requests(open, Vec::new()))
             }
-            Phase::ListGates(open) => {
-                let gates = self.abandoned(listed(answers)?);
-                Ok(self.ask_for_outcomes(open, gates))
+            Phase::ListHomeGroups(open) => {
+                let home_groups = self.abandoned(listed(answers)?);
+                Ok(self.outcome_requests(open, home_groups))
             }
-            Phase::Decide { open, gates } => {
+            Phase::Decide { open, home_groups } => {
                 let ends = self.ends(answers);
-                if ends.len() != open.len() + gates.len() {
+                if ends.len() != open.len() + home_groups.len() {
                     return Err(Garbled);
                 }
-                let at_gates = gates.iter().zip(&ends[open.len()..]);
-                let at_gates = at_gates.map(|(one, end)| (one.number, (one.first_group, *end)));
-                let at_gates: BTreeMap<_, _> = at_gates.collect();
+                let at_home_groups = home_groups.iter().zip(&ends[open.len()..]);
+                let at_home_groups =
+                    at_home_groups.map(|(one, end)| (one.number, (one.first_group, *end)));
+                let at_home_groups: BTreeMap<_, _> = at_home_groups.collect();
                 let follows = open.iter().zip(ends).filter_map(|(one, decided)| {
                     let is_unknown = |end: &Answer| end.state.get() == State::Unknown as u32;
                     let decided = decided.filter(|end| !(is_unknown(end) && self.is_in_doubt(one)));
-                    match at_gates.get(&one.number) {
-                        Some((gate, end)) => self.follow_either(one, decided, gate.get(), *end),
+                    match at_home_groups.get(&one.number) {
+                        Some((home_group, end)) => {
+                            self.follow_either(one, decided, home_group.get(), *end)
+                        }
                         None => follow(one, &decided?, self.is_local(one.first_group.get())),
                     }
                 });
                 // The round's last request applies the outcomes in the local group.
-                let ask = Ask::resolving(self.group, follows);
-                Ok(Vec::from_iter(Some(ask).filter(|ask| !ask.body.is_empty())))
+                let request = Ask::resolving(self.group, follows);
+                Ok(Vec::from_iter(
+                    Some(request).filter(|request| !request.body.is_empty()),
+                ))
             }
             Phase::Done => Ok(Vec::new()),
         }
@@ -241,13 +251,13 @@ impl Resolver {
     }
 
     /// Returns the void requests for the deciders, and the queries of the state for the home groups.
-    fn ask_for_outcomes(
+    fn outcome_requests(
         &mut self,
         open: Vec<OpenTransaction>,
-        gates: Vec<OpenTransaction>,
+        home_groups: Vec<OpenTransaction>,
     ) -> Vec<Ask> {
-        let mut asks = Vec::new();
-        for (all, action) in [(&open, 0), (&gates, TELL)] {
+        let mut requests = Vec::new();
+        for (all, action) in [(&open, 0), (&home_groups, TELL)] {
             for some in all.chunk_by(|one, other| one.first_group == other.first_group) {
                 let group = match is_planted(Mutant::VoidsAlone) {
                     true => self.group,
@@ -258,17 +268,17 @@ impl Resolver {
                 } else {
                     action
                 };
-                asks.push(Ask::resolving(
+                requests.push(Ask::resolving(
                     self.successor(group).unwrap_or(group),
                     some.iter().map(|one| expire(one, action)),
                 ));
-                self.asked.push(some.len());
+                self.request_sizes.push(some.len());
             }
         }
-        if !asks.is_empty() {
-            self.phase = Phase::Decide { open, gates };
+        if !requests.is_empty() {
+            self.phase = Phase::Decide { open, home_groups };
         }
-        asks
+        requests
     }
 
     /// Returns the request for the local group that follows from the answers of the decider and the
@@ -278,17 +288,22 @@ impl Resolver {
         &self,
         open: &OpenTransaction,
         decided: Option<Answer>,
-        gate: u64,
-        at_gate: Option<Answer>,
+        home_group: u64,
+        at_home_group: Option<Answer>,
     ) -> Option<Resolve> {
         // A home group that has lost the transaction in a restore says nothing about the decision.
-        let at_gate = at_gate.filter(|end| end.state.get() != State::Unknown as u32);
-        let ends = [(decided, open.first_group.get()), (at_gate, gate)].into_iter();
+        let at_home_group = at_home_group.filter(|end| end.state.get() != State::Unknown as u32);
+        let ends = [
+            (decided, open.first_group.get()),
+            (at_home_group, home_group),
+        ]
+        .into_iter();
         let follows = ends.filter_map(|(end, from)| follow(open, &end?, self.is_local(from)));
-        let is_own =
-            |home: Home| address::of(home.cluster.into(), address::group(self.group)) == gate;
+        let is_own = |local_region: Home| {
+            address::of(local_region.cluster.into(), address::group(self.group)) == home_group
+        };
         let withdrawal = self
-            .home
+            .local_region
             .is_some_and(is_own)
             .then(|| expire(open, WITHDRAW));
         // The decider and the home group can disagree only after a restore. A post then wins, because

@@ -1,7 +1,7 @@
 //! One round of a coordinator's requests: it batches the sub-requests of many chains by group, and
 //! hands each answer to its chain.
 
-use crate::attempt::{CommitAttempt, Question, Wait};
+use crate::attempt::{Backoff, CommitAttempt, SubRequest};
 use crate::{Ask, Garbled};
 
 /// The maximum size of a request body in bytes. The sub-request of a single chain is always
@@ -16,7 +16,7 @@ const PAUSE_NS_MAX: u64 = 100_000_000;
 /// The requests in flight, and what a coordinator carries from one round to the next.
 pub(crate) struct Round {
     /// For each request in flight, the chain index and part index of each of its sub-requests.
-    asked: Vec<Vec<(usize, usize)>>,
+    in_flight: Vec<Vec<(usize, usize)>>,
     /// The latest timestamp seen in the local region.
     pub(crate) after: u64,
     pub(crate) pause_ns: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Round {
 impl Round {
     pub(crate) const fn new(after: u64) -> Self {
         Self {
-            asked: Vec::new(),
+            in_flight: Vec::new(),
             after,
             pause_ns: 0,
             deciders: Vec::new(),
@@ -35,14 +35,19 @@ impl Round {
     }
 
     pub(crate) fn begin(&mut self) {
-        self.asked.clear();
+        self.in_flight.clear();
     }
 
     /// Adds a sub-request of the chain with this index to the round's requests.
-    pub(crate) fn ask(&mut self, chain: usize, question: &Question, asks: &mut Vec<Ask>) {
-        let ask = put(question, asks);
-        self.asked.resize_with(asks.len(), Vec::new);
-        self.asked[ask].push((chain, question.part));
+    pub(crate) fn add_sub_request(
+        &mut self,
+        chain: usize,
+        sub_request: &SubRequest,
+        requests: &mut Vec<Ask>,
+    ) {
+        let index = put(sub_request, requests);
+        self.in_flight.resize_with(requests.len(), Vec::new);
+        self.in_flight[index].push((chain, sub_request.part));
     }
 
     /// Advances the chains by the answers to the round's requests, and returns their indexes in
@@ -52,30 +57,30 @@ impl Round {
         chains: &mut [CommitAttempt],
         answers: &[B],
     ) -> Result<Vec<usize>, Garbled> {
-        if answers.len() != self.asked.len() {
+        if answers.len() != self.in_flight.len() {
             return Err(Garbled);
         }
-        let mut wait = Wait::No;
-        for (answer, asked) in answers.iter().zip(&self.asked) {
-            let Some(answers) = crate::answers(answer.as_ref(), asked.len()) else {
+        let mut wait = Backoff::No;
+        for (answer, senders) in answers.iter().zip(&self.in_flight) {
+            let Some(answers) = crate::answers(answer.as_ref(), senders.len()) else {
                 // A malformed answer from a remote region is treated as no answer, so that the
                 // region cannot end a client's session.
-                for &(chain, part) in asked {
-                    if !chains[chain].is_abroad(part) {
+                for &(chain, part) in senders {
+                    if !chains[chain].is_remote(part) {
                         return Err(Garbled);
                     }
-                    chains[chain].unheard(part, &mut self.deciders);
+                    chains[chain].timed_out(part, &mut self.deciders);
                 }
                 continue;
             };
-            for (answer, &(chain, part)) in answers.iter().zip(asked) {
-                if !chains[chain].is_abroad(part) {
+            for (answer, &(chain, part)) in answers.iter().zip(senders) {
+                if !chains[chain].is_remote(part) {
                     self.after = self.after.max(answer.timestamp.get());
                 }
                 wait = wait.max(chains[chain].answered(part, *answer)?);
             }
         }
-        let mut touched: Vec<usize> = self.asked.iter().flatten().map(|one| one.0).collect();
+        let mut touched: Vec<usize> = self.in_flight.iter().flatten().map(|one| one.0).collect();
         touched.sort();
         touched.dedup();
         touched.iter().for_each(|chain| chains[*chain].advance());
@@ -84,44 +89,45 @@ impl Round {
     }
 
     /// Sets the pause before the next round.
-    pub(crate) fn pause(&mut self, wait: Wait) {
+    pub(crate) fn pause(&mut self, wait: Backoff) {
         self.pause_ns = match wait {
-            Wait::No => 0,
-            Wait::Briefly => PAUSE_NS_MIN,
-            Wait::InLine(position) => PAUSE_NS_MAX.min(u64::from(position) * PAUSE_NS_MIN),
-            Wait::Patiently => (2 * self.pause_ns).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
+            Backoff::No => 0,
+            Backoff::Briefly => PAUSE_NS_MIN,
+            Backoff::InQueue(position) => PAUSE_NS_MAX.min(u64::from(position) * PAUSE_NS_MIN),
+            Backoff::Exponential => (2 * self.pause_ns).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
         };
     }
 }
 
 /// Returns whether a sub-request belongs to this batch's group and operation.
-fn belongs(question: &Question, ask: &Ask) -> bool {
-    ask.group == question.group && ask.operation == question.operation
+fn belongs(sub_request: &SubRequest, request: &Ask) -> bool {
+    request.group == sub_request.group && request.operation == sub_request.operation
 }
 
-fn fits(question: &Question, ask: &Ask) -> bool {
-    ask.body.len() + question.bytes.len() <= BODY_BYTES_MAX
+fn fits(sub_request: &SubRequest, request: &Ask) -> bool {
+    request.body.len() + sub_request.bytes.len() <= BODY_BYTES_MAX
 }
 
 /// Returns whether a sub-request would need a second batch for its group. Two batches may be
 /// executed in either order.
-pub(crate) fn overflows(question: &Question, asks: &[Ask]) -> bool {
-    asks.iter()
-        .any(|ask| belongs(question, ask) && !fits(question, ask))
+pub(crate) fn overflows(sub_request: &SubRequest, requests: &[Ask]) -> bool {
+    requests
+        .iter()
+        .any(|request| belongs(sub_request, request) && !fits(sub_request, request))
 }
 
 /// Appends a sub-request to a batch with the same group and operation, or starts a new batch.
-/// Returns the batch's index in `asks`.
-pub(crate) fn put(question: &Question, asks: &mut Vec<Ask>) -> usize {
-    let takes = |ask: &Ask| belongs(question, ask) && fits(question, ask);
-    let ask = asks.iter().rposition(takes).unwrap_or_else(|| {
-        asks.push(Ask {
-            group: question.group,
-            operation: question.operation,
+/// Returns the batch's index in `requests`.
+pub(crate) fn put(sub_request: &SubRequest, requests: &mut Vec<Ask>) -> usize {
+    let takes = |request: &Ask| belongs(sub_request, request) && fits(sub_request, request);
+    let request = requests.iter().rposition(takes).unwrap_or_else(|| {
+        requests.push(Ask {
+            group: sub_request.group,
+            operation: sub_request.operation,
             body: Vec::new(),
         });
-        asks.len() - 1
+        requests.len() - 1
     });
-    asks[ask].body.extend_from_slice(&question.bytes);
-    ask
+    requests[request].body.extend_from_slice(&sub_request.bytes);
+    request
 }

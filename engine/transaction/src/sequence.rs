@@ -20,7 +20,7 @@ use ledger::status::CreateResult;
 use ledger::transaction::{Context, ID_EXISTS};
 use ledger::transfer::{Transfer, TransferFlags};
 
-use crate::attempt::{CommitAttempt, Order, Step, Wait};
+use crate::attempt::{Backoff, CommitAttempt, CommitStep, IntentState};
 use crate::carrier::Chain;
 use crate::mutants::{Mutant, is_planted};
 use crate::resolver::PATIENCE_NS;
@@ -29,7 +29,7 @@ use crate::routes::Routes;
 use crate::{Ask, Garbled, address, numbers};
 
 /// The smallest number of chains for which a combined attempt saves more than it risks.
-const TRIAL_CHAINS_MIN: usize = 8;
+const COMBINED_CHAINS_MIN: usize = 8;
 /// The smallest number of chains that are sent after some had to wait.
 const WINDOW_MIN: usize = 8;
 /// After a request has waited for another, its window starts at one chain, and grows by one whenever this
@@ -65,36 +65,36 @@ impl From<Chain> for Member {
 }
 
 impl Member {
-    fn order(&self) -> Order {
+    fn intent_state(&self) -> IntentState {
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
         // Accounts have this flag at the same offset.
         let is_linked = |(_, last): &(u64, Transfer)| last.flags().has(TransferFlags::LINKED);
-        Order {
+        IntentState {
             flags: flag(self.has_accounts, Context::ACCOUNTS)
                 | flag(self.imports, Context::IMPORTS),
             is_open_ended: self.chain.events[1..].last().is_some_and(is_linked),
-            ..Order::default()
+            ..IntentState::default()
         }
     }
 
     fn attempt(&self) -> CommitAttempt {
-        let (chain, order) = (&self.chain, self.order());
+        let (chain, intents) = (&self.chain, self.intent_state());
         let (groups, events): (Vec<u64>, Vec<Transfer>) = chain.events.iter().copied().unzip();
-        let groups = &groups[..groups.len() - usize::from(order.is_open_ended)];
-        CommitAttempt::new(chain.number, events, groups, chain.across).in_order(order)
+        let groups = &groups[..groups.len() - usize::from(intents.is_open_ended)];
+        CommitAttempt::new(chain.number, events, groups, chain.across).with_intents(intents)
     }
 }
 
 /// Returns the transaction that has the events of all chains, if they allow one. A payment between
 /// regions stays a transaction of its own, because a reconciliation repairs each one separately.
-fn trial(members: &[Member]) -> Option<CommitAttempt> {
+fn combined_attempt(members: &[Member]) -> Option<CommitAttempt> {
     let first = members
         .first()
-        .filter(|_| members.len() >= TRIAL_CHAINS_MIN)?;
-    let (flags, mut groups, mut events) = (first.order().flags, Vec::new(), Vec::new());
+        .filter(|_| members.len() >= COMBINED_CHAINS_MIN)?;
+    let (flags, mut groups, mut events) = (first.intent_state().flags, Vec::new(), Vec::new());
     for member in members {
-        let order = member.order();
-        if member.chain.across.is_some() || order.is_open_ended || order.flags != flags {
+        let intents = member.intent_state();
+        if member.chain.across.is_some() || intents.is_open_ended || intents.flags != flags {
             return None;
         }
         groups.extend(member.chain.events.iter().map(|(group, _)| *group));
@@ -102,10 +102,10 @@ fn trial(members: &[Member]) -> Option<CommitAttempt> {
     }
     let number = numbers::next(first.chain.number, numbers::fingerprint(events.iter()));
     Some(
-        CommitAttempt::new(number, events, &groups, None).in_order(Order {
+        CommitAttempt::new(number, events, &groups, None).with_intents(IntentState {
             flags,
-            is_trial: true,
-            ..Order::default()
+            is_combined: true,
+            ..IntentState::default()
         }),
     )
 }
@@ -116,7 +116,7 @@ pub struct Sequence {
     members: Vec<Member>,
     /// The combined attempt alone, or one attempt for each member.
     chains: Vec<CommitAttempt>,
-    is_trial: bool,
+    is_combined: bool,
     /// The index of the first chain that has not ended.
     first: usize,
     /// The number of chains from `first` on that a round may send.
@@ -130,7 +130,7 @@ pub struct Sequence {
     /// The groups' time at the first answer, or at the last renewal of the intents.
     renewed_at: Option<u64>,
     /// The local cluster if a chain leaves it, and otherwise 0.
-    home: u32,
+    local_cluster: u32,
     /// The later chains that are releasing their intents.
     yielding: Vec<usize>,
     /// The index after the last chain that was ever sent.
@@ -161,15 +161,15 @@ impl Sequence {
     /// closed does not count.
     #[must_use]
     pub fn new(members: Vec<Member>, after: u64, deciders: &[u64]) -> Self {
-        let trial = trial(&members);
+        let combined_attempt = combined_attempt(&members);
         let mut round = Round::new(after);
         round.deciders = deciders.to_vec();
         let across = members.iter().find_map(|member| member.chain.across);
         Self {
-            home: across.map_or(0, |across| across.home),
-            is_trial: trial.is_some(),
-            chains: match trial {
-                Some(trial) => vec![trial],
+            local_cluster: across.map_or(0, |across| across.home),
+            is_combined: combined_attempt.is_some(),
+            chains: match combined_attempt {
+                Some(combined_attempt) => vec![combined_attempt],
                 None => members.iter().map(Member::attempt).collect(),
             },
             window: members.len(),
@@ -212,9 +212,9 @@ impl Sequence {
         let payee = payee.filter(|_| self.chains.iter().all(|chain| chain.payee() == payee));
         let deciders = &mut self.round.deciders;
         if let Some(route) = payee.and_then(|payee| routes.get(&address::cluster(payee)))
-            && let Some(place) = deciders.iter().position(|one| *one == route.decider)
+            && let Some(position) = deciders.iter().position(|one| *one == route.decider)
         {
-            deciders[..=place].rotate_right(1);
+            deciders[..=position].rotate_right(1);
             self.takes_shortcut = route.is_shortcut;
         }
         self
@@ -233,41 +233,41 @@ impl Sequence {
         }
         let due = self.due();
         let steps = due.iter().map(|at| self.chains[*at].step());
-        let (step, mut asks) = (steps.min().unwrap_or(Step::Done), Vec::new());
-        if matches!(step, Step::Screen | Step::CheckIds) {
+        let (step, mut requests) = (steps.min().unwrap_or(CommitStep::Done), Vec::new());
+        if matches!(step, CommitStep::Screen | CommitStep::CheckIds) {
             return self.check_ids(due, step);
         }
         // These are the groups in which an earlier chain comes first.
         let mut behind: Vec<u64> = Vec::new();
         // Only the chains that leave the region have the cluster in the addresses of local groups.
-        let home = u64::from(self.home);
+        let local_cluster = u64::from(self.local_cluster);
         let in_full = |group| match address::cluster(group) {
-            0 => address::of(home, group),
+            0 => address::of(local_cluster, group),
             _ => group,
         };
         self.round.begin();
         for at in due {
             let chain = &mut self.chains[at];
-            let mut questions = Vec::new();
+            let mut sub_requests = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders, self.takes_shortcut);
                 // Another coordinator may have decided a chain that this one wants to release.
                 let yields = !self.yielding.is_empty();
                 let is_behind = |group| yields || behind.contains(&in_full(group));
-                questions = chain.questions(self.round.after, is_behind);
-                (questions.iter_mut()).for_each(|one| one.group = in_full(one.group));
+                sub_requests = chain.sub_requests(self.round.after, is_behind);
+                (sub_requests.iter_mut()).for_each(|one| one.group = in_full(one.group));
             }
-            if questions.iter().any(|one| overflows(one, &asks)) {
+            if sub_requests.iter().any(|one| overflows(one, &requests)) {
                 break;
             }
-            let is_asked = |part| questions.iter().any(|one| one.part == part);
+            let has_request = |part| sub_requests.iter().any(|one| one.part == part);
             let groups: Vec<u64> = match step {
-                Step::Reserve | Step::Delegate | Step::ReserveAbroad => {
-                    questions.iter().map(|one| one.group).collect()
+                CommitStep::Reserve | CommitStep::Delegate | CommitStep::ReserveRemote => {
+                    sub_requests.iter().map(|one| one.group).collect()
                 }
                 // Only a deciding group that gets its request in its turn ends its part in this round.
                 _ => (chain.unfinished_groups())
-                    .filter(|(part, _)| step != Step::Decide || !is_asked(*part))
+                    .filter(|(part, _)| step != CommitStep::Decide || !has_request(*part))
                     .map(|(_, group)| in_full(group))
                     .collect(),
             };
@@ -276,41 +276,41 @@ impl Sequence {
                     behind.push(group);
                 }
             }
-            for question in &questions {
-                self.round.ask(at, question, &mut asks);
+            for sub_request in &sub_requests {
+                self.round.add_sub_request(at, sub_request, &mut requests);
             }
-            if let Some(opening) = chain.opening().filter(|_| !questions.is_empty()) {
+            if let Some(opening) = chain.opening().filter(|_| !sub_requests.is_empty()) {
                 put(&opening, &mut self.news);
             }
             self.begun = self.begun.max(at + 1);
         }
-        asks
+        requests
     }
 
     /// Returns the requests that query every group for the ids of these chains' accounts.
-    fn check_ids(&mut self, mut due: Vec<usize>, step: Step) -> Vec<Ask> {
+    fn check_ids(&mut self, mut due: Vec<usize>, step: CommitStep) -> Vec<Ask> {
         due.retain(|at| self.chains[*at].step() == step);
         let ids = due.iter().flat_map(|at| self.chains[*at].ids());
         let body = Vec::from_iter(ids.flat_map(u128::to_le_bytes));
         self.checking = due;
-        let ask = |group| Ask {
+        let request = |group| Ask {
             group,
             operation: CHECK_ACCOUNT_IDS,
             body: body.clone(),
         };
-        (0..self.groups).map(ask).collect()
+        (0..self.groups).map(request).collect()
     }
 
     /// Hands each chain its share of the answers to [`Self::check_ids`], and returns the chains' indexes.
     fn ids_checked<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<Vec<usize>, Garbled> {
         let mut rest = Vec::from_iter(answers.iter().map(AsRef::as_ref));
-        let (checked, mut wait) = (std::mem::take(&mut self.checking), Wait::No);
+        let (checked, mut wait) = (std::mem::take(&mut self.checking), Backoff::No);
         for at in &checked {
             let count = self.chains[*at].ids().count();
             let own = rest.iter_mut().map(|states| states.split_off(..count));
             let own = own.collect::<Option<Vec<_>>>().ok_or(Garbled)?;
             if self.chains[*at].ids_checked(&own) && *at == self.first {
-                wait = Wait::Patiently;
+                wait = Backoff::Exponential;
             }
         }
         self.round.pause(wait);
@@ -352,7 +352,7 @@ impl Sequence {
         let progress = self.first - self.blocked_at.unwrap_or(0);
         self.stalls = if progress == 0 { self.stalls + 1 } else { 0 };
         self.blocked_at = Some(self.first);
-        if self.stalls > 0 && !self.is_trial {
+        if self.stalls > 0 && !self.is_combined {
             self.contended_at = Some(self.first);
         }
         self.window = WINDOW_MIN.max(2 * progress);
@@ -383,8 +383,8 @@ impl Sequence {
 
     /// Reports the outcome of an attempt that has ended, and returns whether another follows.
     fn end(&mut self, at: usize) -> bool {
-        for question in self.chains[at].news() {
-            put(&question, &mut self.news);
+        for sub_request in self.chains[at].notifications() {
+            put(&sub_request, &mut self.news);
         }
         let Some(next) = self.chains[at].next_attempt() else {
             return false;
@@ -412,11 +412,11 @@ impl Sequence {
             *renewed_at = now;
             // The route is as old as the request, so its decider may have failed meanwhile.
             self.leave_shortcut();
-            for question in self.chains[self.first..]
+            for sub_request in self.chains[self.first..]
                 .iter()
                 .flat_map(CommitAttempt::renewals)
             {
-                put(&question, &mut self.news);
+                put(&sub_request, &mut self.news);
             }
         }
     }
@@ -429,8 +429,8 @@ impl Sequence {
     /// match its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
         if self.is_alone
-            && self.is_trial
-            && self.chains[0].step() == Step::Screen
+            && self.is_combined
+            && self.chains[0].step() == CommitStep::Screen
             && self.postpone_new_accounts(answers)
         {
             return Ok(());
@@ -444,8 +444,8 @@ impl Sequence {
             self.leave_shortcut();
         }
         ended.retain(|at| self.chains[*at].is_done());
-        if self.is_trial && !ended.is_empty() && !self.chains[0].is_posted() {
-            self.end_trial();
+        if self.is_combined && !ended.is_empty() && !self.chains[0].is_posted() {
+            self.end_combined_attempt();
             return Ok(());
         }
         let chains = &self.chains;
@@ -474,12 +474,12 @@ impl Sequence {
     }
 
     /// Goes on chain by chain.
-    fn end_trial(&mut self) {
+    fn end_combined_attempt(&mut self) {
         self.chains = self.members.iter().map(Member::attempt).collect();
         if self.groups > 0 {
             self.chains.iter_mut().for_each(CommitAttempt::check_ids);
         }
-        (self.is_trial, self.window) = (false, self.members.len());
+        (self.is_combined, self.window) = (false, self.members.len());
         (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
     }
 
@@ -505,7 +505,7 @@ impl Sequence {
         let count = self.members.iter().take_while(is_begun).count();
         self.postponed = self.members.split_off(count);
         self.checking.clear();
-        self.end_trial();
+        self.end_combined_attempt();
         true
     }
 
@@ -532,7 +532,7 @@ impl Sequence {
     #[must_use]
     pub fn results(&self) -> Vec<Vec<CreateResult>> {
         let earlier = self.earlier_results.iter().cloned();
-        if !self.is_trial {
+        if !self.is_combined {
             return earlier
                 .chain(self.chains.iter().map(CommitAttempt::results))
                 .collect();

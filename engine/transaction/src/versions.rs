@@ -15,7 +15,7 @@ use crate::{Ask, Garbled};
 
 /// The request that is in flight.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum VersionStep {
     /// Group 0 is queried for the number of its newest version.
     Newest,
     /// The current group is queried for the number of its own.
@@ -31,7 +31,7 @@ enum Step {
 #[derive(Debug)]
 pub struct VersionCarrier {
     groups: u64,
-    step: Step,
+    step: VersionStep,
     /// The number of group 0's newest version. All groups below `group` are known to have it.
     newest: u64,
     group: u64,
@@ -64,7 +64,7 @@ impl VersionCarrier {
     pub const fn new(groups: u64) -> Self {
         Self {
             groups,
-            step: Step::Newest,
+            step: VersionStep::Newest,
             newest: 0,
             group: groups,
             own: 0,
@@ -75,7 +75,7 @@ impl VersionCarrier {
     /// Begins a round, and returns its first request. That one may be answered by any replica, and a
     /// round needs no other unless there is a new version. A round may be abandoned at any time.
     pub fn begin(&mut self) -> Ask {
-        self.step = Step::Newest;
+        self.step = VersionStep::Newest;
         get_rules(0, 0)
     }
 
@@ -86,19 +86,19 @@ impl VersionCarrier {
     pub fn answered(&mut self, answer: &[u8]) -> Result<Option<Ask>, Garbled> {
         let state = || RulesState::read_from_prefix(answer).map_err(|_| Garbled);
         match self.step {
-            Step::Newest if state()?.0.newest > self.newest => {
+            VersionStep::Newest if state()?.0.newest > self.newest => {
                 (self.newest, self.group) = (state()?.0.newest.get(), 1)
             }
-            Step::Newest => {}
-            Step::Own if state()?.0.newest >= self.newest => {
+            VersionStep::Newest => {}
+            VersionStep::Own if state()?.0.newest >= self.newest => {
                 (self.group, self.own) = (self.group + 1, u64::MAX)
             }
-            Step::Own if state()?.0.newest == self.own => return Err(Garbled),
-            Step::Own => {
+            VersionStep::Own if state()?.0.newest == self.own => return Err(Garbled),
+            VersionStep::Own => {
                 self.own = state()?.0.newest.get();
                 return Ok(Some(self.next_version()));
             }
-            Step::Fetch => {
+            VersionStep::Fetch => {
                 let record = Record::take(&mut state()?.1).ok_or(Garbled)?;
                 let Some(Event::Version { encoded, .. }) = record.entry().map(|it| it.event) else {
                     return Err(Garbled);
@@ -110,18 +110,18 @@ impl VersionCarrier {
                 });
                 return Ok(Some(self.next_version()));
             }
-            Step::Close => {
-                self.step = Step::Adopt;
+            VersionStep::Close => {
+                self.step = VersionStep::Adopt;
                 let body = self.fetched.as_ref().ok_or(Garbled)?.encoded.clone();
-                return Ok(Some(self.ask(ADOPT_RULES, body)));
+                return Ok(Some(self.request(ADOPT_RULES, body)));
             }
             // The group's state shows whether it has advanced, also if another node was faster.
-            Step::Adopt => {}
+            VersionStep::Adopt => {}
         }
-        if matches!(self.step, Step::Newest) {
+        if matches!(self.step, VersionStep::Newest) {
             self.own = u64::MAX;
         }
-        self.step = Step::Own;
+        self.step = VersionStep::Own;
         if self.group >= self.groups {
             self.fetched = None;
             return Ok(None);
@@ -131,14 +131,14 @@ impl VersionCarrier {
 
     fn next_version(&mut self) -> Ask {
         let Some(fetched) = self.fetched.as_ref().filter(|it| it.after == self.own) else {
-            self.step = Step::Fetch;
+            self.step = VersionStep::Fetch;
             return get_rules(0, self.own + 1);
         };
-        self.step = Step::Close;
-        self.ask(CLOSE_TIME, fetched.accepted_at.to_le_bytes().to_vec())
+        self.step = VersionStep::Close;
+        self.request(CLOSE_TIME, fetched.accepted_at.to_le_bytes().to_vec())
     }
 
-    const fn ask(&self, operation: u8, body: Vec<u8>) -> Ask {
+    const fn request(&self, operation: u8, body: Vec<u8>) -> Ask {
         Ask {
             group: self.group,
             operation,

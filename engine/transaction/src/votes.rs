@@ -19,13 +19,13 @@ use ledger::transaction::{
 };
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::attempt::{Question, RESTARTED};
+use crate::attempt::{RESTARTED, SubRequest};
 use crate::mutants::{Mutant, is_planted};
 use crate::round::put;
 use crate::{Ask, address};
 
 /// The flag of a reservation's context that requests a vote from the payee's port.
-pub(crate) const ASKS_FOR_VOTE: u16 = 1 << 15;
+pub(crate) const REQUESTS_VOTE: u16 = 1 << 15;
 /// The flags of a `Resolve` that is a vote, and of one that waits for a vote. Both have the voting
 /// group in `after`, which peering ports otherwise ignore.
 const IS_VOTE: u8 = 1 << 6;
@@ -104,30 +104,30 @@ pub fn awaits_votes(operation: u8, body: &[u8]) -> bool {
 /// go to every peering port of the deciders, and get no answer.
 #[must_use]
 pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
-    let asked = (operation == operation::RESERVE).then(|| reserves(body));
+    let requested = (operation == operation::RESERVE).then(|| reserves(body));
     let answers = <[Answer]>::ref_from_bytes(reply).unwrap_or_default();
-    let mut asks = Vec::new();
-    for ((head, _), answer) in asked.flatten().into_iter().flatten().zip(answers) {
+    let mut requests = Vec::new();
+    for ((head, _), answer) in requested.flatten().into_iter().flatten().zip(answers) {
         let context = head.context();
-        if context.has(ASKS_FOR_VOTE) {
+        if context.has(REQUESTS_VOTE) {
             let subject = Subject::new(head.number.get(), context.fingerprint.get(), voter);
             let vote = message(subject, TELL, status_of(head, answer), IS_VOTE);
-            let question = Question {
+            let sub_request = SubRequest {
                 part: 0,
                 group: head.first_group.get(),
                 operation: operation::RESOLVE,
                 bytes: vote.as_bytes().to_vec(),
             };
-            put(&question, &mut asks);
+            put(&sub_request, &mut requests);
         }
     }
-    asks
+    requests
 }
 
-fn status_of(asked: &Reserve, answer: &Answer) -> u32 {
+fn status_of(head: &Reserve, answer: &Answer) -> u32 {
     match (State::from_number(answer.state.get()), answer.status.get()) {
         // The group follows only the decider that it has recorded, which another coordinator may have named.
-        (Some(State::Reserved), _) if answer.first_group != asked.first_group => UNDECIDED,
+        (Some(State::Reserved), _) if answer.first_group != head.first_group => UNDECIDED,
         (Some(State::Reserved), _) if is_planted(Mutant::ObjectionVotesYes) => YES,
         (Some(State::Reserved), 0) => YES,
         (Some(State::Reserved | State::Refused), status) if status != NUMBER_TAKEN => OBJECTS,

@@ -31,7 +31,7 @@ pub(crate) struct Bank<S> {
     pub(crate) now: u64,
     /// The writes so far, each with its time and its group's index. Every prefix is a consistent cut.
     pub(crate) log: Vec<(u64, usize, Ask)>,
-    pub(crate) dice: ChaCha8Rng,
+    pub(crate) random: ChaCha8Rng,
     /// The nanoseconds that a request takes.
     pub(crate) request_ns: Range<u64>,
     /// The nanoseconds by which each group's clock is ahead of the one before.
@@ -48,7 +48,7 @@ impl<S> Bank<S> {
             addresses,
             now: 1_000_000_000_000,
             log: Vec::new(),
-            dice: ChaCha8Rng::seed_from_u64(0),
+            random: ChaCha8Rng::seed_from_u64(0),
             request_ns: 50_000..50_001,
             skew_ns: 0,
             lanes,
@@ -70,7 +70,7 @@ impl<S> Bank<S> {
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.dice.next_u64() % bound
+        self.random.next_u64() % bound
     }
 
     /// Returns the index of the group with this address.
@@ -87,32 +87,32 @@ impl<S> Bank<S> {
     }
 
     /// Delivers a request, and returns the reply.
-    pub(crate) fn ask(&mut self, ask: &Ask) -> Vec<u8> {
+    pub(crate) fn execute(&mut self, request: &Ask) -> Vec<u8> {
         let Range { start, end } = self.request_ns;
         let took = start + self.below(end - start);
         self.now += took;
-        let at = self.at(ask.group);
-        self.apply(self.now + at as u64 * self.skew_ns, at, ask)
+        let at = self.at(request.group);
+        self.apply(self.now + at as u64 * self.skew_ns, at, request)
     }
 
     pub(crate) fn send(&mut self, group: u64, operation: u8, body: &[u8]) -> Vec<u8> {
         let body = body.to_vec();
-        self.ask(&Ask {
+        self.execute(&Ask {
             group,
             operation,
             body,
         })
     }
 
-    pub(crate) fn apply(&mut self, time: u64, at: usize, ask: &Ask) -> Vec<u8> {
-        if Operation::find(ask.operation).is_some_and(|row| row.writes) {
-            self.log.push((time, at, ask.clone()));
+    pub(crate) fn apply(&mut self, time: u64, at: usize, request: &Ask) -> Vec<u8> {
+        if Operation::find(request.operation).is_some_and(|row| row.writes) {
+            self.log.push((time, at, request.clone()));
         }
         let command = Command {
             index: Index(self.log.len() as u64),
             time,
-            operation: ask.operation,
-            payload: &ask.body,
+            operation: request.operation,
+            payload: &request.body,
         };
         let mut reply = Vec::new();
         self.groups[at].apply(command, &mut reply);
@@ -121,19 +121,24 @@ impl<S> Bank<S> {
 
     /// Delivers a request of the region `from`. Another region first applies its peering policy, and a
     /// cluster that the map lacks gives no answer.
-    pub(crate) fn ask_across(&mut self, regions: &Regions, from: &Region, ask: &Ask) -> Vec<u8> {
-        let Some(own) = regions.of_cluster(address::cluster(ask.group)) else {
+    pub(crate) fn execute_across(
+        &mut self,
+        regions: &Regions,
+        from: &Region,
+        request: &Ask,
+    ) -> Vec<u8> {
+        let Some(own) = regions.of_cluster(address::cluster(request.group)) else {
             return Vec::new();
         };
         if own.name == from.name {
-            return self.ask(ask);
+            return self.execute(request);
         }
-        let group = address::group(ask.group);
-        let verdicts = Border { regions, own }.judge(from, group, ask.operation, &ask.body);
+        let group = address::group(request.group);
+        let verdicts = Border { regions, own }.judge(from, group, request.operation, &request.body);
         let verdicts = verdicts.expect("a valid request");
         let answers = match passed(&verdicts) {
             body if body.is_empty() => Vec::new(),
-            body => self.ask(&Ask { body, ..*ask }),
+            body => self.execute(&Ask { body, ..*request }),
         };
         reply(&verdicts, &mut &answers[..], own.decides)
     }
@@ -145,10 +150,10 @@ impl<S> Bank<S> {
         first: Ask,
         deliver: impl Fn(&mut Self, &Ask) -> Vec<u8>,
     ) {
-        let mut asks = vec![first];
-        while !asks.is_empty() {
-            let answers = Vec::from_iter(asks.iter().map(|ask| deliver(self, ask)));
-            asks = resolver.answered(&answers).expect("valid answers");
+        let mut requests = vec![first];
+        while !requests.is_empty() {
+            let answers = Vec::from_iter(requests.iter().map(|request| deliver(self, request)));
+            requests = resolver.answered(&answers).expect("valid answers");
         }
     }
 

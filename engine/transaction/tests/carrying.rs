@@ -13,7 +13,7 @@ use transaction::carrier::{Across, Carrier, Chain};
 use transaction::sequence::Sequence;
 use transaction::{Ask, ChainCoordinator, address, numbers};
 
-use crate::judges::{check_told, judge};
+use crate::judges::{check_results, judge};
 use crate::world::World;
 
 const SECOND: u64 = 1_000_000_000;
@@ -35,11 +35,11 @@ fn coordinator(chain: Chain, world: &World) -> ChainCoordinator {
 /// A simulated process that coordinates one chain.
 struct Carrying {
     /// The coordinator's region, or 0 in a world without regions.
-    home: u32,
+    local_cluster: u32,
     chain: usize,
     number: u128,
     carrier: ChainCoordinator,
-    asks: Vec<Ask>,
+    requests: Vec<Ask>,
     answers: Vec<Option<Vec<u8>>>,
 }
 
@@ -52,7 +52,7 @@ struct Carriers {
     late: Vec<(u32, Ask)>,
     /// The chain and the results for each transaction number. All coordinators of a transaction
     /// must get the same results.
-    told: BTreeMap<u128, (usize, Vec<CreateResult>)>,
+    reported: BTreeMap<u128, (usize, Vec<CreateResult>)>,
 }
 
 /// Simulates the world with this seed. Returns the number of chains that were posted, or a
@@ -69,7 +69,7 @@ fn go(mut world: World) -> Result<u64, String> {
         next: 0,
         all: Vec::new(),
         late: Vec::new(),
-        told: BTreeMap::new(),
+        reported: BTreeMap::new(),
     };
     while carriers.next < carriers.chains.len() || !carriers.all.is_empty() {
         let is_idle = carriers.all.is_empty();
@@ -85,20 +85,20 @@ fn go(mut world: World) -> Result<u64, String> {
             carriers.step(at, &mut world)?;
         }
     }
-    for (home, ask) in std::mem::take(&mut carriers.late) {
-        world.ask_from(home, &ask);
+    for (local_cluster, request) in std::mem::take(&mut carriers.late) {
+        world.execute_from(local_cluster, &request);
     }
     world.settle()?;
     world.check_books()?;
-    judge(&world, &carriers.chains, &carriers.told)
+    judge(&world, &carriers.chains, &carriers.reported)
 }
 
 /// Returns the routing for a chain that spans regions, or `None` for a local chain. The decider
 /// sometimes varies, as if coordinators had different maps.
-fn across(events: &Events, home: u32, world: &mut World) -> Option<Across> {
+fn across(events: &Events, local_cluster: u32, world: &mut World) -> Option<Across> {
     if events
         .iter()
-        .all(|(group, _)| address::cluster(*group) == home)
+        .all(|(group, _)| address::cluster(*group) == local_cluster)
     {
         return None;
     }
@@ -108,7 +108,10 @@ fn across(events: &Events, home: u32, world: &mut World) -> Option<Across> {
         _ => 0,
     };
     let decider = deciders.get(choice).copied();
-    Some(Across { home, decider })
+    Some(Across {
+        home: local_cluster,
+        decider,
+    })
 }
 
 impl Carriers {
@@ -118,8 +121,11 @@ impl Carriers {
         let (copies, sessions) = (1 + world.below(2), 1 + world.below(2) as u32);
         for session in 1..=sessions {
             let events = &self.chains[self.next];
-            let home = address::cluster(events[0].0);
-            let (cluster, request) = (home.max(7 * u32::from(home == 0)).into(), self.next as u32);
+            let local_cluster = address::cluster(events[0].0);
+            let (cluster, request) = (
+                local_cluster.max(7 * u32::from(local_cluster == 0)).into(),
+                self.next as u32,
+            );
             let number = match world.has_intents() {
                 true => numbers::first(
                     cluster,
@@ -132,21 +138,21 @@ impl Carriers {
             };
             for _ in 0..copies {
                 let events = events.clone();
-                let across = across(&events, home, world);
+                let across = across(&events, local_cluster, world);
                 let chain = Chain {
                     number,
                     events,
                     across,
                 };
                 let mut carrier = coordinator(chain, world);
-                let (asks, _) = carrier.next_round();
+                let (requests, _) = carrier.next_round();
                 self.all.push(Carrying {
-                    home,
+                    local_cluster,
                     chain: self.next,
                     number,
                     carrier,
-                    answers: vec![None; asks.len()],
-                    asks,
+                    answers: vec![None; requests.len()],
+                    requests,
                 });
             }
         }
@@ -158,8 +164,8 @@ impl Carriers {
     fn disturb(&mut self, world: &mut World) {
         if !self.late.is_empty() && world.below(8) == 0 {
             let at = world.below(self.late.len() as u64) as usize;
-            let (home, ask) = self.late.swap_remove(at);
-            world.ask_from(home, &ask);
+            let (local_cluster, next_request) = self.late.swap_remove(at);
+            world.execute_from(local_cluster, &next_request);
         }
         if world.below(40) == 0 {
             let (session, request) = (1 + world.below(2), world.below(1 + self.next as u64));
@@ -187,28 +193,28 @@ impl Carriers {
         let open = carrying.answers.iter().enumerate();
         let open: Vec<usize> = open
             .filter(|(_, answer)| answer.is_none())
-            .map(|(ask, _)| ask)
+            .map(|(index, _)| index)
             .collect();
-        if let Some(&ask) = open.get(world.below(open.len().max(1) as u64) as usize) {
-            let asked = carrying.asks[ask].clone();
-            let is_abroad = address::cluster(asked.group) != carrying.home;
-            if is_abroad && world.below(8) == 0 {
+        if let Some(&index) = open.get(world.below(open.len().max(1) as u64) as usize) {
+            let request = carrying.requests[index].clone();
+            let is_remote = address::cluster(request.group) != carrying.local_cluster;
+            if is_remote && world.below(8) == 0 {
                 // The remote region is unreachable, although the request may still arrive there
                 // later.
-                carrying.answers[ask] = Some(Vec::new());
+                carrying.answers[index] = Some(Vec::new());
                 if world.below(2) == 0 {
-                    self.late.push((carrying.home, asked));
+                    self.late.push((carrying.local_cluster, request));
                 }
                 return Ok(());
             }
-            let answer = world.ask_from(carrying.home, &asked);
+            let answer = world.execute_from(carrying.local_cluster, &request);
             // The answer may be lost, which causes a retry, and a duplicate of the request may
             // arrive much later.
             if world.below(5) > 0 {
-                carrying.answers[ask] = Some(answer);
+                carrying.answers[index] = Some(answer);
             }
             if world.below(5) == 0 {
-                self.late.push((carrying.home, asked));
+                self.late.push((carrying.local_cluster, request));
             }
             return Ok(());
         }
@@ -218,24 +224,28 @@ impl Carriers {
         if pause_ns > 0 {
             world.now += SECOND / 10;
         }
-        let (home, (asks, news)) = (carrying.home, carrying.carrier.next_round());
-        (carrying.answers, carrying.asks) = (vec![None; asks.len()], asks);
-        let done = carrying.asks.is_empty().then(|| self.all.swap_remove(at));
+        let (local_cluster, (requests, news)) =
+            (carrying.local_cluster, carrying.carrier.next_round());
+        (carrying.answers, carrying.requests) = (vec![None; requests.len()], requests);
+        let done = carrying
+            .requests
+            .is_empty()
+            .then(|| self.all.swap_remove(at));
         for news in news {
             match world.below(3) {
                 0 => {}
-                1 => self.late.push((home, news)),
-                _ => drop(world.ask_from(home, &news)),
+                1 => self.late.push((local_cluster, news)),
+                _ => drop(world.execute_from(local_cluster, &news)),
             }
         }
-        done.map_or(Ok(()), |done| self.tell(&done, world))
+        done.map_or(Ok(()), |done| self.record_results(&done, world))
     }
 
-    fn tell(&mut self, done: &Carrying, world: &World) -> Result<(), String> {
+    fn record_results(&mut self, done: &Carrying, world: &World) -> Result<(), String> {
         let results = done.carrier.results().remove(0);
-        check_told(world, &self.chains[done.chain], &results)?;
-        let told = self.told.entry(done.number);
-        let (chain, told) = told.or_insert((done.chain, results.clone()));
+        check_results(world, &self.chains[done.chain], &results)?;
+        let reported = self.reported.entry(done.number);
+        let (chain, reported) = reported.or_insert((done.chain, results.clone()));
         // Coordinators may blame different events, depending on which regions responded and which
         // groups held the ids. With regions or intents, only success and failure are compared.
         let is_across = world.map.is_some() || world.has_intents();
@@ -252,11 +262,11 @@ impl Carriers {
                 })
                 .collect()
         };
-        if statuses(told) == statuses(&results) {
+        if statuses(reported) == statuses(&results) {
             return Ok(());
         }
         Err(format!(
-            "chain {chain} was answered in two ways: {told:?}, {results:?}"
+            "chain {chain} was answered in two ways: {reported:?}, {results:?}"
         ))
     }
 }

@@ -42,15 +42,15 @@ fn begin() -> (World, Carrier) {
 fn pay(fault: Option<Mutant>, meanwhile: impl Fn(&mut World, &Ask)) -> [bool; 2] {
     plant(fault);
     let (mut world, mut carrier) = begin();
-    let mut asks = carrier.asks();
-    while !asks.is_empty() {
-        let answer = |ask: &Ask| {
-            meanwhile(&mut world, ask);
-            world.ask_from(1, ask)
+    let mut requests = carrier.asks();
+    while !requests.is_empty() {
+        let answer = |request: &Ask| {
+            meanwhile(&mut world, request);
+            world.execute_from(1, request)
         };
-        let answers: Vec<Vec<u8>> = asks.iter().map(answer).collect();
+        let answers: Vec<Vec<u8>> = requests.iter().map(answer).collect();
         carrier.answered(&answers).expect("answers");
-        asks = carrier.asks();
+        requests = carrier.asks();
     }
     world.settle().expect("nothing stays reserved");
     plant(None);
@@ -64,7 +64,7 @@ fn resolve_as_third(world: &mut World, group: u64, number: u128, posts: u32) {
         ..Resolve::default()
     };
     let body = resolve.as_bytes().to_vec();
-    world.ask_from(
+    world.execute_from(
         3,
         &Ask {
             group,
@@ -76,8 +76,9 @@ fn resolve_as_third(world: &mut World, group: u64, number: u128, posts: u32) {
 
 #[test]
 fn a_third_region_cannot_void_a_payment_before_or_while_it_runs() {
-    let voids =
-        |world: &mut World, ask: &Ask| resolve_as_third(world, ask.group, number(1, 1, 1, 0), 0);
+    let voids = |world: &mut World, request: &Ask| {
+        resolve_as_third(world, request.group, number(1, 1, 1, 0), 0)
+    };
     assert_eq!(pay(None, voids), [true, true]);
     assert_eq!(pay(Some(Mutant::AnybodyVoids), voids), [false, false]);
 }
@@ -95,7 +96,7 @@ fn a_third_region_cannot_take_the_ids_of_a_payments_rows() {
             };
             let event = transfer(number(1, 1, 1, 0) + row, (1, 2), 1, 2000);
             let body = [head.as_bytes(), event.as_bytes()].concat();
-            world.ask_from(
+            world.execute_from(
                 3,
                 &Ask {
                     group: PAYEE,
@@ -111,16 +112,16 @@ fn a_third_region_cannot_take_the_ids_of_a_payments_rows() {
 }
 
 /// Advances the clock past the timeout, and runs the payee's resolver.
-fn payee_asks(world: &mut World) {
+fn run_payee_resolver(world: &mut World) {
     world.now += 2 * PATIENCE_NS_DEFAULT;
     world.resolve(world.at(PAYEE), false);
 }
 
 #[test]
 fn a_payment_that_reaches_its_decider_late_is_not_halved() {
-    let is_late = |world: &mut World, ask: &Ask| {
-        if ask.group == DECIDER {
-            payee_asks(world);
+    let is_late = |world: &mut World, request: &Ask| {
+        if request.group == DECIDER {
+            run_payee_resolver(world);
         }
     };
     assert_eq!(pay(None, is_late), [true, true]);
@@ -130,11 +131,11 @@ fn a_payment_that_reaches_its_decider_late_is_not_halved() {
 #[test]
 fn what_a_lost_region_never_told_the_decider_ends_when_the_map_loses_it() {
     let (mut world, mut carrier) = begin();
-    let at_home = world.ask_from(1, &carrier.asks()[0]);
-    carrier.answered(&[at_home]).expect("an answer");
-    world.ask_from(1, &carrier.asks()[0]);
+    let local_answer = world.execute_from(1, &carrier.asks()[0]);
+    carrier.answered(&[local_answer]).expect("an answer");
+    world.execute_from(1, &carrier.asks()[0]);
     let reserved = |world: &mut World| {
-        payee_asks(world);
+        run_payee_resolver(world);
         let account = world.groups[world.at(PAYEE)].account(1);
         account.expect("it was created").debits_pending.get()
     };

@@ -28,8 +28,8 @@ impl World {
     /// Checks that no transaction is open, that no account is overdrawn, and that debits equal
     /// credits.
     pub(crate) fn check_books(&self) -> Result<(), String> {
-        let keepers = self.sites.iter().zip(&self.groups);
-        for (site, ledger) in keepers.filter(|(site, _)| !site.decides()) {
+        let groups = self.sites.iter().zip(&self.groups);
+        for (site, ledger) in groups.filter(|(site, _)| !site.decides()) {
             let group = site.address;
             if ledger.is_unfinished() {
                 return Err(format!("group {group} has an open transaction"));
@@ -56,7 +56,7 @@ impl World {
 
 /// Checks a chain's results. If they report success, each transfer in the local region must exist
 /// with the reported timestamp. Remote transfers may be posted later.
-pub(crate) fn check_told(
+pub(crate) fn check_results(
     world: &World,
     chain: &[(u64, Transfer)],
     results: &[CreateResult],
@@ -66,9 +66,9 @@ pub(crate) fn check_told(
     if !all && results.iter().any(|result| result.status.get() == created) {
         return Err(format!("half of it: {results:?}"));
     }
-    let home = address::cluster(chain[0].0);
+    let local_cluster = address::cluster(chain[0].0);
     for ((group, event), result) in chain.iter().zip(results).filter(|_| all) {
-        if address::cluster(*group) != home {
+        if address::cluster(*group) != local_cluster {
             continue;
         }
         let stored = world.groups[world.at(*group)].transfer(event.id.get());
@@ -77,7 +77,7 @@ pub(crate) fn check_told(
         }
         // The first group decides, so the other groups' timestamps must be later, even though their
         // clocks are up to 0.9 s apart.
-        if *group != chain[0].0 && home == 0 && result.timestamp <= results[0].timestamp {
+        if *group != chain[0].0 && local_cluster == 0 && result.timestamp <= results[0].timestamp {
             return Err(format!("posted before the decision: {results:?}"));
         }
     }
@@ -89,7 +89,7 @@ pub(crate) fn check_told(
 pub(crate) fn judge(
     world: &World,
     chains: &[Vec<(u64, Transfer)>],
-    told: &BTreeMap<u128, (usize, Vec<CreateResult>)>,
+    reported: &BTreeMap<u128, (usize, Vec<CreateResult>)>,
 ) -> Result<u64, String> {
     let mut happened = 0;
     for (at, chain) in chains.iter().enumerate() {
@@ -102,8 +102,8 @@ pub(crate) fn judge(
         }
         happened += u64::from(there > 0);
         let created = CreateTransferStatus::Created.number();
-        let mut told = told.values().filter(|(of, _)| *of == at);
-        if there == 0 && told.any(|(_, results)| results[0].status.get() == created) {
+        let mut reported = reported.values().filter(|(of, _)| *of == at);
+        if there == 0 && reported.any(|(_, results)| results[0].status.get() == created) {
             return Err(format!("chain {at} was told to have happened"));
         }
     }

@@ -27,8 +27,8 @@ use crate::world::World;
 const SEEDS: u64 = 2_000;
 
 fn every_chain_is_whole_or_absent(found: fn(u64) -> World) {
-    let asked = std::env::var("QUORATE_CHAINS");
-    let seeds = asked.map_or(SEEDS, |count| {
+    let requested = std::env::var("QUORATE_CHAINS");
+    let seeds = requested.map_or(SEEDS, |count| {
         count.parse().expect("QUORATE_CHAINS is a number")
     });
     let mut posted = 0;

@@ -33,9 +33,9 @@ peering = ["127.0.0.1:9900"]
 #[test]
 fn a_map_says_who_keeps_a_ledger() {
     let map = Regions::parse(GOOD.as_bytes()).expect("a good map");
-    let keeper = |ledger| {
+    let owner = |ledger| {
         map.keeper_of(ledger)
-            .map(|place| map.all[place].name.as_str())
+            .map(|index| map.all[index].name.as_str())
     };
     for (ledger, name) in [
         (4_900_000, Some("de")),
@@ -46,7 +46,7 @@ fn a_map_says_who_keeps_a_ledger() {
         (1_500_000, Some("us")),
         (u32::MAX, None),
     ] {
-        assert_eq!(keeper(ledger), name, "{ledger}");
+        assert_eq!(owner(ledger), name, "{ledger}");
     }
     assert_eq!(map.patience_ns, 5_000_000_000);
     assert_eq!(map.all[0].accounts_of["us"], [1001, u128::MAX - 1]);
@@ -93,8 +93,8 @@ fn patience_is_written_like_every_other_time() {
 fn mistakes_that_an_editor_does_not_show_are_named() {
     let check = |text: String, parts: &[&str]| {
         let error = Regions::parse(text.as_bytes()).expect_err("a mistake");
-        let said = format!("{error}; {}", error.fault.remedy());
-        assert!(parts.iter().all(|part| said.contains(part)), "{said}");
+        let message = format!("{error}; {}", error.fault.remedy());
+        assert!(parts.iter().all(|part| message.contains(part)), "{message}");
     };
     let no_break = "line 2: column 11 has a no-break space (U+00A0)";
     check(GOOD.replacen("= ", "=\u{a0}", 1), &[no_break]);
@@ -139,7 +139,7 @@ fn a_map_has_room_for_as_many_regions_as_it_says() {
 
 #[test]
 fn what_is_wrong_is_told_with_line_value_and_remedy() {
-    for (old, new, line, told, remedy) in [
+    for (old, new, line, expected, remedy) in [
         (
             "\"5s\"",
             "true",
@@ -220,7 +220,7 @@ fn what_is_wrong_is_told_with_line_value_and_remedy() {
         let text = GOOD.replacen(old, new, 1);
         let error = Regions::parse(text.as_bytes()).expect_err(new);
         let shown = error.to_string();
-        assert!(shown.contains(told), "{new}: {shown}");
+        assert!(shown.contains(expected), "{new}: {shown}");
         assert!(
             error.fault.remedy().contains(remedy),
             "{shown}: {}",

@@ -79,7 +79,9 @@ fn a_payment_is_atomic_and_answered_truthfully_whichever_deciders_the_maps_name(
         println!("{maps:?}: {} states", states.len());
         for is_made in [true, false] {
             assert!(
-                states.iter().any(|one| one.told().eq([is_made; 2])),
+                states
+                    .iter()
+                    .any(|one| one.reported_outcomes().eq([is_made; 2])),
                 "{maps:?}"
             );
         }

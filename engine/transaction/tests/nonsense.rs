@@ -34,14 +34,14 @@ fn a_chain_is_cancelled_and_its_own_transfer_only_fails_with_it() {
         let mut carrier = Carrier::new(vec![chain], 0);
         let mut reply = own(State::Reserved);
         for step in 0..3 {
-            let asks = carrier.asks();
+            let requests = carrier.asks();
             if step == 1 {
                 reply.clone_from(&nonsense);
             } else if step == 2 {
                 // The local group answers the void with the reason that the request gave it.
-                let asked = Resolve::read_from_bytes(&asks[0].body).expect("one void");
+                let requested = Resolve::read_from_bytes(&requests[0].body).expect("one void");
                 let mut void = Answer::read_from_bytes(&own(State::Void)).expect("one");
-                (void.event, void.status) = (asked.event, asked.status);
+                (void.event, void.status) = (requested.event, requested.status);
                 reply = void.as_bytes().to_vec();
             }
             carrier.answered(&[&reply]).expect("the session goes on");
@@ -55,11 +55,11 @@ fn a_chain_is_cancelled_and_its_own_transfer_only_fails_with_it() {
 
 #[test]
 fn a_resolver_ends_what_other_deciders_have_answered() {
-    let home = Home {
+    let local_region = Home {
         cluster: 1,
         patience_ns: 0,
     };
-    let (mut resolver, _) = Resolver::begin_at(0, u64::MAX, Some(home), 0);
+    let (mut resolver, _) = Resolver::begin_at(0, u64::MAX, Some(local_region), 0);
     let open = [2, 3].map(|cluster| OpenTransaction {
         number: number(cluster, 1, 1, 0).into(),
         first_group: address::of(cluster, 0).into(),
@@ -73,7 +73,7 @@ fn a_resolver_ends_what_other_deciders_have_answered() {
         State::Void as u32,
         CreateTransferStatus::PendingTransferExpired,
     );
-    let asks = resolver.answered(&[vec![7; 5], void]).expect("it goes on");
-    let ended = Resolve::read_from_bytes(&asks[0].body).expect("one");
+    let requests = resolver.answered(&[vec![7; 5], void]).expect("it goes on");
+    let ended = Resolve::read_from_bytes(&requests[0].body).expect("one");
     assert_eq!(ended.number, open[1].number);
 }

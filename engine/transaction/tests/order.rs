@@ -8,17 +8,17 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 #[test]
 fn a_post_has_seen_a_decision_of_its_own_cluster_and_no_other() {
     for (decider, expected) in [(0, 77), (address::of(5, 0), 77), (address::of(6, 0), 0)] {
-        let home = Home {
+        let local_region = Home {
             cluster: 5,
             patience_ns: 1,
         };
-        let (mut resolver, _) = Resolver::begin_at(1, u64::MAX, Some(home), 0);
+        let (mut resolver, _) = Resolver::begin_at(1, u64::MAX, Some(local_region), 0);
         let (mut open, mut posted) = (OpenTransaction::new_zeroed(), Answer::default());
         (open.number, open.first_group) = ((1 << 64).into(), decider.into());
         (posted.state, posted.timestamp) = ((State::Posted as u32).into(), 77.into());
         resolver.answered(&[open.as_bytes()]).expect("a list");
-        let asks = resolver.answered(&[posted.as_bytes()]).expect("an answer");
-        let post = Resolve::read_from_bytes(&asks[0].body).expect("one request");
+        let requests = resolver.answered(&[posted.as_bytes()]).expect("an answer");
+        let post = Resolve::read_from_bytes(&requests[0].body).expect("one request");
         assert_eq!((post.posts.get(), post.after.get()), (1, expected));
     }
 }

@@ -14,18 +14,18 @@ use transaction::{Ask, address};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::restored_bank::{
-    Bank, CUSTOMER, DECIDER, FEES, OWED_BY, OWED_TO, Payment, Place, SUSPENSE, ledger_of,
+    Bank, CUSTOMER, DECIDER, FEES, GroupLocation, OWED_BY, OWED_TO, Payment, SUSPENSE, ledger_of,
 };
 use crate::world::transfer;
 
 const SEEDS: u64 = 200;
-const DE: Place = (0, 0);
-const US: Place = (1, 0);
-const IN: Place = (2, 0);
+const DE: GroupLocation = (0, 0);
+const US: GroupLocation = (1, 0);
+const IN: GroupLocation = (2, 0);
 
 /// A bank with random payments, some of which are in flight.
 struct Traffic {
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     bank: Bank,
     payments: Vec<(u128, Payment)>,
     in_flight: Vec<(usize, Sequence)>,
@@ -33,11 +33,11 @@ struct Traffic {
 
 impl Traffic {
     fn new(seed: u64) -> Self {
-        let mut dice = ChaCha8Rng::seed_from_u64(seed);
-        let groups = [(); 3].map(|()| 1 + dice.next_u64() % 2);
-        let bank = Bank::new(groups, dice.next_u64() % 2 == 0);
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let groups = [(); 3].map(|()| 1 + random.next_u64() % 2);
+        let bank = Bank::new(groups, random.next_u64() % 2 == 0);
         Self {
-            dice,
+            random,
             bank,
             payments: Vec::new(),
             in_flight: Vec::new(),
@@ -45,10 +45,10 @@ impl Traffic {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        self.dice.next_u64() as usize % bound
+        self.random.next_u64() as usize % bound
     }
 
-    fn place(&mut self, region: usize) -> Place {
+    fn random_location(&mut self, region: usize) -> GroupLocation {
         (
             region,
             self.below(self.bank.map.all[region].groups as usize) as u64,
@@ -58,19 +58,25 @@ impl Traffic {
     /// Begins a payment, or advances one by a round.
     fn step(&mut self) {
         if self.in_flight.is_empty() || self.below(4) == 0 {
-            let home = self.below(3);
-            let mut regions = vec![(home + 1 + self.below(2)) % 3];
+            let local_region = self.below(3);
+            let mut regions = vec![(local_region + 1 + self.below(2)) % 3];
             (0..self.below(3)).for_each(|_| regions.push(self.below(3)));
-            let others: Vec<Place> = regions.into_iter().map(|at| self.place(at)).collect();
-            let (place, amount) = (self.place(home), 1 + self.below(1_000) as u128);
-            let payment = self.bank.payment(place, &others, amount);
+            let others: Vec<GroupLocation> = regions
+                .into_iter()
+                .map(|at| self.random_location(at))
+                .collect();
+            let (location, amount) = (
+                self.random_location(local_region),
+                1 + self.below(1_000) as u128,
+            );
+            let payment = self.bank.payment(location, &others, amount);
             let (number, carrier) = self.bank.coordinator(1, &payment);
             self.payments.push((number, payment));
-            self.in_flight.push((home, carrier));
+            self.in_flight.push((local_region, carrier));
         }
         let at = self.below(self.in_flight.len());
-        let (home, carrier) = &mut self.in_flight[at];
-        if self.bank.advance(*home, carrier) {
+        let (local_region, carrier) = &mut self.in_flight[at];
+        if self.bank.advance(*local_region, carrier) {
             self.in_flight.swap_remove(at);
         }
     }
@@ -79,17 +85,18 @@ impl Traffic {
     /// payments that can still become whole, unless a resolver of that cluster may void them.
     fn lose(&mut self) -> Vec<Payment> {
         let lost = self.below(self.bank.map.all.len());
-        let first = self.bank.moment(lost);
+        let first = self.bank.log_length(lost);
         (0..50).for_each(|_| self.step());
         self.in_flight.clear();
-        let moment = first + self.below(self.bank.moment(lost) - first + 1);
+        let log_length = first + self.below(self.bank.log_length(lost) - first + 1);
         let is_renumbered = self.below(3) > 0;
-        self.bank.restore(lost, moment, is_renumbered);
+        self.bank.restore(lost, log_length, is_renumbered);
         let can_be_whole = |(number, payment): &&(u128, Payment)| {
             let states = self.bank.states(*number);
-            let has = |place| matches!(states.get(place), Some(State::Reserved | State::Posted));
+            let has =
+                |location| matches!(states.get(location), Some(State::Reserved | State::Posted));
             states.values().any(|state| *state == State::Posted)
-                && payment.iter().all(|(place, _)| has(place))
+                && payment.iter().all(|(location, _)| has(location))
         };
         let payments = self
             .payments
@@ -104,11 +111,11 @@ impl Traffic {
         let silent = self.below(self.bank.map.all.len());
         let silent = self.bank.map.all[silent].cluster as u32;
         let mut answers = self.below(2) * self.below(30);
-        let answer = |bank: &mut Bank, ask: &Ask| {
-            if address::cluster(ask.group) == silent {
+        let answer = |bank: &mut Bank, request: &Ask| {
+            if address::cluster(request.group) == silent {
                 answers = answers.checked_sub(1)?;
             }
-            bank.try_ask(ask)
+            bank.try_execute(request)
         };
         if let Err(error) = self
             .bank
@@ -119,10 +126,10 @@ impl Traffic {
     }
 }
 
-fn check(holds: bool, claim: &str) -> Result<(), String> {
+fn check(holds: bool, property: &str) -> Result<(), String> {
     holds
         .then_some(())
-        .ok_or(format!("it is not true that {claim}"))
+        .ok_or(format!("it is not true that {property}"))
 }
 
 /// Loses a cluster twice, reconciles after each loss, and returns the outcomes of all cases.
@@ -139,7 +146,9 @@ fn lose_and_reconcile(seed: u64) -> Result<Vec<Outcome>, String> {
         let bank = &mut traffic.bank;
         let (before, mut dry) = (bank.digests(), Options::new(bank.now));
         dry.is_dry_run = true;
-        let plan = bank.reconcile_with(dry, Bank::try_ask).expect("all answer");
+        let plan = bank
+            .reconcile_with(dry, Bank::try_execute)
+            .expect("all answer");
         check(bank.digests() == before, "a dry run changes nothing")?;
         let report = bank.reconcile();
         check(
@@ -222,19 +231,19 @@ fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
         let mut options = Options::new(traffic.bank.now);
         options.since = traffic.bank.now - 20_000_000;
         let reconciler = Reconciler::new(&traffic.bank.map, options);
-        let mut answer = |ask: &Ask| {
+        let mut answer = |request: &Ask| {
             (0..traffic.below(4)).for_each(|_| traffic.step());
-            traffic.bank.try_ask(ask)
+            traffic.bank.try_execute(request)
         };
         let report = reconciler
-            .run(|asks| asks.iter().map(&mut answer).collect())
+            .run(|requests| requests.iter().map(&mut answer).collect())
             .expect("all answer");
         assert!(
             report.cases.is_empty() && report.is_settled(),
             "seed {seed}: {report:?}"
         );
-        for (home, mut carrier) in traffic.in_flight {
-            while !traffic.bank.advance(home, &mut carrier) {}
+        for (local_region, mut carrier) in traffic.in_flight {
+            while !traffic.bank.advance(local_region, &mut carrier) {}
         }
         for (_, payment) in &traffic.payments {
             assert_eq!(traffic.bank.posted(payment), payment.len(), "seed {seed}");
@@ -243,15 +252,19 @@ fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
 }
 
 /// Returns a bank in which `lost` has lost a payment of 7 from `DE` to these groups.
-fn with_lost_payment(lost: Place, payees: &[Place], is_renumbered: bool) -> (Bank, Payment) {
+fn with_lost_payment(
+    lost: GroupLocation,
+    payees: &[GroupLocation],
+    is_renumbered: bool,
+) -> (Bank, Payment) {
     let mut bank = Bank::new([1; 3], false);
-    let (moment, payment) = (bank.moment(lost.0), bank.payment(DE, payees, 7));
+    let (log_length, payment) = (bank.log_length(lost.0), bank.payment(DE, payees, 7));
     assert!(
         bank.pay(1, &payment)
             .iter()
             .all(|status| *status == S::Created)
     );
-    bank.restore(lost.0, moment, is_renumbered);
+    bank.restore(lost.0, log_length, is_renumbered);
     (bank, payment)
 }
 
@@ -340,7 +353,7 @@ fn missing_accounts_and_a_short_period_leave_the_loss_reported() {
     let mut options = Options::new(bank.now);
     options.since = bank.now;
     let report = bank
-        .reconcile_with(options, Bank::try_ask)
+        .reconcile_with(options, Bank::try_execute)
         .expect("all answer");
     assert!(report.missed.is_some() && !report.is_settled() && bank.reports_a_loss());
     assert!(bank.reconcile().is_settled() && !bank.reports_a_loss());
@@ -350,9 +363,9 @@ fn missing_accounts_and_a_short_period_leave_the_loss_reported() {
 fn a_debt_on_an_account_that_the_map_omits_is_not_called_settled() {
     for (groups, payees) in [(1, &[IN][..]), (2, &[IN]), (1, &[US, IN])] {
         let mut bank = Bank::new([groups; 3], false);
-        let (moment, payment) = (bank.moment(IN.0), bank.payment(DE, payees, 7));
+        let (log_length, payment) = (bank.log_length(IN.0), bank.payment(DE, payees, 7));
         bank.pay(1, &payment);
-        bank.restore(IN.0, moment, true);
+        bank.restore(IN.0, log_length, true);
         let complete = bank.map.clone();
         let text = complete.to_toml().replacen("[\"12\"", "[\"77\"", 1);
         bank.map = Regions::parse(text.as_bytes()).expect("a good map");
@@ -382,24 +395,24 @@ fn a_map_that_omits_a_former_number_settles_nothing() {
 fn a_part_with_no_count_or_too_low_a_count_hides_no_loss() {
     for count in [0, 1] {
         let mut bank = Bank::new([1; 3], false);
-        let (moment, payment) = (bank.moment(IN.0), bank.payment(US, &[DE, IN], 7));
+        let (log_length, payment) = (bank.log_length(IN.0), bank.payment(US, &[DE, IN], 7));
         let (_, mut carrier) = bank.coordinator(1, &payment);
         for _ in 0..2 {
-            let answer = |mut ask: Ask| {
-                if ask.group == bank.address(DE) {
-                    let (head, _) = Reserve::mut_from_prefix(&mut ask.body).expect("a head");
+            let answer = |mut request: Ask| {
+                if request.group == bank.address(DE) {
+                    let (head, _) = Reserve::mut_from_prefix(&mut request.body).expect("a head");
                     let mut context = head.context();
                     context.groups.set(count);
                     *head = head.with_context(context);
                 }
-                bank.ask_from(US.0, &ask)
+                bank.execute_from(US.0, &request)
             };
             let answers = Vec::from_iter(carrier.asks().into_iter().map(answer));
             carrier.answered(&answers).expect("valid answers");
         }
         while !bank.advance(US.0, &mut carrier) {}
         assert!(bank.reconcile().cases.is_empty());
-        bank.restore(IN.0, moment, true);
+        bank.restore(IN.0, log_length, true);
         assert_eq!(bank.reconcile().cases.len(), 1);
         assert!(bank.books_agree());
     }
@@ -408,14 +421,14 @@ fn a_part_with_no_count_or_too_low_a_count_hides_no_loss() {
 #[test]
 fn a_second_loss_clears_the_other_side_of_a_transfer_between_two_settlement_accounts() {
     let mut bank = Bank::new([1; 3], false);
-    let moments = [IN, US].map(|place| (place.0, bank.moment(place.0)));
+    let log_lengths = [IN, US].map(|location| (location.0, bank.log_length(location.0)));
     let mut payment = bank.payment(DE, &[US, IN], 7);
     payment.remove(2);
     payment[0].1.debit_account_id.set(OWED_BY + 1);
     payment[0].1.credit_account_id.set(OWED_TO + 2);
     assert_eq!(bank.pay(1, &payment), [S::Created; 3]);
-    for ((lost, moment), balances) in moments.into_iter().zip([[-7, 0, 7], [0, 0, 0]]) {
-        bank.restore(lost, moment, true);
+    for ((lost, log_length), balances) in log_lengths.into_iter().zip([[-7, 0, 7], [0, 0, 0]]) {
+        bank.restore(lost, log_length, true);
         for _ in 0..2 {
             assert!(bank.reconcile().is_settled());
             let kinds = [OWED_BY + 1, OWED_TO + 2, SUSPENSE];
@@ -436,10 +449,13 @@ fn two_reconciliations_at_once_book_each_entry_once() {
             let at = traffic.below(runs.len());
             let (mut run, answers) = runs.swap_remove(at);
             match run.step(answers) {
-                Step::Ask(asks) => {
+                Step::Ask(requests) => {
                     runs.push((
                         run,
-                        asks.iter().map(|ask| traffic.bank.try_ask(ask)).collect(),
+                        requests
+                            .iter()
+                            .map(|request| traffic.bank.try_execute(request))
+                            .collect(),
                     ));
                 }
                 Step::Done(report) => assert!(report.expect("all answer").is_settled()),
@@ -459,22 +475,31 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
         // The survivor keeps the old ledger, and each coordinator has reserved there.
         let mut survivor = Bank::new([1; 3], has_decider);
         for _ in 0..2 {
-            let asks = first.asks();
-            let answer = |ask: &Ask| (survivor.ask_from(0, ask), bank.ask_from(0, ask)).1;
+            let requests = first.asks();
+            let answer = |request: &Ask| {
+                (
+                    survivor.execute_from(0, request),
+                    bank.execute_from(0, request),
+                )
+                    .1
+            };
             first
-                .answered(&Vec::from_iter(asks.iter().map(answer)))
+                .answered(&Vec::from_iter(requests.iter().map(answer)))
                 .expect("valid answers");
         }
-        bank.restore(DE.0, bank.moment(DE.0), true);
+        bank.restore(DE.0, bank.log_length(DE.0), true);
         let (before, old) = (bank.states(number), survivor.address(DE));
         for carrier in [&mut first, &mut second] {
             for _ in 0..10 {
-                let mut answer = |ask: &Ask| match ask.group == old {
-                    true => survivor.ask_from(0, ask),
-                    false => bank.ask_from(0, ask),
+                let mut answer = |request: &Ask| match request.group == old {
+                    true => survivor.execute_from(0, request),
+                    false => bank.execute_from(0, request),
                 };
                 let answers = Vec::from_iter(carrier.asks().iter().map(&mut answer));
-                carrier.take_news().iter().for_each(|ask| drop(answer(ask)));
+                carrier
+                    .take_news()
+                    .iter()
+                    .for_each(|request| drop(answer(request)));
                 if answers.is_empty() {
                     break;
                 }
@@ -490,18 +515,18 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
 #[test]
 fn a_period_of_many_pages_is_checked_completely() {
     let mut bank = Bank::new([1; 3], false);
-    let mut moment = 0;
+    let mut log_length = 0;
     for paid in 0..4_500 {
         let payment = bank.payment(DE, &[US], 1);
         bank.pay(1, &payment);
-        moment = if paid == 199 {
-            bank.moment(US.0)
+        log_length = if paid == 199 {
+            bank.log_length(US.0)
         } else {
-            moment
+            log_length
         };
     }
     assert_eq!(bank.reconcile().checked, 9_000);
-    bank.restore(US.0, moment, true);
+    bank.restore(US.0, log_length, true);
     assert_eq!(bank.reconcile().cases.len(), 4_300);
     assert!(bank.books_agree());
 }

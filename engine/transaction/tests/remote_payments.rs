@@ -21,46 +21,56 @@ fn event(region: u32, id: u128, accounts: (u128, u128), amount: u128, flags: F) 
 
 /// A request of a region's client, with the time of its next round.
 struct Request {
-    home: u32,
+    local_cluster: u32,
     sequence: Sequence,
     due: Option<u64>,
 }
 
 impl Request {
     /// Numbers the chains as a gateway does, which leaves the cluster out of a local chain's groups.
-    fn new(world: &World, home: u32, client: u128, chains: Vec<Vec<(u64, Transfer)>>) -> Self {
+    fn new(
+        world: &World,
+        local_cluster: u32,
+        client: u128,
+        chains: Vec<Vec<(u64, Transfer)>>,
+    ) -> Self {
         let member = |(at, mut events): (u16, Vec<(u64, Transfer)>)| {
-            let leaves = (events.iter()).any(|(group, _)| address::cluster(*group) != home);
+            let leaves =
+                (events.iter()).any(|(group, _)| address::cluster(*group) != local_cluster);
             for (group, _) in events.iter_mut().filter(|_| !leaves) {
                 *group = address::group(*group);
             }
             let decider = world.deciders().first().copied();
             let transfers = events.iter().map(|one| &one.1);
             Member::from(Chain {
-                number: numbers::first(home.into(), client, 1, at, transfers),
+                number: numbers::first(local_cluster.into(), client, 1, at, transfers),
                 events,
-                across: leaves.then_some(Across { home, decider }),
+                across: leaves.then_some(Across {
+                    home: local_cluster,
+                    decider,
+                }),
             })
         };
         let members = (0..).zip(chains).map(member).collect();
         Self {
-            home,
+            local_cluster,
             sequence: Sequence::new(members, 0, &world.deciders()),
             due: Some(0),
         }
     }
 
     fn round(&mut self, world: &mut World) {
-        let (asks, home) = (self.sequence.asks(), self.home);
-        let mut send = |mut ask: Ask| {
-            if address::cluster(ask.group) == 0 {
-                ask.group = address::of(home.into(), ask.group);
+        let (requests, local_cluster) = (self.sequence.asks(), self.local_cluster);
+        let mut send = |mut request: Ask| {
+            if address::cluster(request.group) == 0 {
+                request.group = address::of(local_cluster.into(), request.group);
             }
-            world.ask_from(home, &ask)
+            world.execute_from(local_cluster, &request)
         };
-        let leaves = (asks.iter()).any(|ask| ![0, home].contains(&address::cluster(ask.group)));
+        let leaves = (requests.iter())
+            .any(|request| ![0, local_cluster].contains(&address::cluster(request.group)));
         // The requests of a round may arrive in any order.
-        let mut answers = Vec::from_iter(asks.into_iter().rev().map(&mut send));
+        let mut answers = Vec::from_iter(requests.into_iter().rev().map(&mut send));
         answers.reverse();
         self.sequence.answered(&answers).expect("answers");
         (self.sequence.take_news().into_iter()).for_each(|news| drop(send(news)));
@@ -85,17 +95,17 @@ fn run(world: &mut World, requests: &mut [Request]) -> Vec<CreateResult> {
 fn local_transfers_and_payments_abroad_keep_the_order_of_their_request() {
     for seed in 0..12 {
         let mut world = World::of_regions(seed).with_intents();
-        let abroad = |id, amount| {
+        let remote = |id, amount| {
             let there = event(2, id + 1, (1, 3), 1, F::NONE);
             vec![event(1, id, (3, 1), amount, F::LINKED), there]
         };
         let local = |id, accounts, amount| vec![event(1, id, accounts, amount, F::NONE)];
         // Account 3 has 100.
         let chains = vec![
-            abroad(1, 60),
+            remote(1, 60),
             local(3, (3, 1), 60),
             local(5, (1, 3), 30),
-            abroad(7, 70),
+            remote(7, 70),
             local(9, (1, 4), 1),
         ];
         let mut requests = [Request::new(&world, 1, 1, chains)];
@@ -130,11 +140,17 @@ fn a_repeated_payment_that_a_resolver_voids_still_answers_exists() {
 /// Lets two regions each empty an account into which the other pays, and returns whether both do.
 fn both_regions_pay(seed: u64) -> bool {
     let mut world = World::of_regions(seed).with_intents();
-    let mut requests = [(1, 2), (2, 1)].map(|(home, other)| {
-        let id = u128::from(home);
-        let own = event(home, id, (3, 1), 500, F::BALANCING_DEBIT | F::LINKED);
+    let mut requests = [(1, 2), (2, 1)].map(|(local_cluster, other)| {
+        let id = u128::from(local_cluster);
+        let own = event(
+            local_cluster,
+            id,
+            (3, 1),
+            500,
+            F::BALANCING_DEBIT | F::LINKED,
+        );
         let chain = vec![own, event(other, id, (1, 3), 5, F::NONE)];
-        Request::new(&world, home, seed.into(), vec![chain])
+        Request::new(&world, local_cluster, seed.into(), vec![chain])
     });
     let results = run(&mut world, &mut requests);
     results.iter().all(CreateResult::is_created)

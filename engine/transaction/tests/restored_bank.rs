@@ -32,15 +32,15 @@ pub(crate) const OWED_TO: u128 = 10;
 pub(crate) const OWED_BY: u128 = 20;
 
 /// A region's index and one of its groups.
-pub(crate) type Place = (usize, u64);
+pub(crate) type GroupLocation = (usize, u64);
 
 /// Returns the id of one of a group's accounts.
 pub(crate) fn account(group: u64, kind: u128) -> u128 {
     100 * u128::from(group) + kind
 }
 
-pub(crate) fn ledger_of(place: Place) -> u32 {
-    let (region, group) = place;
+pub(crate) fn ledger_of(location: GroupLocation) -> u32 {
+    let (region, group) = location;
     1000 * (region as u32 + 1) + group as u32
 }
 
@@ -51,7 +51,7 @@ struct Cluster {
 }
 
 /// A client's chain, with the location of each transfer. The first is in the client's region.
-pub(crate) type Payment = Vec<(Place, Transfer)>;
+pub(crate) type Payment = Vec<(GroupLocation, Transfer)>;
 
 pub(crate) struct Clusters {
     clusters: Vec<Cluster>,
@@ -113,13 +113,17 @@ impl Bank {
         let mut bank =
             Self::empty(Clusters { clusters, map, ids }, addresses, 1).at_level(SAFE_RETRIES_LEVEL);
         bank.request_ns = 1_000_000..1_000_001;
-        for place in bank.places().into_iter().filter(|place| place.0 != DECIDER) {
+        for location in bank
+            .locations()
+            .into_iter()
+            .filter(|location| location.0 != DECIDER)
+        {
             let debts = (0..3).flat_map(|other| [OWED_TO + other, OWED_BY + other]);
             let kinds = debts.chain([CUSTOMER, FEES, SUSPENSE]);
             let accounts =
-                kinds.map(|kind| Account::new(account(place.1, kind), ledger_of(place), 1));
+                kinds.map(|kind| Account::new(account(location.1, kind), ledger_of(location), 1));
             bank.call::<u8>(
-                place,
+                location,
                 operation::CREATE_ACCOUNTS,
                 Vec::from_iter(accounts).as_bytes(),
             );
@@ -139,33 +143,36 @@ impl Bank {
         }
     }
 
-    pub(crate) fn places(&self) -> Vec<Place> {
+    pub(crate) fn locations(&self) -> Vec<GroupLocation> {
         let all = self.map.all.iter().enumerate();
         all.flat_map(|(at, region)| (0..region.groups).map(move |group| (at, group)))
             .collect()
     }
 
-    pub(crate) fn address(&self, place: Place) -> u64 {
-        let (region, group) = place;
+    pub(crate) fn address(&self, location: GroupLocation) -> u64 {
+        let (region, group) = location;
         address::of(self.map.all[region].cluster, group)
     }
 
     /// Returns the length of a cluster's log, to which it can be restored.
-    pub(crate) fn moment(&self, at: usize) -> usize {
-        let places = self.places();
-        self.log.iter().filter(|one| places[one.1].0 == at).count()
+    pub(crate) fn log_length(&self, at: usize) -> usize {
+        let locations = self.locations();
+        self.log
+            .iter()
+            .filter(|one| locations[one.1].0 == at)
+            .count()
     }
 
     /// Restores a cluster to this length of its log, under a new number or under its own.
-    pub(crate) fn restore(&mut self, at: usize, moment: usize, is_renumbered: bool) {
-        let places = self.places();
-        for group in (0..places.len()).filter(|group| places[*group].0 == at) {
+    pub(crate) fn restore(&mut self, at: usize, log_length: usize, is_renumbered: bool) {
+        let locations = self.locations();
+        for group in (0..locations.len()).filter(|group| locations[*group].0 == at) {
             self.groups[group] = self.empty_ledger(group);
             self.groups[group].raise(SAFE_RETRIES_LEVEL);
         }
-        let log = Vec::from_iter(self.log.extract_if(.., |one| places[one.1].0 == at));
-        for (time, group, ask) in log.into_iter().take(moment) {
-            self.apply(time, group, &ask);
+        let log = Vec::from_iter(self.log.extract_if(.., |one| locations[one.1].0 == at));
+        for (time, group, request) in log.into_iter().take(log_length) {
+            self.apply(time, group, &request);
         }
         if is_renumbered {
             let numbers = &mut self.clusters[at].numbers;
@@ -177,66 +184,79 @@ impl Bank {
     }
 
     /// Delivers a client's request. A cluster that no longer runs gives no answer.
-    pub(crate) fn try_ask(&mut self, ask: &Ask) -> Option<Vec<u8>> {
-        self.addresses.contains(&ask.group).then(|| self.ask(ask))
+    pub(crate) fn try_execute(&mut self, request: &Ask) -> Option<Vec<u8>> {
+        self.addresses
+            .contains(&request.group)
+            .then(|| self.execute(request))
     }
 
     pub(crate) fn call<R: FromBytes + Immutable + Clone>(
         &mut self,
-        place: Place,
+        location: GroupLocation,
         operation: u8,
         body: &[u8],
     ) -> Vec<R> {
-        let answer = self.send(self.address(place), operation, body);
+        let answer = self.send(self.address(location), operation, body);
         <[R]>::ref_from_bytes(&answer).expect("a list").to_vec()
     }
 
     /// Delivers a request of a node with the certificate of the region `from`.
-    pub(crate) fn ask_from(&mut self, from: usize, ask: &Ask) -> Vec<u8> {
+    pub(crate) fn execute_from(&mut self, from: usize, request: &Ask) -> Vec<u8> {
         let map = self.map.clone();
-        self.ask_across(&map, &map.all[from], ask)
+        self.execute_across(&map, &map.all[from], request)
     }
 
     /// Returns a chain in which a customer pays one customer at each of the other locations, or a fee
     /// if that location is in the customer's own region.
-    pub(crate) fn payment(&mut self, home: Place, others: &[Place], amount: u128) -> Payment {
+    pub(crate) fn payment(
+        &mut self,
+        payer: GroupLocation,
+        others: &[GroupLocation],
+        amount: u128,
+    ) -> Payment {
         let mut legs = Vec::new();
         for &other in others {
-            if other.0 == home.0 {
+            if other.0 == payer.0 {
                 legs.push((other, CUSTOMER, FEES));
             } else {
-                legs.push((home, CUSTOMER, OWED_TO + other.0 as u128));
-                legs.push((other, OWED_BY + home.0 as u128, CUSTOMER));
+                legs.push((payer, CUSTOMER, OWED_TO + other.0 as u128));
+                legs.push((other, OWED_BY + payer.0 as u128, CUSTOMER));
             }
         }
         let last = self.ids + legs.len() as u128;
-        let event = |(place, debit, credit): (Place, u128, u128)| {
+        let event = |(location, debit, credit): (GroupLocation, u128, u128)| {
             self.ids += 1;
-            let sides = (account(place.1, debit), account(place.1, credit));
-            let mut event = transfer(self.ids, sides, amount, ledger_of(place));
+            let sides = (account(location.1, debit), account(location.1, credit));
+            let mut event = transfer(self.ids, sides, amount, ledger_of(location));
             event.flags.set(if self.ids == last {
                 0
             } else {
                 TransferFlags::LINKED.0
             });
-            (place, event)
+            (location, event)
         };
         legs.into_iter().map(event).collect()
     }
 
     /// Returns the transaction number and the coordinator of a client's payment.
     pub(crate) fn coordinator(&self, client: u128, payment: &Payment) -> (u128, Sequence) {
-        let home = self.map.all[payment[0].0.0].cluster;
-        let number = numbers::first(home, client, 1, 0, payment.iter().map(|one| &one.1));
+        let local_cluster = self.map.all[payment[0].0.0].cluster;
+        let number = numbers::first(
+            local_cluster,
+            client,
+            1,
+            0,
+            payment.iter().map(|one| &one.1),
+        );
         let decider = (self.clusters.len() > DECIDER).then(|| self.address((DECIDER, 0)));
         let chain = Chain {
             number,
             events: payment
                 .iter()
-                .map(|(place, event)| (self.address(*place), *event))
+                .map(|(location, event)| (self.address(*location), *event))
                 .collect(),
             across: Some(Across {
-                home: home as u32,
+                home: local_cluster as u32,
                 decider,
             }),
         };
@@ -248,16 +268,19 @@ impl Bank {
 
     /// Runs one round of a coordinator, or sends its notifications if it has ended. Returns true after
     /// the notifications.
-    pub(crate) fn advance(&mut self, home: usize, carrier: &mut Sequence) -> bool {
-        let asks = carrier.asks();
-        if asks.is_empty() {
+    pub(crate) fn advance(&mut self, local_region: usize, carrier: &mut Sequence) -> bool {
+        let requests = carrier.asks();
+        if requests.is_empty() {
             carrier
                 .take_news()
                 .iter()
-                .for_each(|ask| drop(self.ask_from(home, ask)));
+                .for_each(|request| drop(self.execute_from(local_region, request)));
             return true;
         }
-        let answers: Vec<Vec<u8>> = asks.iter().map(|ask| self.ask_from(home, ask)).collect();
+        let answers: Vec<Vec<u8>> = requests
+            .iter()
+            .map(|request| self.execute_from(local_region, request))
+            .collect();
         carrier.answered(&answers).expect("valid answers");
         false
     }
@@ -275,29 +298,33 @@ impl Bank {
     /// Lets all open payments grow old, and runs one round of every group's resolver.
     pub(crate) fn resolve(&mut self) {
         self.now += 2 * self.map.patience_ns;
-        for place in self.places() {
-            let home = Home {
-                cluster: self.map.all[place.0].cluster as u32,
+        for location in self.locations() {
+            let local_region = Home {
+                cluster: self.map.all[location.0].cluster as u32,
                 patience_ns: self.map.patience_ns,
             };
             let (resolver, first) =
-                Resolver::begin_at(self.address(place), self.now, Some(home), 0);
+                Resolver::begin_at(self.address(location), self.now, Some(local_region), 0);
             let resolver = resolver.asking_gates().with_map(&self.map);
-            self.run_resolver(resolver, first, |bank, ask| bank.ask_from(place.0, ask));
+            self.run_resolver(resolver, first, |bank, request| {
+                bank.execute_from(location.0, request)
+            });
         }
     }
 
     /// Runs every group's check of its partners, and returns whether any reports `region_went_back`.
     pub(crate) fn reports_a_loss(&mut self) -> bool {
         let mut is_reported = false;
-        for place in self.places() {
-            let payments = self.call(place, operation::GET_PARTNER_PAYMENTS, &[]);
-            let mut check =
-                HistoryCheck::new(self.map.all[place.0].cluster as u32, self.address(place));
+        for location in self.locations() {
+            let payments = self.call(location, operation::GET_PARTNER_PAYMENTS, &[]);
+            let mut check = HistoryCheck::new(
+                self.map.all[location.0].cluster as u32,
+                self.address(location),
+            );
             for inquiry in check.inquiries(&payments, &self.map) {
-                let answer = self.ask_from(place.0, &inquiry.ask);
-                if let Some(mark) = check.answered(&inquiry, &answer) {
-                    is_reported |= self.try_ask(&mark).is_some();
+                let answer = self.execute_from(location.0, &inquiry.ask);
+                if let Some(flag_request) = check.answered(&inquiry, &answer) {
+                    is_reported |= self.try_execute(&flag_request).is_some();
                 }
             }
             is_reported |= payments
@@ -313,30 +340,34 @@ impl Bank {
         options: Options,
         mut answer: impl FnMut(&mut Self, &Ask) -> Option<Vec<u8>>,
     ) -> Result<Report, Interrupted> {
-        Reconciler::new(&self.map, options)
-            .run(|asks| asks.iter().map(|ask| answer(self, ask)).collect())
+        Reconciler::new(&self.map, options).run(|requests| {
+            requests
+                .iter()
+                .map(|request| answer(self, request))
+                .collect()
+        })
     }
 
     pub(crate) fn reconcile(&mut self) -> Report {
-        self.reconcile_with(Options::new(self.now), Self::try_ask)
+        self.reconcile_with(Options::new(self.now), Self::try_execute)
             .expect("all answer")
     }
 
     /// Returns the state of a transaction in each group that knows it.
-    pub(crate) fn states(&mut self, number: u128) -> BTreeMap<Place, State> {
-        let places = self.places();
-        let state = |place| {
+    pub(crate) fn states(&mut self, number: u128) -> BTreeMap<GroupLocation, State> {
+        let locations = self.locations();
+        let state = |location| {
             let parts: Vec<PaymentPart> =
-                self.call(place, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
-            Some((place, State::from_number(parts.first()?.state.get())?))
+                self.call(location, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
+            Some((location, State::from_number(parts.first()?.state.get())?))
         };
-        places.into_iter().filter_map(state).collect()
+        locations.into_iter().filter_map(state).collect()
     }
 
     /// Returns the number of a payment's transfers that are posted.
     pub(crate) fn posted(&mut self, payment: &Payment) -> usize {
-        let find = |(place, event): &(Place, Transfer)| {
-            self.call::<Transfer>(*place, operation::LOOKUP_TRANSFERS, event.id.as_bytes())
+        let find = |(location, event): &(GroupLocation, Transfer)| {
+            self.call::<Transfer>(*location, operation::LOOKUP_TRANSFERS, event.id.as_bytes())
                 .len()
         };
         payment.iter().map(find).sum()

@@ -74,17 +74,20 @@ fn run(
     rounds: usize,
     silent: Option<u64>,
 ) -> Option<Vec<S>> {
-    let mut ask = |ask: &Ask| match silent == Some(ask.group) {
+    let mut deliver = |deliver: &Ask| match silent == Some(deliver.group) {
         true => Vec::new(),
-        false => world.ask_from(1, ask),
+        false => world.execute_from(1, deliver),
     };
     for _ in 0..rounds {
-        carrier.take_news().iter().for_each(|news| drop(ask(news)));
-        let asks = carrier.asks();
-        if asks.is_empty() {
+        carrier
+            .take_news()
+            .iter()
+            .for_each(|news| drop(deliver(news)));
+        let requests = carrier.asks();
+        if requests.is_empty() {
             return Some(transfer_statuses(&carrier.results()[0]));
         }
-        let answers: Vec<Vec<u8>> = asks.iter().map(&mut ask).collect();
+        let answers: Vec<Vec<u8>> = requests.iter().map(&mut deliver).collect();
         carrier.answered(&answers).expect("they fit");
     }
     None
@@ -106,10 +109,10 @@ fn two_requests_that_each_hold_one_group_end_as_created_and_exists() {
     let mut world = World::found(0).with_intents();
     let events = payment(&world, [0, 1], 50);
     let mut both = [1, 2].map(|client| coordinator(&world, client, &events));
-    let asks = both.each_mut().map(Sequence::asks);
+    let requests = both.each_mut().map(Sequence::asks);
     let mut answers = [[vec![], vec![]], [vec![], vec![]]];
     for (request, group) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
-        answers[request][group] = world.ask(&asks[request][group]);
+        answers[request][group] = world.execute(&requests[request][group]);
     }
     for (carrier, answers) in both.iter_mut().zip(&answers) {
         carrier.answered(answers).expect("they fit");
@@ -175,12 +178,16 @@ fn a_record_answers_only_for_the_events_that_it_was_made_for() {
     let mut pay_under_one_number = |id| {
         let events = payment(&world, [PAYER, PAYEE], id);
         let mut carrier = Carrier::new(vec![chain(&world, number(1, 1, 1, 0), &events)], 0);
-        while let asks @ [_, ..] = &carrier.asks()[..] {
-            let answers = Vec::from_iter(asks.iter().map(|ask| world.ask_from(1, ask)));
+        while let requests @ [_, ..] = &carrier.asks()[..] {
+            let answers = Vec::from_iter(
+                requests
+                    .iter()
+                    .map(|request| world.execute_from(1, request)),
+            );
             carrier.answered(&answers).expect("they fit");
         }
         for news in carrier.news() {
-            world.ask_from(1, &news);
+            world.execute_from(1, &news);
         }
         let happened: Vec<bool> = events
             .iter()
@@ -264,13 +271,13 @@ fn reported(world: &mut World, group: u64) -> Vec<u32> {
             .expect("payments")
             .to_vec()
     };
-    let (home, map) = (address::cluster(group), world.map.clone().expect("a map"));
-    let mut check = HistoryCheck::new(home, group);
+    let (local_cluster, map) = (address::cluster(group), world.map.clone().expect("a map"));
+    let mut check = HistoryCheck::new(local_cluster, group);
     for inquiry in check.inquiries(&payments(world), &map) {
-        let answer = world.ask_from(home, &inquiry.ask);
+        let answer = world.execute_from(local_cluster, &inquiry.ask);
         check
             .answered(&inquiry, &answer)
-            .inspect(|mark| drop(world.ask(mark)));
+            .inspect(|flag_request| drop(world.execute(flag_request)));
     }
     world.restart(world.at(group));
     let missing = payments(world)

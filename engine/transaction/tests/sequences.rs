@@ -27,8 +27,11 @@ fn statuses(results: &[CreateResult]) -> Vec<u32> {
 }
 
 fn same<T: PartialEq + std::fmt::Debug>(what: &str, one: &[T], many: &[T]) -> Result<(), String> {
-    let places = 0..one.len().max(many.len());
-    match places.into_iter().find(|at| one.get(*at) != many.get(*at)) {
+    let positions = 0..one.len().max(many.len());
+    match positions
+        .into_iter()
+        .find(|at| one.get(*at) != many.get(*at))
+    {
         Some(at) => Err(format!(
             "{what} {at}: {:?} became {:?}",
             one.get(at),
@@ -52,20 +55,20 @@ fn same_changes(one: &Cluster, many: &Cluster) -> Result<(), String> {
 /// results on which they agree.
 fn run(
     many: &mut Cluster,
-    dice: &mut Events,
+    random: &mut Events,
     request: u64,
     events: &[Transfer],
 ) -> Vec<CreateResult> {
-    let coordinators = (0..=dice.below(3)).map(|_| many.coordinator(request, events));
+    let coordinators = (0..=random.below(3)).map(|_| many.coordinator(request, events));
     let mut coordinators: Vec<Coordinator> = coordinators.collect();
     // The first coordinator gets most turns, so the others lag behind by any distance.
     while coordinators[0].step(many) {
-        let other = dice.below(2 * coordinators.len() as u64) as usize;
-        for _ in 0..dice.below(4) {
+        let other = random.below(2 * coordinators.len() as u64) as usize;
+        for _ in 0..random.below(4) {
             coordinators.get_mut(other).map(|other| other.step(many));
         }
-        if dice.below(300) == 0 {
-            many.restart(dice.below(many.groups.len() as u64) as usize);
+        if random.below(300) == 0 {
+            many.restart(random.below(many.groups.len() as u64) as usize);
         }
     }
     let results = coordinators[0].finish(many);
@@ -77,13 +80,13 @@ fn run(
 
 /// Gives the same requests to one group and to several, and returns the number of created events.
 fn compare(seed: u64) -> Result<usize, String> {
-    let mut dice = Events::new(seed);
-    let mut one = Cluster::new(1, &dice.accounts());
-    let (mut many, mut created) = (Cluster::new(2 + seed % 3, &dice.accounts()), 0);
+    let mut random = Events::new(seed);
+    let mut one = Cluster::new(1, &random.accounts());
+    let (mut many, mut created) = (Cluster::new(2 + seed % 3, &random.accounts()), 0);
     let mut events = Vec::new();
     for request in 0..REQUESTS {
-        if request == 0 || dice.below(8) > 0 {
-            events = dice.request();
+        if request == 0 || random.below(8) > 0 {
+            events = random.request();
         }
         // A gateway answers an open chain of one event by itself.
         if cluster::chains(&events)
@@ -92,7 +95,7 @@ fn compare(seed: u64) -> Result<usize, String> {
         {
             events.last_mut().expect("an event").flags &= !F::LINKED.0;
         }
-        let results = run(&mut many, &mut dice, request, &events);
+        let results = run(&mut many, &mut random, request, &events);
         same(
             "status",
             &statuses(&one.create(0, &events)),
@@ -106,7 +109,7 @@ fn compare(seed: u64) -> Result<usize, String> {
                 created += 1;
             }
         }
-        if dice.below(10) == 0 {
+        if random.below(10) == 0 {
             for cluster in [&mut one, &mut many] {
                 cluster.now += 1_400_000_000_000;
                 (0..cluster.groups.len() as u64).for_each(|group| _ = cluster.create(group, &[]));
@@ -287,7 +290,7 @@ fn a_chain_of_accounts_is_created_in_all_its_groups_or_in_none() {
     for (request, (ids, expected)) in (1..).zip(cases) {
         let mut accounts = ids.map(|id: u128| Account::new(id, ledger_of(id), 1));
         accounts[0].flags.set(AccountFlags::LINKED.0);
-        let placed = |one: Account| {
+        let with_group = |one: Account| {
             (
                 cluster.group_of(one.ledger.get()),
                 zerocopy::transmute!(one),
@@ -295,7 +298,7 @@ fn a_chain_of_accounts_is_created_in_all_its_groups_or_in_none() {
         };
         let mut member = Member::from(Chain {
             number: request << 32,
-            events: accounts.map(placed).to_vec(),
+            events: accounts.map(with_group).to_vec(),
             across: None,
         });
         member.has_accounts = true;

@@ -52,18 +52,18 @@ impl Bank {
     }
 
     /// Delivers a request of the payer's region with the votes that it causes, and returns the answer.
-    fn deliver(&mut self, ask: &Ask) -> Vec<u8> {
-        if self.is_lost(ask.group) {
+    fn deliver(&mut self, request: &Ask) -> Vec<u8> {
+        if self.is_lost(request.group) {
             return Vec::new();
         }
-        let reply = self.world.ask_from(1, ask);
-        for vote in votes::cast(ask.group, ask.operation, &ask.body, &reply) {
-            assert_eq!((ask.group, vote.group), (PAYEE, DECIDER));
+        let reply = self.world.execute_from(1, request);
+        for vote in votes::cast(request.group, request.operation, &request.body, &reply) {
+            assert_eq!((request.group, vote.group), (PAYEE, DECIDER));
             if !self.is_lost(vote.group) {
                 assert!(self.ballots.count(2, vote.operation, &vote.body, self.now));
             }
         }
-        if self.is_lost(ask.group) {
+        if self.is_lost(request.group) {
             Vec::new()
         } else {
             reply
@@ -72,15 +72,18 @@ impl Bank {
 
     /// Runs one round of a coordinator, and returns false if it has ended.
     fn round(&mut self, sequence: &mut Sequence) -> bool {
-        let asks = sequence.asks();
+        let requests = sequence.asks();
         sequence
             .take_news()
             .iter()
             .for_each(|news| drop(self.deliver(news)));
-        let mut answers = vec![Vec::new(); asks.len()];
-        for (at, ask) in asks.iter().enumerate() {
-            if !self.ballots.hold(at, ask.operation, &ask.body, self.now) {
-                answers[at] = self.deliver(ask);
+        let mut answers = vec![Vec::new(); requests.len()];
+        for (at, request) in requests.iter().enumerate() {
+            if !self
+                .ballots
+                .hold(at, request.operation, &request.body, self.now)
+            {
+                answers[at] = self.deliver(request);
             }
         }
         let mut released = self.ballots.release(self.now);
@@ -89,11 +92,14 @@ impl Bank {
             released.extend(self.ballots.release(due));
         }
         for (at, body) in released {
-            answers[at] = self.deliver(&Ask { body, ..asks[at] });
+            answers[at] = self.deliver(&Ask {
+                body,
+                ..requests[at]
+            });
         }
-        self.trips += usize::from(asks.iter().any(|ask| ask.group != PAYER));
+        self.trips += usize::from(requests.iter().any(|request| request.group != PAYER));
         sequence.answered(&answers).expect("they fit");
-        !asks.is_empty()
+        !requests.is_empty()
     }
 }
 
@@ -167,7 +173,7 @@ fn only_the_payee_that_was_named_can_vote() {
     let [reserve, decide] = &sequence.asks()[..] else {
         panic!("the payee and the decider are asked");
     };
-    let reply = bank.world.ask_from(1, reserve);
+    let reply = bank.world.execute_from(1, reserve);
     assert_eq!(reply[0], State::Reserved as u8);
     let released_by = |voter: u64, sender: u32| {
         let vote = votes::cast(voter, reserve.operation, &reserve.body, &reply).remove(0);
@@ -212,12 +218,12 @@ fn compete(seed: u64) -> Result<usize, &'static str> {
     }
     bank.world.settle().map_err(|_| "every intent ends")?;
     let [first, second] = [0, 1].map(|at| (!both[at].1).then(|| statuses(&both[at].0)));
-    let told = first
-        .filter(|told| second.as_ref() == Some(told))
+    let results = first
+        .filter(|results| second.as_ref() == Some(results))
         .ok_or("both give the same answer")?;
     let mut made = 0;
-    for (events, told) in payments.iter().zip(told) {
-        let is_made = told == CREATED;
+    for (events, results) in payments.iter().zip(results) {
+        let is_made = results == CREATED;
         if events
             .iter()
             .any(|event| bank.world.has_transfer(event) != is_made)

@@ -60,37 +60,38 @@ impl World {
         deciders.map(|site| site.address).collect()
     }
 
-    /// Delivers a request from the region `home` and returns the reply. A request to another region
+    /// Delivers a request from the region `local_cluster` and returns the reply. A request to another region
     /// passes through that region's peering policy.
-    pub(crate) fn ask_from(&mut self, home: u32, ask: &Ask) -> Vec<u8> {
+    pub(crate) fn execute_from(&mut self, local_cluster: u32, request: &Ask) -> Vec<u8> {
         let Some(map) = self.map.clone() else {
-            return self.ask(ask);
+            return self.execute(request);
         };
-        self.ask_across(
+        self.execute_across(
             &map,
-            map.of_cluster(home).expect("a region of this world"),
-            ask,
+            map.of_cluster(local_cluster)
+                .expect("a region of this world"),
+            request,
         )
     }
 
     pub(crate) fn found(seed: u64) -> Self {
-        let mut dice = ChaCha8Rng::seed_from_u64(seed);
-        let groups = 2 + dice.next_u64() % 2;
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let groups = 2 + random.next_u64() % 2;
         let site = |group| Site {
             address: group,
             ledger: (group + groups) as u32,
         };
         let sites = (0..groups).map(site).collect();
-        Self::with(dice, sites, None)
+        Self::with(random, sites, None)
     }
 
     /// Creates a world with two or three regions and up to two decision clusters.
     pub(crate) fn of_regions(seed: u64) -> Self {
-        let mut dice = ChaCha8Rng::seed_from_u64(seed);
-        let (regions, deciders) = (2 + dice.next_u64() % 2, dice.next_u64() % 3);
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let (regions, deciders) = (2 + random.next_u64() % 2, random.next_u64() % 3);
         let (mut text, mut sites) = (String::new(), Vec::new());
         for cluster in 1..=regions {
-            let groups = 1 + dice.next_u64() % 2;
+            let groups = 1 + random.next_u64() % 2;
             let others = (1..=regions).filter(|other| *other != cluster);
             // Other regions may debit account 1, which has no balance limit, and account 2, which
             // has one.
@@ -115,13 +116,13 @@ impl World {
             });
         }
         let map = Regions::parse(text.as_bytes()).expect("a good map");
-        Self::with(dice, sites, Some(map))
+        Self::with(random, sites, Some(map))
     }
 
-    fn with(dice: ChaCha8Rng, sites: Vec<Site>, map: Option<Regions>) -> Self {
+    fn with(random: ChaCha8Rng, sites: Vec<Site>, map: Option<Regions>) -> Self {
         let addresses = sites.iter().map(|site| site.address).collect();
         let mut world = Self::empty(Sites { sites, map }, addresses, LANES_MAX).at_level(1);
-        (world.dice, world.now) = (dice, 100 * SECOND);
+        (world.random, world.now) = (random, 100 * SECOND);
         (world.request_ns, world.skew_ns) = (0..SECOND / 50, 300_000_000);
         for site in world.sites.clone() {
             if site.ledger == 0 {
@@ -157,7 +158,7 @@ impl World {
     }
 
     /// Returns the groups that have customer accounts.
-    fn keepers(&self) -> Vec<Site> {
+    fn ledger_groups(&self) -> Vec<Site> {
         let sites = self.sites.iter().copied();
         sites.filter(|site| site.ledger != 0).collect()
     }
@@ -165,23 +166,23 @@ impl World {
     /// Generates a random chain that spans at least two groups. The client is in the region of its
     /// first event.
     pub(crate) fn chain(&mut self, ids: &mut u128) -> Vec<(u64, Transfer)> {
-        let sites = self.keepers();
+        let sites = self.ledger_groups();
         let groups = sites.len() as u64;
         let length = 2 + self.below(3) as usize;
         let first = self.below(groups);
         let mut events = Vec::new();
-        for place in 0..length {
-            let group = match place {
+        for position in 0..length {
+            let group = match position {
                 0 => first,
                 1 => (first + 1) % groups,
                 _ => self.below(groups),
             };
             let site = sites[group as usize];
-            let is_abroad =
+            let is_remote =
                 address::cluster(site.address) != address::cluster(sites[first as usize].address);
             // A remote event occasionally debits an account that the map does not grant to the
             // client's region.
-            let payers = if is_abroad && self.below(30) > 0 {
+            let payers = if is_remote && self.below(30) > 0 {
                 2
             } else {
                 ACCOUNTS as u64
@@ -199,11 +200,11 @@ impl World {
             let mut event = transfer(id, (from, to), amount, site.ledger);
             // The user data distinguishes this event from an otherwise equal event of another
             // chain.
-            event.user_data_128 = (*ids << 8 | place as u128).into();
+            event.user_data_128 = (*ids << 8 | position as u128).into();
             // Occasionally make the event invalid, because only a pending transfer may have a
             // timeout.
             event.timeout = u32::from(self.below(60) == 0).into();
-            if place + 1 < length {
+            if position + 1 < length {
                 event.flags = TransferFlags::LINKED.0.into();
             }
             events.push((site.address, event));
@@ -242,7 +243,7 @@ impl World {
     /// Creates an unrelated transfer with an id that a transaction may need for its own rows. The
     /// transfer succeeds or fails permanently, and uses up the id either way.
     pub(crate) fn intrude(&mut self, number: u128) {
-        let sites = self.keepers();
+        let sites = self.ledger_groups();
         let site = sites[self.below(sites.len() as u64) as usize];
         let (part, event) = (self.below(3), self.below(3));
         let id = number | u128::from(event) << 6 | u128::from(part) << 4;
@@ -255,15 +256,15 @@ impl World {
     pub(crate) fn resolve(&mut self, group: usize, is_cut_off: bool) {
         let address = self.sites[group].address;
         let cluster = address::cluster(address);
-        let home = self.map.as_ref().map(|map| Home {
+        let local_region = self.map.as_ref().map(|map| Home {
             cluster,
             patience_ns: map.patience_ns,
         });
-        let (resolver, first) = Resolver::begin_at(address, self.now + SECOND, home, 0);
-        self.run_resolver(resolver.asking_gates(), first, |world, ask| {
-            match is_cut_off && address::cluster(ask.group) != cluster {
+        let (resolver, first) = Resolver::begin_at(address, self.now + SECOND, local_region, 0);
+        self.run_resolver(resolver.asking_gates(), first, |world, request| {
+            match is_cut_off && address::cluster(request.group) != cluster {
                 true => Vec::new(),
-                false => world.ask_from(cluster, ask),
+                false => world.execute_from(cluster, request),
             }
         });
     }

@@ -103,7 +103,7 @@ impl fmt::Display for Fault {
                 f,
                 "the certificate of {holder} fails a check of its chain or its key; the next `certificate refused` line in the log names the check"
             ),
-            Fault::Told(alert) => told(f, alert),
+            Fault::Told(alert) => describe_alert(f, alert),
             Fault::NotTls => f.write_str("the other end does not use TLS; start it with --tls, or omit --tls here"),
             Fault::PlainRefused => f.write_str("the other end does not use TLS, which this one requires; give it --tls DIR"),
             Fault::OtherProtocol => f.write_str(
@@ -123,7 +123,7 @@ fn file_of(holder: Holder) -> &'static str {
 }
 
 /// Explains a TLS alert that the other side sent, for the user of this side.
-fn told(f: &mut fmt::Formatter<'_>, alert: u8) -> fmt::Result {
+fn describe_alert(f: &mut fmt::Formatter<'_>, alert: u8) -> fmt::Result {
     let why = match AlertDescription::from(alert) {
         AlertDescription::CertificateRequired => {
             return f.write_str("the other end requires a certificate; give one with --tls DIR");

@@ -243,8 +243,8 @@ impl MemoryTransport {
     }
 
     fn write_all(&mut self, now: u64) {
-        while let Some(order) = self.endpoint.next_order() {
-            match order {
+        while let Some(command) = self.endpoint.next_order() {
+            match command {
                 Order::Dial(id, address) => {
                     let wire = self.world.borrow_mut().dial(self.address, address);
                     match wire {

@@ -205,7 +205,7 @@ impl TcpTransport {
     }
 
     fn flush_and_rest(&mut self, now: u64) -> Option<u64> {
-        self.carry_out_orders(now);
+        self.execute_commands(now);
         let can_accept = self.is_acceptable && self.retry_at.is_none();
         if can_accept || !self.readable.is_empty() || self.endpoint.has_events() {
             return None;
@@ -344,9 +344,9 @@ impl TcpTransport {
         self.sockets[slot] = Some(socket);
     }
 
-    fn carry_out_orders(&mut self, now: u64) {
-        while let Some(order) = self.endpoint.next_order() {
-            match order {
+    fn execute_commands(&mut self, now: u64) {
+        while let Some(command) = self.endpoint.next_order() {
+            match command {
                 Order::Dial(id, address) => match TcpStream::connect(address) {
                     Ok(stream) => match self.dialled(id, stream) {
                         Ok(wire) => self.keep(id, wire, true, now),
@@ -434,7 +434,7 @@ impl TcpTransport {
                 self.starved.push(id);
                 return;
             };
-            let asked = space.len();
+            let requested = space.len();
             match socket.wire.read(space) {
                 Ok(0) => return self.read_to_end(id, now),
                 Ok(count) => {
@@ -445,7 +445,7 @@ impl TcpTransport {
                     // A short read has drained a plain socket, and the kernel will signal new
                     // bytes. Keep reading if the end of the stream was already signalled, because
                     // that event does not repeat, or if TLS may have buffered more.
-                    if count < asked && !socket.is_ended && is_plain {
+                    if count < requested && !socket.is_ended && is_plain {
                         return self.endpoint.rest(id);
                     }
                     if taken >= share {
@@ -523,7 +523,7 @@ impl Transport for TcpTransport {
             self.retry_at = Some(now + RETRY_NS);
         }
         self.endpoint.tick(now);
-        self.carry_out_orders(now);
+        self.execute_commands(now);
         self.endpoint.drain_events(events);
     }
 
@@ -532,7 +532,7 @@ impl Transport for TcpTransport {
     }
 
     fn flush(&mut self) {
-        self.carry_out_orders((self.clock)());
+        self.execute_commands((self.clock)());
     }
 
     fn close(&mut self, connection: ConnectionId) {

@@ -124,8 +124,12 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
     let config = cases(400);
     let (begun, whole) = (Cell::new(0), Cell::new(0));
     // Alter a byte of the handshake in half of the cases.
-    let places = prop_oneof![0..1500_usize, 0..BYTES];
-    let altered = (places, 1..=255_u8, prop_oneof![1..100_usize, Just(1 << 20)]);
+    let offsets = prop_oneof![0..1500_usize, 0..BYTES];
+    let altered = (
+        offsets,
+        1..=255_u8,
+        prop_oneof![1..100_usize, Just(1 << 20)],
+    );
     proptest::test_runner::TestRunner::new(config)
         .run(&altered, |(at, flip, cut)| {
             let taken = arrived(&node, &client, at, flip, cut, BYTES);
@@ -194,16 +198,16 @@ pub(super) fn greeted(
 #[test]
 fn requests_for_new_keys_are_answered_once_and_cannot_go_on_for_ever() {
     let (mut wire, mut tls) = greeted(|_| ());
-    let mut ask = |count: usize, wire: &mut Wire<Pipe>| {
+    let mut request_keys = |count: usize, wire: &mut Wire<Pipe>| {
         (0..count).for_each(|_| tls.refresh_traffic_keys().expect("TLS 1.3"));
         deliver(wire, &mut tls);
         wire.read(&mut [0; 100])
     };
-    assert!(is_waiting(&ask(20, &mut wire)));
+    assert!(is_waiting(&request_keys(20, &mut wire)));
     assert_eq!(wire.write(b"x").expect("it is open"), 1);
     let answered = wire.socket_mut().left.len();
     assert!(answered < 100, "{answered} bytes: one answer and one byte");
-    let read = ask(40, &mut wire);
+    let read = request_keys(40, &mut wire);
     assert!(read.is_err() && !is_waiting(&read));
 }
 

@@ -101,22 +101,26 @@ fn defects() -> Vec<(usize, Change, &'static str, AlertDescription)> {
 
 #[test]
 fn each_defect_of_a_chain_is_refused_with_its_cause_and_its_alert() {
-    for (place, defect, cause, alert) in defects() {
+    for (position, defect, cause, alert) in defects() {
         let mut changes = [AS_USUAL; 3];
-        changes[place] = defect;
+        changes[position] = defect;
         let files = chained("client/a", changes);
-        let (said, told, logged) = refusal(&files);
+        let (message, received_alert, logged) = refusal(&files);
         assert!(
-            said.starts_with("the certificate of client/a ") && said.contains(cause),
-            "{said}"
+            message.starts_with("the certificate of client/a ") && message.contains(cause),
+            "{message}"
         );
-        assert_eq!(told, rustls::Error::AlertReceived(alert), "{said}");
-        assert_eq!(logged, [said.as_str()]);
+        assert_eq!(
+            received_alert,
+            rustls::Error::AlertReceived(alert),
+            "{message}"
+        );
+        assert_eq!(logged, [message.as_str()]);
         // The holder itself gets the same error, at the latest when it takes the files into use.
         let own = Credentials::load(&files).and_then(|own| own.reload(&files, 1_700_000_000));
         assert_eq!(
             own.expect_err(cause).to_string(),
-            format!("cert.pem: {said}")
+            format!("cert.pem: {message}")
         );
     }
 }
@@ -145,10 +149,10 @@ fn a_file_that_is_refused_is_not_blamed_on_the_other_end() {
             key: key.clone(),
             ..good.clone()
         };
-        let said = Credentials::new(&files).expect_err(cause).to_string();
+        let message = Credentials::new(&files).expect_err(cause).to_string();
         assert!(
-            said.contains(cause) && !said.contains("other end"),
-            "{said}"
+            message.contains(cause) && !message.contains("other end"),
+            "{message}"
         );
     }
 }
@@ -192,12 +196,12 @@ fn assert_ended(ends: &mut [(Wire<Pipe>, Arc<Credentials>); 2], at: usize, cause
 
 #[test]
 fn a_chain_and_its_connections_last_until_the_first_of_its_certificates_ends() {
-    for (place, link) in [Link::Root, Link::Intermediate, Link::Leaf]
+    for (position, link) in [Link::Root, Link::Intermediate, Link::Leaf]
         .into_iter()
         .enumerate()
     {
         let mut changes = [AS_USUAL; 3];
-        changes[place] = ENDS_IN_2400;
+        changes[position] = ENDS_IN_2400;
         let [node, client] = acquainted(changes);
         for at in [0, 1] {
             let mut ends = connected(&node, &client);

@@ -173,11 +173,11 @@ fn a_client_that_may_not_use_the_port_is_told_so() {
 }
 
 /// Starts a node that closes no connection for a timeout.
-fn patient_node(authorities: &Authorities) -> Nodes {
+fn node_without_timeouts(authorities: &Authorities) -> Nodes {
     let credentials = authorities.credentials("node/1");
     Nodes::start_as(
         1,
-        |config| config.limits.stall_timeout_ns = 10 * PATIENCE.as_nanos() as u64,
+        |config| config.limits.stall_timeout_ns = 10 * TIMEOUT.as_nanos() as u64,
         |_, transport| secured(transport, &credentials, false),
     )
 }
@@ -186,7 +186,7 @@ fn patient_node(authorities: &Authorities) -> Nodes {
 fn requests_before_close_notify_are_answered_and_the_node_ends_with_its_own() {
     let authorities = Authorities::new();
     let body = Bytes::from_static(b"the last request");
-    serve_on(patient_node(&authorities), |address| {
+    serve_on(node_without_timeouts(&authorities), |address| {
         for ends_its_writing in [false, true] {
             let shown = authorities.clients.sign(&Wish::holder("client/a"));
             let mut stream = wrong::stranger(address, Some(shown));
@@ -217,8 +217,8 @@ fn a_refusal_is_followed_by_close_notify() {
         let shown = authorities.clients.sign(&Wish::holder("client/a"));
         let mut stream = wrong::stranger(address, Some(shown));
         stream.write_all(&[1; 100]).expect("it is taken");
-        let said = stream.read_to_end(&mut Vec::new());
-        assert!(said.expect("a clean end") > 0, "the reason comes first");
+        let read = stream.read_to_end(&mut Vec::new());
+        assert!(read.expect("a clean end") > 0, "the reason comes first");
     });
 }
 
@@ -226,7 +226,7 @@ fn a_refusal_is_followed_by_close_notify() {
 fn a_client_that_is_gone_is_not_waited_for() {
     let authorities = Authorities::new();
     let own = authorities.credentials("client/a");
-    let mut nodes = patient_node(&authorities);
+    let mut nodes = node_without_timeouts(&authorities);
     let address = nodes.transports[0].local_addr();
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -43,7 +43,7 @@ fn certificates_are_exchanged_while_connections_go_on() {
         ));
         shown.exchange(&renewed, 0).expect("good files");
         assert_ne!(shown.certificate().serial, first);
-        ask(&mut open, WRITES, bulk(1, 10)).expect("an open connection goes on");
+        echo_request(&mut open, WRITES, bulk(1, 10)).expect("an open connection goes on");
         connect().expect("a new one sees the new certificate");
     });
 }
@@ -66,13 +66,14 @@ fn certificates_exchanged_again_and_again_cost_no_request() {
             for (credentials, holder) in [(&shown, "node/1"), (&own, "client/a")] {
                 let renewed = credentials.exchange(&authorities.files(holder), 0);
                 renewed.expect("good files");
-                ask(&mut open, WRITES, bulk(1, 100_000)).expect("an open connection goes on");
+                echo_request(&mut open, WRITES, bulk(1, 100_000))
+                    .expect("an open connection goes on");
                 let mut new = connect().expect("a new one is believed");
-                ask(&mut new, WRITES, bulk(1, 100)).expect("and served");
+                echo_request(&mut new, WRITES, bulk(1, 100)).expect("and served");
             }
             let until = now_ms() + load_ms;
             while now_ms() < until {
-                ask(&mut open, WRITES, bulk(1, 100_000)).expect("it goes on under load");
+                echo_request(&mut open, WRITES, bulk(1, 100_000)).expect("it goes on under load");
             }
         }
     });

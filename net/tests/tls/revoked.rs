@@ -26,25 +26,27 @@ fn a_revoked_certificate_is_refused_and_its_open_connections_end() {
         let connect = |of| ClientConnection::connect_secured(address, options(), of);
         let mut thief = connect(&stolen).expect("it is believed");
         let mut friend = connect(&other).expect("it is believed");
-        ask(&mut thief, WRITES, bulk(1, 10)).expect("it is believed");
+        echo_request(&mut thief, WRITES, bulk(1, 10)).expect("it is believed");
         let bad = shown.exchange(&with_list(&files, "client/a"), 0);
         assert!(matches!(bad, Err(CredentialsError::BadList(_))), "{bad:?}");
-        ask(&mut thief, WRITES, bulk(1, 10)).expect("no list, nobody revoked");
+        echo_request(&mut thief, WRITES, bulk(1, 10)).expect("no list, nobody revoked");
 
         shown
             .exchange(&with_list(&files, &list), 0)
             .expect("a good list");
-        ask(&mut thief, WRITES, bulk(1, 10)).expect_err("its connection ends");
+        echo_request(&mut thief, WRITES, bulk(1, 10)).expect_err("its connection ends");
         // In TLS 1.3 the client learns the server's decision only after its own handshake.
-        let again = connect(&stolen).and_then(|mut thief| ask(&mut thief, READS, bulk(1, 10)));
+        let again =
+            connect(&stolen).and_then(|mut thief| echo_request(&mut thief, READS, bulk(1, 10)));
         again.expect_err("it is revoked");
-        ask(&mut friend, WRITES, bulk(1, 10)).expect("others go on");
+        echo_request(&mut friend, WRITES, bulk(1, 10)).expect("others go on");
         connect(&renewed).expect("the same holder with a new certificate");
 
         shown
             .exchange(&files, 0)
             .expect("a list that is missing takes nothing back");
-        let again = connect(&stolen).and_then(|mut thief| ask(&mut thief, READS, bulk(1, 10)));
+        let again =
+            connect(&stolen).and_then(|mut thief| echo_request(&mut thief, READS, bulk(1, 10)));
         again.expect_err("it stays revoked");
     });
     let reasons = reasons(&mut node);
@@ -92,10 +94,10 @@ fn the_certificate_of_a_removed_node_cannot_be_used_as_a_client() {
         events: Vec::new(),
     };
     serve_on(nodes, |_| {
-        let open = of_removed.receive(PATIENCE).map(drop);
+        let open = of_removed.receive(TIMEOUT).map(drop);
         for refused in [open, connect(&removed).map(drop)] {
             assert_eq!(refused.map_err(refusal_of), Err(Refusal::UnknownNode(7)));
         }
-        ask(&mut of_other, WRITES, bulk(1, 10)).expect("others go on");
+        echo_request(&mut of_other, WRITES, bulk(1, 10)).expect("others go on");
     });
 }

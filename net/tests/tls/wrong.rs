@@ -12,7 +12,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme, StreamOwned};
 
 use super::{node, reasons};
 use crate::authority::{Authorities, Authority, Wish};
-use crate::sockets::{PATIENCE, serve_on};
+use crate::sockets::{TIMEOUT, serve_on};
 use crate::world::client_hello;
 
 /// A verifier that accepts any server. The tests use it in a plain rustls client, which presents
@@ -96,7 +96,7 @@ pub(super) fn config(shown: Option<Shown>) -> ClientConfig {
 pub(super) fn stranger(address: SocketAddr, shown: Option<Shown>) -> Stranger {
     let stream = TcpStream::connect(address).expect("the node listens");
     stream
-        .set_read_timeout(Some(PATIENCE))
+        .set_read_timeout(Some(TIMEOUT))
         .expect("a live socket");
     StreamOwned::new(greeting(shown), stream)
 }

@@ -520,14 +520,14 @@ mod tests {
         let mut other = page(1, "follower", "ok");
         other.sealed.files = 4;
         let address = "127.0.0.1:4000".to_owned();
-        let told = render(&judge(&[(address, Ok(vec![first, again, other]))]), false);
-        for said in [
+        let output = render(&judge(&[(address, Ok(vec![first, again, other]))]), false);
+        for expected in [
             "archived log: 7 sealed segments here with 900 bytes, 300 of them only here; 40 entries stored",
             "store: 600 bytes stored, 0 downloaded; 0 requests, 2 repeated, 0 jobs failed",
             "cache 5 hits, 0 misses; 0 bytes prefetched, 9 of them unused",
             "last error, at second 1700000000: the store cannot be reached",
         ] {
-            assert!(told.contains(said), "{said}: {told}");
+            assert!(output.contains(expected), "{expected}: {output}");
         }
     }
 
@@ -545,10 +545,13 @@ mod tests {
                 .map(|(node, role)| page(node, role, "ok"));
             let last = &mut pages[2].groups[0];
             (last.damage, last.unconfirmed) = (Some(damage.to_owned()), unconfirmed);
-            let told = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
-            assert_eq!((told.healthy, told.failures_tolerated), (false, Some(0)));
+            let output = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
             assert_eq!(
-                told.troubles.len(),
+                (output.healthy, output.failures_tolerated),
+                (false, Some(0))
+            );
+            assert_eq!(
+                output.troubles.len(),
                 usize::from(unconfirmed),
                 "cores tell damage"
             );
@@ -567,32 +570,32 @@ mod tests {
 
     #[test]
     fn a_group_that_is_led_by_a_node_that_was_not_asked_has_a_leader() {
-        let mut asked = page(1, "follower", "ok");
-        asked.groups[0].leader = 2;
-        let told = judge(&[("a:1".to_owned(), Ok(vec![asked]))]);
-        assert_eq!(told.groups_without_leader, [] as [u64; 0]);
-        assert_eq!((told.healthy, told.verdict), (false, Verdict::Unknown));
+        let mut queried = page(1, "follower", "ok");
+        queried.groups[0].leader = 2;
+        let output = judge(&[("a:1".to_owned(), Ok(vec![queried]))]);
+        assert_eq!(output.groups_without_leader, [] as [u64; 0]);
+        assert_eq!((output.healthy, output.verdict), (false, Verdict::Unknown));
     }
 
     #[test]
     fn nodes_that_only_their_peers_reach_are_no_outage() {
-        let verdict = |are_heard| {
+        let verdict = |are_reachable| {
             let mut first = page(1, "follower", "ok");
             first.groups[0].leader = 2;
             first
                 .peers
                 .iter_mut()
-                .for_each(|peer| peer.alive = are_heard);
+                .for_each(|peer| peer.alive = are_reachable);
             let answers = [
                 Ok(vec![first]),
                 Err(Silence::default()),
                 Err(Silence::default()),
             ];
-            let told = render(
+            let output = render(
                 &judge(&answers.map(|answer| (String::new(), answer))),
                 false,
             );
-            told.lines().next().expect("a verdict").to_owned()
+            output.lines().next().expect("a verdict").to_owned()
         };
         assert_eq!(
             verdict(true),
@@ -606,9 +609,9 @@ mod tests {
         let mut pages = [(1, "leader"), (2, "follower"), (3, "follower")]
             .map(|(node, role)| page(node, role, "ok"));
         pages[0].add_trouble(Trouble::failure(kinds::WRITES_STALL, String::new(), ""));
-        let told = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
-        assert!(render(&told, false).starts_with("unavailable: some groups cannot write\n"));
-        assert_eq!(serde_json::json!(told)["verdict"], "unavailable");
+        let output = judge(&pages.map(|page| (String::new(), Ok(vec![page]))));
+        assert!(render(&output, false).starts_with("unavailable: some groups cannot write\n"));
+        assert_eq!(serde_json::json!(output)["verdict"], "unavailable");
     }
 
     #[test]

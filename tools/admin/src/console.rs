@@ -89,11 +89,11 @@ pub(crate) fn page(
         id,
         is_own: false,
         is_up: peer.is_up(),
-        last: known.get(&id).map(|told| &told.0),
+        last: known.get(&id).map(|reported| &reported.0),
         current: known
             .get(&id)
-            .filter(|told| told.1 && peer.cores_up > 0)
-            .map(|told| &told.0),
+            .filter(|reported| reported.1 && peer.cores_up > 0)
+            .map(|reported| &reported.0),
     });
     let own = Node {
         id: summary.node,

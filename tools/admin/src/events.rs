@@ -245,17 +245,17 @@ fn write(text: &str) {
 /// Starts the writer thread. Afterwards logging only appends to a queue.
 pub(crate) fn detach() -> io::Result<()> {
     thread::Builder::new().name("log".to_owned()).spawn(|| {
-        let mut told = 0;
+        let mut reported = 0;
         while let Ok(mut state) = CHANGED.wait_while(lock(&STATE), |state| state.queue.is_empty()) {
             let text = std::mem::take(&mut state.queue[0]);
             drop(state);
             write(&text);
             let mut state = lock(&STATE);
             state.queue.pop_front();
-            if state.dropped > told && state.queue.len() < LINES_MAX / 2 {
+            if state.dropped > reported && state.queue.len() < LINES_MAX / 2 {
                 let message = format!(
                     "{} lines were lost, because standard error was not read",
-                    state.dropped - told
+                    state.dropped - reported
                 );
                 let line = Line {
                     node: state.node,
@@ -263,7 +263,7 @@ pub(crate) fn detach() -> io::Result<()> {
                 };
                 let text = line.render(state.format);
                 state.queue.push_back(text);
-                told = state.dropped;
+                reported = state.dropped;
             }
             CHANGED.notify_all();
         }

@@ -52,8 +52,8 @@ fn overlap(one: Point, size: Point, other: Point, other_size: Point) -> bool {
 #[test]
 fn labels_of_one_point_lie_apart_inside_the_frame_until_it_is_full() {
     let size = (60.0, 16.0);
-    let placed = place(&[((2.0, 50.0), size); 30], (200.0, 100.0));
-    let centres = Vec::from_iter(placed.iter().flatten());
+    let positions = place(&[((2.0, 50.0), size); 30], (200.0, 100.0));
+    let centres = Vec::from_iter(positions.iter().flatten());
     assert!((8..30).contains(&centres.len()), "{}", centres.len());
     for (at, one) in centres.iter().enumerate() {
         assert!((30.0..=170.0).contains(&one.0) && (8.0..=92.0).contains(&one.1));

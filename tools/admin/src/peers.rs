@@ -23,7 +23,7 @@ use crate::service::{State, spawn};
 use crate::summary::Summary;
 use crate::{SECOND, lock};
 
-const UNASKED: Duration = Duration::from_secs(60);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout for a peer's answer, and the time for which a page waits for all answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const PAGE_LIMIT: Duration = Duration::from_millis(700);
@@ -34,7 +34,7 @@ pub(crate) type Known = BTreeMap<u32, (Summary, bool)>;
 #[derive(Debug)]
 pub(crate) struct Peers {
     known: Mutex<Known>,
-    asked_at: Mutex<u64>,
+    requested_at: Mutex<u64>,
     wanted: SyncSender<()>,
     refreshed: Notify,
 }
@@ -42,11 +42,11 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new() -> (Self, Receiver<()>) {
         let (wanted, wishes) = sync_channel(1);
-        let (known, asked_at, refreshed) = Default::default();
+        let (known, requested_at, refreshed) = Default::default();
         (
             Self {
                 known,
-                asked_at,
+                requested_at,
                 wanted,
                 refreshed,
             },
@@ -60,10 +60,10 @@ impl Peers {
 
     pub(crate) async fn refresh(&self) {
         let now = SystemClock.now().0;
-        if now < *lock(&self.asked_at) + SECOND {
+        if now < *lock(&self.requested_at) + SECOND {
             return;
         }
-        *lock(&self.asked_at) = now;
+        *lock(&self.requested_at) = now;
         let refreshed = self.refreshed.notified();
         if self.wanted.try_send(()).is_ok() {
             // Answers that arrive too late appear when the page is next loaded.
@@ -77,14 +77,14 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
     spawn("summaries", move || {
         let mut open: BTreeMap<u32, ClientConnection> = BTreeMap::new();
         loop {
-            let is_watched = wishes.recv_timeout(UNASKED).is_ok();
+            let is_watched = wishes.recv_timeout(IDLE_INTERVAL).is_ok();
             let reading = lock(&state.watch).reading.clone();
             // Send all requests before waiting for any answer.
-            let heard = reading.peers.iter().filter(|(_, peer)| peer.cores_up > 0);
-            let asked = heard.filter_map(|(&node, _)| {
+            let reachable = reading.peers.iter().filter(|(_, peer)| peer.cores_up > 0);
+            let requests = reachable.filter_map(|(&node, _)| {
                 let new = || {
                     connect(
-                        &reading.place_of(node)?,
+                        &reading.address_of(node)?,
                         reading.identity.cluster,
                         tls.as_ref(),
                     )
@@ -100,7 +100,7 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
                     .ok()?;
                 Some((node, connection))
             });
-            open = asked.collect();
+            open = requests.collect();
             open.retain(|node, connection| {
                 let summary = receive(connection).filter(|summary| summary.node == *node);
                 summary
@@ -119,8 +119,8 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
     })
 }
 
-fn connect(place: &Place, cluster: u64, tls: Option<&Tls>) -> Option<ClientConnection> {
-    place.resolve().ok()?.into_iter().find_map(|address| {
+fn connect(target: &Place, cluster: u64, tls: Option<&Tls>) -> Option<ClientConnection> {
+    target.resolve().ok()?.into_iter().find_map(|address| {
         let options = ClientOptions {
             timeout: ANSWER_LIMIT,
             clock: || SystemClock.now().0,

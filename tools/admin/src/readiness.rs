@@ -3,7 +3,7 @@
 
 use engine::monitor::CoreReport;
 
-use crate::reading::Reading;
+use crate::reading::NodeReading;
 use crate::watch::Watch;
 
 /// The readiness of one node. Create a new value for each start of the node.
@@ -19,7 +19,7 @@ impl Readiness {
         now: u64,
         wall: u64,
     ) {
-        let mut reading = Reading::default();
+        let mut reading = NodeReading::default();
         cores.into_iter().for_each(|core| reading.add(core));
         self.0.take(reading, now, wall);
     }

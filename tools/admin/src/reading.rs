@@ -18,7 +18,7 @@ use crate::summary::Trouble;
 use crate::words::ratio;
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Reading {
+pub(crate) struct NodeReading {
     #[serde(skip)]
     pub(crate) identity: Identity,
     pub(crate) cores: Vec<Core>,
@@ -175,7 +175,7 @@ counters! { core:
     store_received_bytes max core.store[3],
 }
 
-impl Reading {
+impl NodeReading {
     pub(crate) fn take(monitor: &Monitor) -> Self {
         let mut reading = Self::default();
         let Some(identity) = monitor.identity() else {
@@ -292,11 +292,13 @@ impl Reading {
 
     /// Returns a peer's host name if it has one, because its IP address may change, and otherwise
     /// its IP address.
-    pub(crate) fn place_of(&self, node: u32) -> Option<Place> {
+    pub(crate) fn address_of(&self, node: u32) -> Option<Place> {
         let named = self.identity.names.iter().find(|(named, _)| *named == node);
-        named
-            .map(|(_, place)| place.clone())
-            .or(self.peers.get(&node)?.address.map(Place::from))
+        named.map(|(_, address)| address.clone()).or(self
+            .peers
+            .get(&node)?
+            .address
+            .map(Place::from))
     }
 
     pub(crate) fn transfers(&self) -> u64 {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::access::Request;
 use crate::console::{self, groups::Selection};
-use crate::reading::Reading;
+use crate::reading::NodeReading;
 use crate::service::{State, spawn};
 use crate::summary::Summary;
 use crate::watch::{Verdict, Watch};
@@ -140,7 +140,7 @@ pub(crate) fn status(watch: &Watch) -> String {
         #[serde(flatten)]
         summary: Summary,
         #[serde(flatten)]
-        reading: &'a Reading,
+        reading: &'a NodeReading,
     }
     json::write(&Status {
         schema_version: 1,

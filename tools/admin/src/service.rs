@@ -15,7 +15,7 @@ use log::Level;
 use crate::access::Access;
 use crate::kinds::{self, Finder};
 use crate::peers::{self, Peers};
-use crate::reading::Reading;
+use crate::reading::NodeReading;
 use crate::systemd::Systemd;
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, printable};
@@ -104,13 +104,13 @@ impl Admin {
     /// Notifies systemd that all cores are serving. The notification does not wait for a quorum,
     /// because the other nodes may be started after this one.
     pub fn serves(&self) {
-        self.0.systemd.tell("READY=1");
+        self.0.systemd.notify("READY=1");
     }
 
     /// Marks the node as stopping, so that `/ready` fails, and notifies systemd.
     pub fn stops(&self) {
         if !std::mem::replace(&mut lock(&self.0.watch).is_stopping, true) {
-            self.0.systemd.tell("STOPPING=1");
+            self.0.systemd.notify("STOPPING=1");
         }
     }
 
@@ -124,7 +124,7 @@ impl Admin {
 /// time at which each logged kind of trouble was last seen.
 fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
     let monitor = lock(&state.monitor);
-    let (reading, now) = (Reading::take(&monitor), SystemClock.now().0);
+    let (reading, now) = (NodeReading::take(&monitor), SystemClock.now().0);
     let mut watch = lock(&state.watch);
     let (node, had_caught_up) = (reading.identity.node, watch.has_caught_up);
     let installs = reading
@@ -184,7 +184,7 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
     };
     let message = format!("STATUS={:?}{why}{watchdog}", watch.verdict());
     drop((watch, monitor));
-    state.systemd.tell(&message);
+    state.systemd.notify(&message);
 }
 
 /// Starts a thread with a lower priority than the cores.

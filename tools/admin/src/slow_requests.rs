@@ -72,8 +72,9 @@ pub(crate) fn trace(requests: &[(u16, SlowRequest)]) -> String {
             operation(request),
             display_nanos(request.ended.since(request.began)),
         );
-        let place = group(request).map_or_else(String::new, |group| format!(" in group {group}"));
-        let title = format!("{took}: {operation}{place} at {}", began(request));
+        let location =
+            group(request).map_or_else(String::new, |group| format!(" in group {group}"));
+        let title = format!("{took}: {operation}{location} at {}", began(request));
         for (kind, track, name) in [
             ("process_name", 0, title),
             ("thread_name", 1, "request".to_owned()),

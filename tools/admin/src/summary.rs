@@ -86,7 +86,7 @@ impl Trouble {
     }
 
     /// Returns a sort key that puts failures before warnings, and causes before their effects.
-    pub(crate) fn order(&self) -> (bool, usize) {
+    pub(crate) fn sort_key(&self) -> (bool, usize) {
         (!self.is_failure, kinds::rank(&self.what))
     }
 }

@@ -24,7 +24,7 @@ impl Systemd {
         Self(env::var_os("NOTIFY_SOCKET").and_then(|path| open(path).ok()))
     }
 
-    pub(crate) fn tell(&self, message: &str) {
+    pub(crate) fn notify(&self, message: &str) {
         if let Some((socket, address)) = &self.0 {
             // A supervisor that does not listen is no reason to stop.
             let _ = socket.send_to_addr(message.as_bytes(), address);

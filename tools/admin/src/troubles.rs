@@ -33,15 +33,15 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
         Trouble::warning(kinds::SETTINGS_NOT_TAKEN, text, fix)
     });
     // Nodes that start together need a moment to find each other.
-    let patience = if watch.has_caught_up { 0 } else { 5 };
+    let delay = if watch.has_caught_up { 0 } else { 5 };
     // A core refreshes the reports of about 2,000 groups a second, so a group may still appear
     // leaderless for this many seconds after its election.
     let lag = watch.reading.groups.total / watch.reading.cores.len().max(1) as u64 / 2_000;
     let own = [
         (stuck, 0),
         (settings, 0),
-        (no_answer(watch), patience),
-        (no_leader(watch), patience + lag + 3),
+        (no_answer(watch), delay),
+        (no_leader(watch), delay + lag + 3),
         (leaders_move(watch), 0),
         (disk(watch), 0),
         (files_fail(watch), 0),
@@ -86,8 +86,8 @@ fn no_answer(watch: &Watch) -> Option<Trouble> {
     let silent = watch.reading.peers.iter().filter(|(_, peer)| !peer.is_up());
     let mut names: Vec<String> = silent
         .map(
-            |(node, peer)| match (peer.cores_up, watch.reading.place_of(*node)) {
-                (0, Some(place)) => format!("node {node} ({place})"),
+            |(node, peer)| match (peer.cores_up, watch.reading.address_of(*node)) {
+                (0, Some(address)) => format!("node {node} ({address})"),
                 (0, None) => format!("node {node}"),
                 _ => format!("{} of node {node}", count(peer.cores_silent.into(), "core")),
             },
@@ -119,10 +119,10 @@ fn no_leader(watch: &Watch) -> Option<Trouble> {
 
 fn leaders_move(watch: &Watch) -> Option<Trouble> {
     let changes = watch
-        .history
+        .points
         .back()?
         .leader_changes
-        .saturating_sub(watch.history.front()?.leader_changes);
+        .saturating_sub(watch.points.front()?.leader_changes);
     let text = format!(
         "leaders changed {} times within 15 minutes",
         thousands(changes)

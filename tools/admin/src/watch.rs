@@ -12,7 +12,7 @@ use engine::region::bank::{Health, NodeReport};
 use serde::Serialize;
 
 use crate::histogram::{self, Stages};
-use crate::reading::{Counters, Reading};
+use crate::reading::{Counters, NodeReading};
 use crate::service::Profile;
 use crate::summary::{Summary, Trouble};
 use crate::words::{count, ratio};
@@ -25,15 +25,15 @@ const DEAD_NS: u64 = 60 * SECOND;
 const ALONE_NS: u64 = 5 * SECOND;
 /// The time for which a starting node waits for leaderless groups before it reports ready anyway.
 const ELECTION_NS: u64 = 10 * SECOND;
-/// The number of readings over which rates and histograms are computed. `HISTORY` is the number of
+/// The number of readings over which rates and histograms are computed. `POINTS_MAX` is the number of
 /// points that are kept for the charts.
 const WINDOW: usize = 60;
-const HISTORY: usize = 900;
+const POINTS_MAX: usize = 900;
 const HOUR: u64 = 3_600 * SECOND;
 
 /// The counters of one reading, kept for a minute to compute rates.
 #[derive(Debug)]
-struct Mark {
+struct CounterSample {
     at: u64,
     stages: Stages,
     counters: Counters,
@@ -64,17 +64,17 @@ pub(crate) struct Watch {
     pub(crate) profile: Profile,
     pub(crate) started_wall: u64,
     pub(crate) wall: u64,
-    pub(crate) reading: Reading,
+    pub(crate) reading: NodeReading,
     /// The latency histograms of the last minute.
     pub(crate) recent: Stages,
     /// The numbers of requests in the last minute that were answered and that were refused as busy.
     pub(crate) recent_requests: (u64, u64),
-    pub(crate) history: VecDeque<Point>,
+    pub(crate) points: VecDeque<Point>,
     pub(crate) troubles: Vec<Trouble>,
     pub(crate) is_stopping: bool,
     /// True once the node has reached a majority and caught up after its start.
     pub(crate) has_caught_up: bool,
-    marks: VecDeque<Mark>,
+    samples: VecDeque<CounterSample>,
     /// The time and the used bytes of the disk for each hour of the last week, newest first.
     disk_hours: VecDeque<(u64, u64)>,
     /// The time at which each current kind of trouble was first detected.
@@ -93,13 +93,13 @@ impl Watch {
         }
     }
 
-    pub(crate) fn take(&mut self, mut reading: Reading, now: u64, wall: u64) {
+    pub(crate) fn take(&mut self, mut reading: NodeReading, now: u64, wall: u64) {
         // Count at most two seconds, so that cores do not appear stuck after the whole process was
         // paused.
         let passed = self
-            .marks
+            .samples
             .back()
-            .map_or(0, |mark| now.saturating_sub(mark.at).min(2 * SECOND));
+            .map_or(0, |sample| now.saturating_sub(sample.at).min(2 * SECOND));
         for (core, before) in reading.cores.iter_mut().zip(&self.reading.cores) {
             if core.heartbeats > 0 && core.heartbeats == before.heartbeats {
                 core.silent_ns = before.silent_ns + passed;
@@ -130,7 +130,7 @@ impl Watch {
                 self.troubles.push(trouble);
             }
         }
-        self.troubles.sort_by_key(Trouble::order);
+        self.troubles.sort_by_key(Trouble::sort_key);
     }
 
     fn remember(&mut self, now: u64) {
@@ -144,20 +144,20 @@ impl Watch {
             self.disk_hours.truncate(7 * 24);
             self.disk_hours.push_front((now, reading.disk.used_bytes));
         }
-        if self.marks.len() > WINDOW {
-            self.marks.pop_front();
+        if self.samples.len() > WINDOW {
+            self.samples.pop_front();
         }
         // Transfers that are recovered from the disk or fetched from peers do not count as load.
         let transfers =
             (self.has_caught_up && reading.groups.fetching == 0).then(|| reading.transfers());
-        self.marks.push_back(Mark {
+        self.samples.push_back(CounterSample {
             at: now,
             stages: reading.stages,
             counters: reading.counters,
             transfers,
             busy_ns: reading.cores.iter().map(|core| core.busy_ns).collect(),
         });
-        let (first, counters) = (&self.marks[0], reading.counters);
+        let (first, counters) = (&self.samples[0], reading.counters);
         self.recent = reading.stages;
         histogram::combine(&mut self.recent, &first.stages, u64::wrapping_sub);
         self.recent_requests = (
@@ -175,21 +175,21 @@ impl Watch {
             core.busy_ratio = ratio(busy, now.saturating_sub(first.at)).min(1.0);
         }
         let counted = self
-            .marks
+            .samples
             .iter()
             .rev()
             .take(3)
-            .map_while(|mark| Some((mark.at, mark.transfers?)));
+            .map_while(|sample| Some((sample.at, sample.transfers?)));
         let rate = counted.last().map_or(0.0, |(at, before)| {
             ratio(
                 reading.transfers().saturating_sub(before),
                 now.saturating_sub(at),
             )
         });
-        if self.history.len() == HISTORY {
-            self.history.pop_front();
+        if self.points.len() == POINTS_MAX {
+            self.points.pop_front();
         }
-        self.history.push_back(Point {
+        self.points.push_back(Point {
             transfers_per_second: (rate * SECOND as f64).round() as u64,
             leader_changes: counters.leader_changes,
         });
@@ -320,7 +320,7 @@ impl Watch {
             coordinates: self.profile.coordinates,
             ready: self.unready().is_none(),
             transfers_per_second: self
-                .history
+                .points
                 .back()
                 .map_or(0, |point| point.transfers_per_second),
             request_p99_ns: histogram::quantile(&self.recent[Stage::Server as usize], 0.99),

@@ -31,7 +31,7 @@ const HEARTBEAT_NS: u64 = 15_000_000_000;
 const AHEAD: usize = 2_000;
 /// The size from which events are handed to the connection.
 const CHUNK_BYTES: usize = 256 << 10;
-const PATIENCE: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
+const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
 
 pub(crate) async fn serve(
     handler: Arc<Handler>,
@@ -59,7 +59,7 @@ pub(crate) async fn serve(
         let may_wait = move || SystemClock.now() < until && !begun.is_closed() && !stop.has_begun();
         let read = move |client: &mut Client| page(client, stream, limit, may_wait);
         return blocking(move || {
-            let text = handler.clients.with_groups(holder, PATIENCE, read);
+            let text = handler.clients.with_groups(holder, TIMEOUT, read);
             Ok(response::json(text.map_err(problem)?, share))
         })
         .await;
@@ -68,7 +68,7 @@ pub(crate) async fn serve(
     let (chunks, events) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
         let work = |client: &mut Client| follow(client, stream, &caller, &stop, begun, &chunks);
-        handler.clients.with_groups(holder, PATIENCE, work);
+        handler.clients.with_groups(holder, TIMEOUT, work);
         drop(share);
     });
     has_begun.await.map_err(unavailable)??;

@@ -60,7 +60,7 @@ pub(crate) struct Clients {
     discovery: tokio::sync::Mutex<()>,
     /// The map of regions, and the address of the gateway that reaches the other regions.
     region: Option<(Region, SocketAddr)>,
-    abroad: OnceCell<LedgerClient>,
+    remote: OnceCell<LedgerClient>,
     /// The clients of single groups that no request is using.
     idle: Mutex<Vec<Client>>,
 }
@@ -132,7 +132,7 @@ impl Clients {
             demanding: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
             region: region.transpose()?,
-            abroad: OnceCell::new(),
+            remote: OnceCell::new(),
             idle: Mutex::default(),
         })
     }
@@ -161,11 +161,11 @@ impl Clients {
         }
         // Nodes may have joined since this one has started.
         let _alone = self.discovery.lock().await;
-        let places =
+        let endpoints =
             Vec::from_iter((self.layout.nodes.iter()).map(|node| Place::from(node.address)));
         let (cluster, tls) = (self.layout.cluster, self.tls.clone());
         let connect =
-            move || LedgerClient::connect_by_name(cluster, &places, tls).map_err(unavailable);
+            move || LedgerClient::connect_by_name(cluster, &endpoints, tls).map_err(unavailable);
         from(blocking(connect).await?).map_err(|error| match error {
             DemandError::Impossible { nodes, .. } => IMPOSSIBLE.because(format!(
                 "the cluster has only the nodes {nodes:?}; choose copies or copy_on among them"
@@ -218,13 +218,13 @@ impl Clients {
     }
 
     /// Returns the client for payments to other regions.
-    pub(crate) async fn abroad(&self) -> Result<LedgerClient, Problem> {
+    pub(crate) async fn remote(&self) -> Result<LedgerClient, Problem> {
         let gateways = Vec::from_iter(self.region.iter().map(|(_, gateway)| *gateway));
         let cluster = self.layout.cluster;
         let connect = move || {
             LedgerClient::connect_to_gateways(cluster, &gateways, None).map_err(unavailable)
         };
-        self.abroad
+        self.remote
             .get_or_try_init(|| blocking(connect))
             .await
             .cloned()

@@ -15,7 +15,7 @@ use zerocopy::FromBytes;
 
 use crate::plausible;
 use crate::problem::{MALFORMED, Problem, TOO_LARGE, quoted};
-use crate::records::{Field, Kind, Options, Record};
+use crate::records::{Field, FieldKind, Options, Record};
 use crate::routes::{Form, Route};
 
 /// The name of the parameter that holds a cursor.
@@ -50,8 +50,9 @@ pub(crate) fn parameters(
             continue;
         }
         let mut all = fields.clone().enumerate();
-        let found = all.find(|(place, (_, field))| field.name == name && given >> place & 1 == 0);
-        let Some((place, (at, field))) = found else {
+        let found =
+            all.find(|(position, (_, field))| field.name == name && given >> position & 1 == 0);
+        let Some((position, (at, field))) = found else {
             let names = fields
                 .map(|(_, field)| field.name)
                 .chain(route.has_cursor().then_some(AFTER));
@@ -61,7 +62,7 @@ pub(crate) fn parameters(
             return Err(MALFORMED.because(cause));
         };
         let refuse = || format!("{name} is {}; give {}", quoted(&text), expected(field));
-        if matches!(field.kind, Kind::Text) {
+        if matches!(field.kind, FieldKind::Text) {
             let decoded = percent_encoding::percent_decode_str(&text).decode_utf8_lossy();
             field.set_text(&mut filled[at], &decoded);
         } else {
@@ -69,9 +70,10 @@ pub(crate) fn parameters(
             plausible::check_parameter(field.name, value)?;
             field.set(&mut filled[at], value);
         }
-        given |= 1 << place;
+        given |= 1 << position;
     }
-    for (_, (at, field)) in (fields.enumerate()).filter(|(place, _)| given >> place & 1 == 0) {
+    for (_, (at, field)) in (fields.enumerate()).filter(|(position, _)| given >> position & 1 == 0)
+    {
         field.set(&mut filled[at], field.default.unwrap_or(0).into());
     }
     let [options, record] = filled;
@@ -89,13 +91,13 @@ pub(crate) fn parameters(
 fn expected(field: &Field) -> String {
     let (low, high) = field.bounds();
     match field.kind {
-        Kind::Choice(names) => format!("one of {}", names.join(", ")),
-        Kind::Flags(names) => format!("a list of names out of {}", names.join(", ")),
-        Kind::Switch(_) => "true or false".to_owned(),
+        FieldKind::Choice(names) => format!("one of {}", names.join(", ")),
+        FieldKind::Flags(names) => format!("a list of names out of {}", names.join(", ")),
+        FieldKind::Switch(_) => "true or false".to_owned(),
         _ if !field.is_wide() => format!("a whole number from {low} to {high}, without quotes"),
         kind => {
             let other = match (kind, field.bytes) {
-                (Kind::Amount, _) => " or \"max\"",
+                (FieldKind::Amount, _) => " or \"max\"",
                 (_, 16) => " or a UUID",
                 _ => "",
             };
@@ -110,12 +112,12 @@ fn of_text(field: &Field, text: &str) -> Option<u128> {
     let is_decimal =
         || text.len() <= high.ilog10() as usize + 1 && text.bytes().all(|one| one.is_ascii_digit());
     match (field.kind, text) {
-        (Kind::Switch(bit), "true") => Some(bit.into()),
-        (Kind::Switch(_), "false") => Some(0),
-        (Kind::Switch(_) | Kind::Flags(_), _) => None,
-        (Kind::Amount, "max") => Some(high),
+        (FieldKind::Switch(bit), "true") => Some(bit.into()),
+        (FieldKind::Switch(_), "false") => Some(0),
+        (FieldKind::Switch(_) | FieldKind::Flags(_), _) => None,
+        (FieldKind::Amount, "max") => Some(high),
         _ if is_decimal() => text.parse().ok().filter(|one| (low..=high).contains(one)),
-        (Kind::Number, _) if field.bytes == 16 => tables::numbers::uuid(text),
+        (FieldKind::Number, _) if field.bytes == 16 => tables::numbers::uuid(text),
         _ => None,
     }
 }
@@ -123,19 +125,19 @@ fn of_text(field: &Field, text: &str) -> Option<u128> {
 /// Parses a JSON list of at most `most` records, and returns their bytes.
 pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Vec<u8>, Problem> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    let (mut records, place) = (Vec::new(), Cell::new((None, None)));
+    let (mut records, position) = (Vec::new(), Cell::new((None, None)));
     let mut parser = serde_json::Deserializer::from_slice(json);
     let visitor = List {
         record,
         most,
         records: &mut records,
-        place: &place,
+        position: &position,
     };
     let parsed = parser.deserialize_seq(visitor).and_then(|()| parser.end());
     let Err(error) = parsed else {
         return Ok(records);
     };
-    let pointer = match place.get() {
+    let pointer = match position.get() {
         (Some(index), _) if index == most => {
             let cause = format!("the list has more than {most} elements; send several requests");
             return Err(TOO_LARGE.because(cause));
@@ -150,13 +152,13 @@ pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Vec<u8>,
 }
 
 /// The index of the element and the name of the field that are being parsed.
-type Place = Cell<(Option<usize>, Option<&'static str>)>;
+type ParsePosition = Cell<(Option<usize>, Option<&'static str>)>;
 
 struct List<'a> {
     record: &'a Record,
     most: usize,
     records: &'a mut Vec<u8>,
-    place: &'a Place,
+    position: &'a ParsePosition,
 }
 
 impl<'de> Visitor<'de> for List<'_> {
@@ -177,9 +179,9 @@ impl<'de> DeserializeSeed<'de> for &mut List<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
-        let (start, record, place) = (self.records.len(), self.record, self.place);
+        let (start, record, position) = (self.records.len(), self.record, self.position);
         let index = start / record.bytes;
-        place.set((Some(index), None));
+        position.set((Some(index), None));
         if index == self.most {
             return Err(Error::custom("too many elements"));
         }
@@ -187,14 +189,14 @@ impl<'de> DeserializeSeed<'de> for &mut List<'_> {
         let bytes = &mut self.records[start..];
         match record.bare() {
             Some(field) => field.set(bytes, Value(field).deserialize(parser)?),
-            None => parser.deserialize_map(Object(record, bytes, place))?,
+            None => parser.deserialize_map(Object(record, bytes, position))?,
         }
-        place.set((None, None));
+        position.set((None, None));
         Ok(())
     }
 }
 
-struct Object<'a>(&'a Record, &'a mut [u8], &'a Place);
+struct Object<'a>(&'a Record, &'a mut [u8], &'a ParsePosition);
 
 impl<'de> Visitor<'de> for Object<'_> {
     type Value = ();
@@ -204,17 +206,20 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        let (Self(record, bytes, place), mut given) = (self, 0_u32);
-        let (index, names) = (place.get().0, record.fields.iter().map(|field| field.name));
+        let (Self(record, bytes, position), mut given) = (self, 0_u32);
+        let (index, names) = (
+            position.get().0,
+            record.fields.iter().map(|field| field.name),
+        );
         while let Some(at) = members.next_key_seed(OneOf(names.clone()))? {
             let field = &record.fields[at];
-            place.set((index, Some(field.name)));
+            position.set((index, Some(field.name)));
             if given >> at & 1 == 1 {
                 return Err(Error::custom("the field is repeated"));
             }
             match field.kind {
-                Kind::Text => field.set_text(bytes, &members.next_value::<String>()?),
-                Kind::Choice(names) => field.set(
+                FieldKind::Text => field.set_text(bytes, &members.next_value::<String>()?),
+                FieldKind::Choice(names) => field.set(
                     bytes,
                     members.next_value_seed(OneOf(names.iter().copied()))? as u128 + 1,
                 ),
@@ -224,7 +229,7 @@ impl<'de> Visitor<'de> for Object<'_> {
                 _ => field.set(bytes, members.next_value_seed(Value(field))?),
             }
             given |= 1 << at;
-            place.set((index, None));
+            position.set((index, None));
         }
         let mut fields = record.fields.iter().enumerate();
         match fields.find(|(at, field)| field.default.is_none() && given >> at & 1 == 0) {
@@ -295,7 +300,7 @@ impl<'de> DeserializeSeed<'de> for Value {
     type Value = u128;
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<u128, D::Error> {
-        if matches!(self.0.kind, Kind::Flags(_)) {
+        if matches!(self.0.kind, FieldKind::Flags(_)) {
             return parser.deserialize_seq(self);
         }
         // A number is taken from its text, because a double could round it.
@@ -318,7 +323,7 @@ impl<'de> Visitor<'de> for Value {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<u128, A::Error> {
-        let Kind::Flags(names) = self.0.kind else {
+        let FieldKind::Flags(names) = self.0.kind else {
             return Err(Error::invalid_type(Unexpected::Seq, &self));
         };
         let mut bits = 0;

@@ -9,7 +9,7 @@ use tables::changes::{self, type_name};
 use tables::fields::flag_names;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, Kind, Record, TRANSFER};
+use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, FieldKind, Record, TRANSFER};
 use crate::routes::Statuses;
 
 /// The type of a change that creates an account.
@@ -47,14 +47,14 @@ fn number(out: &mut Vec<u8>, value: u128, is_string: bool) {
 }
 
 fn value(out: &mut Vec<u8>, field: &Field, bytes: &[u8]) {
-    if matches!(field.kind, Kind::Text) {
+    if matches!(field.kind, FieldKind::Text) {
         return serde_json::to_writer(out, field.text(bytes)).expect("memory takes any write");
     }
     match (field.kind, field.get(bytes)) {
-        (Kind::Choice(names), number) => word(out, names[number as usize - 1]),
-        (Kind::Flags(names), bits) => joined(out, b"[]", flag_names(names, bits as u16), word),
-        (Kind::Switch(bit), bits) if bits as u32 & bit == 0 => out.extend_from_slice(b"false"),
-        (Kind::Switch(_), _) => out.extend_from_slice(b"true"),
+        (FieldKind::Choice(names), number) => word(out, names[number as usize - 1]),
+        (FieldKind::Flags(names), bits) => joined(out, b"[]", flag_names(names, bits as u16), word),
+        (FieldKind::Switch(bit), bits) if bits as u32 & bit == 0 => out.extend_from_slice(b"false"),
+        (FieldKind::Switch(_), _) => out.extend_from_slice(b"true"),
         (_, value) => number(out, value, field.is_wide()),
     }
 }

@@ -114,12 +114,12 @@ impl Handler {
         };
         check_rights(holder, route)?;
         let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
-        let patience = patience(&parameters.options);
+        let request_timeout = timeout_of(&parameters.options);
         let mut admitted = Admitted {
             route,
             parameters,
             holder,
-            deadline: Instant::now() + patience,
+            deadline: Instant::now() + request_timeout,
         };
         match &route.form {
             Form::Write(event, statuses) => {
@@ -142,7 +142,7 @@ impl Handler {
                 let Parameters { record, after, .. } = &mut admitted.parameters;
                 let page =
                     Page::begin(filter, record, after.as_deref(), self.clients.layout.groups)?;
-                self.read(&admitted, row, page.asked, Some(page)).await
+                self.read(&admitted, row, page.requested, Some(page)).await
             }
             Form::Group(record) => {
                 let share = self.group_reads.take(holder, 1)?;
@@ -153,7 +153,8 @@ impl Handler {
                 let read =
                     move |client: &mut _| rules::read(client, route, &admitted.parameters.record);
                 let text =
-                    blocking(move || self.clients.with_groups(holder, patience, read)).await?;
+                    blocking(move || self.clients.with_groups(holder, request_timeout, read))
+                        .await?;
                 Ok(response::json([&text[..], b"\n"].concat(), share))
             }
             Form::Changes => {
@@ -189,9 +190,9 @@ impl Handler {
     ) -> Result<Response, Problem> {
         let has_chain = || event.column("flags", &events).any(|flags| flags & 1 == 1);
         let ledgers = event.column("ledger", &events).map(|ledger| ledger as u32);
-        let (mut destinations, is_abroad) = self.clients.destinations(ledgers, has_chain);
-        let durability = durability(&admitted.parameters.options, is_abroad)?;
-        let is_slow = is_abroad || durability.is_some();
+        let (mut destinations, is_remote) = self.clients.destinations(ledgers, has_chain);
+        let durability = durability(&admitted.parameters.options, is_remote)?;
+        let is_slow = is_remote || durability.is_some();
         let budget = if is_slow {
             &self.slow_writes
         } else {
@@ -204,7 +205,7 @@ impl Handler {
         let client = async {
             match durability {
                 Some(durability) => self.clients.durable(durability).await,
-                None if is_abroad => self.clients.abroad().await,
+                None if is_remote => self.clients.remote().await,
                 None => Ok(self.clients.plain(Class::Write)),
             }
         };
@@ -243,10 +244,10 @@ impl Handler {
     ) -> Result<Response, Problem> {
         let _thread = self.group_reads.take(admitted.holder, 1)?;
         let share = admitted.reserve(&self.writes, events.len() / event.bytes)?;
-        let patience = patience(&admitted.parameters.options);
+        let request_timeout = timeout_of(&admitted.parameters.options);
         let results = self
             .clients
-            .with_groups(admitted.holder, patience, |client| {
+            .with_groups(admitted.holder, request_timeout, |client| {
                 rules::amend(client, events)
             })?;
         let mut text = Vec::new();
@@ -324,10 +325,10 @@ impl Handler {
         if group.0 > last {
             return Err(NOT_FOUND.because(format!("the cluster has the groups 0 to {last}")));
         }
-        let ask = |client: &mut engine::Client| client.request(group, operation, Bytes::new());
+        let send = |client: &mut engine::Client| client.request(group, operation, Bytes::new());
         let reply = self
             .clients
-            .with_groups(admitted.holder, patience(options), ask)
+            .with_groups(admitted.holder, timeout_of(options), send)
             .map_err(unread)?;
         let reply = reply.get(..record.bytes);
         let mut text = Vec::new();
@@ -465,14 +466,14 @@ fn methods(path: &str) -> String {
     Vec::from_iter(all).join(", ")
 }
 
-fn patience(options: &Options) -> Duration {
+fn timeout_of(options: &Options) -> Duration {
     Duration::from_millis(options.timeout_ms.get().into())
 }
 
-fn durability(options: &Options, is_abroad: bool) -> Result<Option<Durability>, Problem> {
+fn durability(options: &Options, is_remote: bool) -> Result<Option<Durability>, Problem> {
     match (options.copies.get(), options.copy_on.get()) {
         (0, 0) => Ok(None),
-        _ if is_abroad => {
+        _ if is_remote => {
             Err(IMPOSSIBLE.because("a payment to another region takes neither copies nor copy_on"))
         }
         (copies, 0) => Ok(Some(Durability::Copies(copies))),

@@ -7,7 +7,7 @@ use crate::decode::AFTER;
 use crate::encode::ACCOUNT_CREATED;
 use crate::paging::NEXT_CURSOR;
 use crate::problem::{self, KINDS, TYPE_PREFIX};
-use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, Kind, Record, TRANSFER};
+use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, FieldKind, Record, TRANSFER};
 use crate::response::{EVENTS, JSON};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 
@@ -20,7 +20,7 @@ const UUID: &str = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
 
 /// The part of a request or a reply in which a value occurs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ValueSite {
     Parameter,
     Request,
     Reply,
@@ -96,14 +96,14 @@ impl Schemas {
                 "in": if is_in_path { "path" } else { "query" },
                 "required": is_in_path,
                 "description": field.description,
-                "schema": self.value(field, Place::Parameter),
+                "schema": self.value(field, ValueSite::Parameter),
             })
         }));
         let list = |items| json!({ "type": "array", "items": items });
         let reply = match &route.form {
             Form::Write(_, statuses) => list(self.result(statuses)),
-            Form::Lookup(_, row) | Form::Query(_, row) => list(self.record(row, Place::Reply)),
-            Form::Get(_, row) | Form::Group(row) => self.record(row, Place::Reply),
+            Form::Lookup(_, row) | Form::Query(_, row) => list(self.record(row, ValueSite::Reply)),
+            Form::Get(_, row) | Form::Group(row) => self.record(row, ValueSite::Reply),
             Form::Refusals(_) => list(self.refusal()),
             Form::Marked => self.page_of_marked(),
             Form::Totals { .. } => list(self.total_usage()),
@@ -123,7 +123,7 @@ impl Schemas {
             "responses": responses,
         });
         if let Form::Write(element, _) | Form::Lookup(element, _) = route.form {
-            let mut schema = list(self.record(element, Place::Request));
+            let mut schema = list(self.record(element, ValueSite::Request));
             // A longer list is too large and not malformed, so the limit is no part of the schema.
             let most = route.elements_max();
             schema["description"] = format!("A list of more than {most} elements gets 413.").into();
@@ -133,10 +133,10 @@ impl Schemas {
         operation
     }
 
-    fn value(&mut self, field: &Field, place: Place) -> Value {
-        let default = field.default.filter(|_| place == Place::Parameter);
+    fn value(&mut self, field: &Field, site: ValueSite) -> Value {
+        let default = field.default.filter(|_| site == ValueSite::Parameter);
         match field.kind {
-            Kind::Flags(names) => {
+            FieldKind::Flags(names) => {
                 let is_of_accounts = names.contains(&"history");
                 let name = if is_of_accounts {
                     "AccountFlag"
@@ -146,12 +146,12 @@ impl Schemas {
                 let flag = self.named(name, json!({ "type": "string", "enum": names }));
                 json!({ "type": "array", "items": flag })
             }
-            Kind::Switch(_) => match default {
+            FieldKind::Switch(_) => match default {
                 Some(bit) => json!({ "type": "boolean", "default": bit != 0 }),
                 None => json!({ "type": "boolean" }),
             },
-            Kind::Choice(names) => json!({ "type": "string", "enum": names }),
-            Kind::Text => json!({ "type": "string" }),
+            FieldKind::Choice(names) => json!({ "type": "string", "enum": names }),
+            FieldKind::Text => json!({ "type": "string" }),
             _ if !field.is_wide() => {
                 let (low, high) = (field.bounds().0 as u64, field.bounds().1 as u64);
                 let mut schema = json!({ "type": "integer", "minimum": low, "maximum": high });
@@ -162,38 +162,39 @@ impl Schemas {
                 }
                 schema
             }
-            _ if place == Place::Reply => digits(field.description),
+            _ if site == ValueSite::Reply => digits(field.description),
             kind => {
                 let (name, other) = match (kind, field.bytes) {
-                    (Kind::Amount, _) => ("Amount", "|max".to_owned()),
+                    (FieldKind::Amount, _) => ("Amount", "|max".to_owned()),
                     (_, 16) => ("Number128", format!("|{UUID}")),
                     _ => ("Number64", String::new()),
                 };
                 let pattern = format!("^({}{other})$", decimal(field.bounds().1));
                 let text = self.named(name, json!({ "type": "string", "pattern": pattern }));
                 let exact = json!({ "type": "integer", "minimum": 0, "maximum": EXACT_MAX });
-                match place {
-                    Place::Request => json!({ "anyOf": [text, exact] }),
+                match site {
+                    ValueSite::Request => json!({ "anyOf": [text, exact] }),
                     _ => text,
                 }
             }
         }
     }
 
-    fn record(&mut self, record: &Record, place: Place) -> Value {
+    fn record(&mut self, record: &Record, site: ValueSite) -> Value {
         if let Some(field) = record.bare() {
-            return self.value(field, place);
+            return self.value(field, site);
         }
         let (mut properties, mut required) = (json!({}), Vec::new());
         for field in record.fields {
-            let value = self.value(field, place);
-            properties[field.name] = match place == Place::Request && field.default.is_some() {
+            let value = self.value(field, site);
+            properties[field.name] = match site == ValueSite::Request && field.default.is_some() {
                 true => json!({ "anyOf": [value, { "type": "null" }] }),
                 false => value,
             };
             properties[field.name]["description"] = field.description.into();
-            required
-                .extend((place == Place::Reply || field.default.is_none()).then_some(field.name));
+            required.extend(
+                (site == ValueSite::Reply || field.default.is_none()).then_some(field.name),
+            );
         }
         if [ACCOUNT.name, TRANSFER.name, BALANCE_AT.name].contains(&record.name) {
             properties[crate::encode::DUPLICATES] = json!({
@@ -203,7 +204,7 @@ impl Schemas {
             });
         }
         let mut schema = object(properties, &required);
-        if place == Place::Request {
+        if site == ValueSite::Request {
             schema["additionalProperties"] = false.into();
         }
         self.named(record.name, schema)
@@ -296,16 +297,16 @@ impl Schemas {
 
     fn page_of_changes(&mut self) -> Value {
         let types = [&[ACCOUNT_CREATED][..], &tables::changes::TYPES].concat();
-        let account = self.record(&ACCOUNT, Place::Reply);
+        let account = self.record(&ACCOUNT, ValueSite::Reply);
         let properties = json!({
             "type": self.named("ChangeType", json!({ "type": "string", "enum": types })),
             "group": { "type": "integer", "description": "The group in which it happened." },
             "timestamp": digits("The time of the change. The type `id_failed` has none."),
             "account": account,
-            "transfer": self.record(&TRANSFER, Place::Reply),
+            "transfer": self.record(&TRANSFER, ValueSite::Reply),
             "debit_account": account,
             "credit_account": account,
-            "credit_limit": self.record(&CREDIT_LIMIT, Place::Reply),
+            "credit_limit": self.record(&CREDIT_LIMIT, ValueSite::Reply),
             "id": digits("The id that a refused transfer has used up."),
         });
         let change = self.named("Change", object(properties, &["type", "group"]));
@@ -326,7 +327,7 @@ impl Schemas {
         });
         let schema = object(properties, &["type", "title", "status", "detail"]);
         let content = json!({ problem::MEDIA_TYPE: { "schema": self.named("Problem", schema) } });
-        let is_possible = |kind: &&problem::Kind| match **kind {
+        let is_possible = |kind: &&problem::ProblemKind| match **kind {
             problem::WRONG_METHOD => false,
             problem::NOT_FOUND => route.variable().is_some(),
             problem::BODY_LATE | problem::TOO_LARGE | problem::NOT_JSON => route.method() == "POST",
@@ -338,7 +339,7 @@ impl Schemas {
             problem::IMPOSSIBLE | problem::OUTCOME_UNKNOWN => route.writes(),
             _ => true,
         };
-        let response = |kind: &problem::Kind| {
+        let response = |kind: &problem::ProblemKind| {
             let description = format!("{} The type is `{TYPE_PREFIX}{}`.", kind.title, kind.name);
             let response = json!({ "description": description, "content": content });
             (kind.status.as_str().to_owned(), response)

@@ -23,7 +23,7 @@ pub(crate) struct Page {
     is_reversed: bool,
     /// The most rows that the page may have, and the most that are requested from the ledger.
     limit: usize,
-    pub(crate) asked: usize,
+    pub(crate) requested: usize,
     /// The timestamp at which the page begins, and the number of rows with it that earlier pages had.
     start: (u64, usize),
     groups: usize,
@@ -47,7 +47,7 @@ impl Page {
         let mut page = Self {
             is_reversed,
             limit: rows,
-            asked: rows,
+            requested: rows,
             start: (0, 0),
             groups: groups as usize,
         };
@@ -62,8 +62,8 @@ impl Page {
                 quoted(after)
             ))
         })?;
-        page.asked = ROWS_MAX.min(rows + page.start.1);
-        limit.replace(filter, page.asked as u128);
+        page.requested = ROWS_MAX.min(rows + page.start.1);
+        limit.replace(filter, page.requested as u128);
         let (time, bound) = (u128::from(page.start.0), earliest.filter(|_| !is_reversed));
         let bound = bound
             .or(of.field("timestamp_max"))
@@ -99,12 +99,12 @@ impl Page {
             .count();
         let end = times.len().min(first + self.limit);
         let next = times[..end].last().and_then(|last| {
-            if end < times.len() || end == self.asked {
+            if end < times.len() || end == self.requested {
                 let sent = times[..end].iter().rev().take_while(|time| *time == last);
                 return Some(cursor(*last, sent.count()));
             }
             let beyond = if self.is_reversed { last - 1 } else { last + 1 };
-            (beyond > 0 && end + self.groups > self.asked).then(|| cursor(beyond, 0))
+            (beyond > 0 && end + self.groups > self.requested).then(|| cursor(beyond, 0))
         });
         (&found[first * row.bytes..end * row.bytes], next)
     }

@@ -5,7 +5,7 @@ use serde_json::json;
 
 /// A kind of error, which programs recognize by its type.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Kind {
+pub(crate) struct ProblemKind {
     /// The last segment of the type's URI.
     pub(crate) name: &'static str,
     pub(crate) status: StatusCode,
@@ -14,12 +14,12 @@ pub(crate) struct Kind {
 
 macro_rules! kinds {
     ($($kind:ident $status:ident $name:literal $title:literal;)*) => {
-        $(pub(crate) const $kind: Kind = Kind {
+        $(pub(crate) const $kind: ProblemKind = ProblemKind {
             name: $name,
             status: StatusCode::$status,
             title: $title,
         };)*
-        pub(crate) const KINDS: &[Kind] = &[$($kind),*];
+        pub(crate) const KINDS: &[ProblemKind] = &[$($kind),*];
     };
 }
 
@@ -46,11 +46,11 @@ pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
 /// An error, with a text that gives its cause and its fix.
 #[derive(Debug)]
 pub(crate) struct Problem {
-    pub(crate) kind: &'static Kind,
+    pub(crate) kind: &'static ProblemKind,
     pub(crate) detail: String,
 }
 
-impl Kind {
+impl ProblemKind {
     pub(crate) fn because(&'static self, detail: impl Into<String>) -> Problem {
         Problem {
             kind: self,

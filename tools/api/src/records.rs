@@ -19,7 +19,7 @@ use crate::limits::ROWS_MAX;
 
 /// The way in which a field's value is written.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     /// Any number that fits. It is a string if the field has more than 32 bits.
     Number,
     /// A number of 128 bits, which a request may also give as `max`.
@@ -41,7 +41,7 @@ pub(crate) enum Kind {
 pub(crate) struct Field {
     pub(crate) name: &'static str,
     pub(crate) description: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FieldKind,
     /// The value if a request leaves the field out, or `None` if it is required.
     pub(crate) default: Option<u32>,
     offset: usize,
@@ -59,7 +59,7 @@ impl Field {
         self
     }
 
-    const fn being(mut self, kind: Kind) -> Self {
+    const fn being(mut self, kind: FieldKind) -> Self {
         self.kind = kind;
         self
     }
@@ -77,7 +77,7 @@ impl Field {
     /// Returns the lowest and the highest value.
     pub(crate) const fn bounds(&self) -> (u128, u128) {
         match self.kind {
-            Kind::Between(low, high) => (low as u128, high as u128),
+            FieldKind::Between(low, high) => (low as u128, high as u128),
             _ => (0, u128::MAX >> (128 - 8 * self.bytes)),
         }
     }
@@ -137,7 +137,7 @@ impl Record {
     /// Returns the value of a field in one record. That of a switch is its bit, or 0.
     pub(crate) fn value(&self, name: &str, record: &[u8]) -> Option<u128> {
         self.field(name).map(|field| match field.kind {
-            Kind::Switch(bit) => field.get(record) & u128::from(bit),
+            FieldKind::Switch(bit) => field.get(record) & u128::from(bit),
             _ => field.get(record),
         })
     }
@@ -167,7 +167,7 @@ macro_rules! record {
             fields: &[$(Field {
                 name: *[$(stringify!($path)),+].last().expect("a path has a name"),
                 description: $description,
-                kind: Kind::Number,
+                kind: FieldKind::Number,
                 default: Some(0),
                 offset: offset_of!($type, $($path).+),
                 bytes: size_of_field(|record: &$type| &record.$($path).+),
@@ -176,14 +176,14 @@ macro_rules! record {
     };
 }
 
-const LIMIT: Kind = Kind::Between(1, ROWS_MAX as u32);
+const LIMIT: FieldKind = FieldKind::Between(1, ROWS_MAX as u32);
 const LIMIT_DEFAULT: u32 = 100;
 
 record!(ACCOUNT "Account" Account {
     id "The account's id, which the client chooses." .required();
     ledger "The ledger, for example a currency. Transfers stay within one ledger." .required();
     code "The kind of account, in the application's own numbers. It must not be 0." .required();
-    flags "The rules of the account." .being(Kind::Flags(Account::FLAGS));
+    flags "The rules of the account." .being(FieldKind::Flags(Account::FLAGS));
     user_data_128 "A value for the application's own use.";
     user_data_64 "A value for the application's own use.";
     user_data_32 "A value for the application's own use.";
@@ -204,10 +204,10 @@ record!(TRANSFER "Transfer" Transfer {
     debit_account_id "The account that is debited. A post or a void may leave it out.";
     credit_account_id "The account that is credited. A post or a void may leave it out.";
     amount "The amount in the ledger's smallest unit. A post of `max` posts all, and a void gives 0."
-        .being(Kind::Amount) .required();
+        .being(FieldKind::Amount) .required();
     ledger "The ledger of both accounts. A post or a void may leave it out.";
     code "The reason for the transfer, in the application's own numbers. A post or a void may leave it out.";
-    flags "The kind of transfer." .being(Kind::Flags(Transfer::FLAGS));
+    flags "The kind of transfer." .being(FieldKind::Flags(Transfer::FLAGS));
     pending_id "The pending transfer that a post or a void resolves.";
     timeout "The seconds after which a pending transfer expires, or 0 for never.";
     user_data_128 "A value for the application's own use.";
@@ -224,7 +224,7 @@ record!(CREDIT_LIMIT "CreditLimit" CreditLimit {
     id "The idempotency key of this change. It must differ from the ids of all transfers." .required();
     account_id "The account, which must have a flag that limits its balance." .required();
     ledger "The account's ledger." .required();
-    amount "The amount by which the account may be overdrawn." .being(Kind::Amount) .required();
+    amount "The amount by which the account may be overdrawn." .being(FieldKind::Amount) .required();
     timestamp "The time of the change.";
 });
 pub(crate) const NEW_CREDIT_LIMIT: Record = Record {
@@ -253,8 +253,8 @@ record!(NEW_AMENDMENT "NewAmendment" NewAmendment {
     id "The idempotency key of this change. It must differ from the ids of all transfers." .required();
     account_id "The account, or for `mark_owner` and `unmark_owner` the owner." .required();
     ledger "The account's ledger, or 0 for an owner." .required();
-    kind "Whether a mark is set or removed, or a total is added to." .being(Kind::Choice(&["mark", "unmark", "count", "mark_owner", "unmark_owner"])) .required();
-    name "The name of the mark, or of the rule that has the total." .being(Kind::Text) .required();
+    kind "Whether a mark is set or removed, or a total is added to." .being(FieldKind::Choice(&["mark", "unmark", "count", "mark_owner", "unmark_owner"])) .required();
+    name "The name of the mark, or of the rule that has the total." .being(FieldKind::Text) .required();
     value "The number of a mark's case, or what a count adds.";
 });
 
@@ -296,7 +296,7 @@ record!(SUMS "Sums" AccountSums {
 });
 
 record!(AUDIT_REPORT "Audit" Audit {
-    conservation_holds "True if debits equal credits in every ledger." .being(Kind::Switch(1));
+    conservation_holds "True if debits equal credits in every ledger." .being(FieldKind::Switch(1));
     accounts "The number of accounts.";
     transfers "The number of transfers.";
     pendings_open "The number of open pending transfers.";
@@ -321,9 +321,9 @@ record!(LIMITS "Limits" Capacity {
 record!(ACCOUNT_FILTER "AccountFilter" AccountFilter {
     account_id "The account." .required();
     flags "Include the transfers that debit the account."
-        .named("debits") .being(Kind::Switch(AccountFilter::DEBITS)) .or(AccountFilter::DEBITS);
+        .named("debits") .being(FieldKind::Switch(AccountFilter::DEBITS)) .or(AccountFilter::DEBITS);
     flags "Include the transfers that credit the account."
-        .named("credits") .being(Kind::Switch(AccountFilter::CREDITS)) .or(AccountFilter::CREDITS);
+        .named("credits") .being(FieldKind::Switch(AccountFilter::CREDITS)) .or(AccountFilter::CREDITS);
     code "Select only this code.";
     user_data_128 "Select only this value.";
     user_data_64 "Select only this value.";
@@ -331,7 +331,7 @@ record!(ACCOUNT_FILTER "AccountFilter" AccountFilter {
     timestamp_min "The earliest time to include.";
     timestamp_max "The latest time to include.";
     limit "The most results." .being(LIMIT) .or(LIMIT_DEFAULT);
-    flags "Return the newest first." .named("reversed") .being(Kind::Switch(AccountFilter::REVERSED));
+    flags "Return the newest first." .named("reversed") .being(FieldKind::Switch(AccountFilter::REVERSED));
 });
 
 record!(TRANSFER_FILTER "TransferFilter" TransferFilter {
@@ -343,7 +343,7 @@ record!(TRANSFER_FILTER "TransferFilter" TransferFilter {
     query.timestamp_min "The earliest time to include.";
     query.timestamp_max "The latest time to include.";
     query.limit "The most results." .being(LIMIT) .or(LIMIT_DEFAULT);
-    query.flags "Return the newest first." .named("reversed") .being(Kind::Switch(QueryFilter::REVERSED));
+    query.flags "Return the newest first." .named("reversed") .being(FieldKind::Switch(QueryFilter::REVERSED));
     amount_min "The smallest amount to include.";
     amount_max "The largest amount to include.";
 });
@@ -387,7 +387,7 @@ struct MarkFilter {
 }
 
 record!(MARK_FILTER "MarkFilter" MarkFilter {
-    name "The name of the mark." .being(Kind::Text) .required();
+    name "The name of the mark." .being(FieldKind::Text) .required();
     after "The `cursor` of the page before.";
 });
 
@@ -407,26 +407,26 @@ pub(crate) struct Options {
 
 /// The value of `max_staleness_ms` for a read that goes to the leaders.
 pub(crate) const FROM_LEADERS: u32 = u32::MAX;
-const TIMEOUT: Kind = Kind::Between(1_000, 60_000);
+const TIMEOUT: FieldKind = FieldKind::Between(1_000, 60_000);
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 15_000;
 
 record!(READ_OPTIONS "ReadOptions" Options {
     max_staleness_ms "Let the nearest node answer. It may miss the writes of this many milliseconds."
-        .being(Kind::Between(0, 3_600_000)) .or(FROM_LEADERS);
+        .being(FieldKind::Between(0, 3_600_000)) .or(FROM_LEADERS);
     timeout_ms "The time after which the request fails." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
 });
 
 record!(ACCOUNT_OPTIONS "AccountOptions" Options {
-    ledger "The account's ledger, which chooses among duplicates of its id." .being(Kind::Between(1, u32::MAX - 1));
+    ledger "The account's ledger, which chooses among duplicates of its id." .being(FieldKind::Between(1, u32::MAX - 1));
     max_staleness_ms "Let the nearest node answer. It may miss the writes of this many milliseconds."
-        .being(Kind::Between(0, 3_600_000)) .or(FROM_LEADERS);
+        .being(FieldKind::Between(0, 3_600_000)) .or(FROM_LEADERS);
     timeout_ms "The time after which the request fails." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
 });
 
 record!(WRITE_OPTIONS "WriteOptions" Options {
-    copies "Answer only when this many nodes have stored the write." .being(Kind::Between(1, 255));
+    copies "Answer only when this many nodes have stored the write." .being(FieldKind::Between(1, 255));
     copy_on "Answer only when the node with this id has stored the write too."
-        .being(Kind::Between(1, u32::MAX));
+        .being(FieldKind::Between(1, u32::MAX));
     timeout_ms "The time after which the answer is `outcome-unknown`." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
 });
 
@@ -440,6 +440,6 @@ record!(GROUP_OPTIONS "GroupOptions" Options {
 });
 
 record!(CHANGES_OPTIONS "ChangesOptions" Options {
-    limit "The most changes in a page." .being(Kind::Between(1, 2_000)) .or(LIMIT_DEFAULT);
-    wait_ms "If there is no change yet, wait this long for one." .being(Kind::Between(0, 60_000));
+    limit "The most changes in a page." .being(FieldKind::Between(1, 2_000)) .or(LIMIT_DEFAULT);
+    wait_ms "If there is no change yet, wait this long for one." .being(FieldKind::Between(0, 60_000));
 });

@@ -9,7 +9,7 @@ use ledger::limits::{MOMENTS_MAX, RESULTS_MAX};
 use ledger::period::{BalanceAt, Moment};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::columns::{Column, Kind};
+use crate::columns::{Column, ColumnKind};
 use crate::error::ExportError;
 use crate::folder::{self, Folder};
 
@@ -20,31 +20,35 @@ const VERSION: &str = "quorate.version";
 struct Row(Account, BalanceAt, u64);
 
 const COLUMNS: &[Column<Row>] = &[
-    ("id", Kind::Id, |row| row.0.id.get()),
-    ("timestamp", Kind::Time, |row| row.0.timestamp.get().into()),
-    ("ledger", Kind::Long, |row| row.0.ledger.get().into()),
-    ("code", Kind::Short, |row| row.0.code.get().into()),
-    ("flags", Kind::Short, |row| row.0.flags.get().into()),
-    ("user_data_128", Kind::Id, |row| row.0.user_data_128.get()),
-    ("user_data_64", Kind::Unsigned64, |row| {
+    ("id", ColumnKind::Id, |row| row.0.id.get()),
+    ("timestamp", ColumnKind::Time, |row| {
+        row.0.timestamp.get().into()
+    }),
+    ("ledger", ColumnKind::Long, |row| row.0.ledger.get().into()),
+    ("code", ColumnKind::Short, |row| row.0.code.get().into()),
+    ("flags", ColumnKind::Short, |row| row.0.flags.get().into()),
+    ("user_data_128", ColumnKind::Id, |row| {
+        row.0.user_data_128.get()
+    }),
+    ("user_data_64", ColumnKind::Unsigned64, |row| {
         row.0.user_data_64.get().into()
     }),
-    ("user_data_32", Kind::Long, |row| {
+    ("user_data_32", ColumnKind::Long, |row| {
         row.0.user_data_32.get().into()
     }),
-    ("debits_pending", Kind::Amount, |row| {
+    ("debits_pending", ColumnKind::Amount, |row| {
         row.1.debits_pending.get()
     }),
-    ("debits_posted", Kind::Amount, |row| {
+    ("debits_posted", ColumnKind::Amount, |row| {
         row.1.debits_posted.get()
     }),
-    ("credits_pending", Kind::Amount, |row| {
+    ("credits_pending", ColumnKind::Amount, |row| {
         row.1.credits_pending.get()
     }),
-    ("credits_posted", Kind::Amount, |row| {
+    ("credits_posted", ColumnKind::Amount, |row| {
         row.1.credits_posted.get()
     }),
-    ("as_of", Kind::Time, |row| row.2.into()),
+    ("as_of", ColumnKind::Time, |row| row.2.into()),
 ];
 
 /// Writes the file again if it is out of date, and returns the number of its rows. An account that

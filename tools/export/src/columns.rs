@@ -15,7 +15,7 @@ const DECIMAL_END: u128 = 10_u128.pow(38);
 
 /// The way in which a field is stored.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum ColumnKind {
     /// Sixteen bytes, big-endian, or null for 0.
     Id,
     /// A decimal, which is null if it has 39 digits. A second column then has its sixteen bytes.
@@ -32,23 +32,23 @@ pub(crate) enum Kind {
 }
 
 /// The name and the kind of a field, and the function that takes it from a row.
-pub(crate) type Column<R> = (&'static str, Kind, fn(&R) -> u128);
+pub(crate) type Column<R> = (&'static str, ColumnKind, fn(&R) -> u128);
 
 /// Returns the schema in Parquet's text form.
 pub(crate) fn schema<R>(columns: &[Column<R>]) -> String {
     let fields = columns.iter().map(|(name, kind, _)| match kind {
-        Kind::Id => format!("optional fixed_len_byte_array(16) {name};"),
-        Kind::Amount => format!(
+        ColumnKind::Id => format!("optional fixed_len_byte_array(16) {name};"),
+        ColumnKind::Amount => format!(
             "optional fixed_len_byte_array(16) {name} (DECIMAL(38,0));
              optional fixed_len_byte_array(16) {name}_exact;"
         ),
-        Kind::Short => format!("required int32 {name};"),
-        Kind::Long => format!("required int64 {name};"),
-        Kind::Unsigned64 => format!("required int64 {name} (INTEGER(64,false));"),
-        Kind::Time => {
+        ColumnKind::Short => format!("required int32 {name};"),
+        ColumnKind::Long => format!("required int64 {name};"),
+        ColumnKind::Unsigned64 => format!("required int64 {name} (INTEGER(64,false));"),
+        ColumnKind::Time => {
             format!("required int64 {name} (TIMESTAMP(MICROS,true)); required int64 {name}_ns;")
         }
-        Kind::Word(_) => format!("required binary {name} (STRING);"),
+        ColumnKind::Word(_) => format!("required binary {name} (STRING);"),
     });
     format!("message row {{ {} }}", String::from_iter(fields))
 }
@@ -62,16 +62,16 @@ pub(crate) fn write<R>(
     for (_, kind, field) in columns {
         let values = rows.iter().map(field);
         match kind {
-            Kind::Id => wide(group, values, |value| value != 0)?,
-            Kind::Amount => {
+            ColumnKind::Id => wide(group, values, |value| value != 0)?,
+            ColumnKind::Amount => {
                 wide(group, values.clone(), |value| value < DECIMAL_END)?;
                 wide(group, values, |value| value >= DECIMAL_END)?;
             }
-            Kind::Short => put::<Int32Type>(group, values.map(|value| value as i32), None)?,
-            Kind::Long | Kind::Unsigned64 => {
+            ColumnKind::Short => put::<Int32Type>(group, values.map(|value| value as i32), None)?,
+            ColumnKind::Long | ColumnKind::Unsigned64 => {
                 put::<Int64Type>(group, values.map(|value| value as i64), None)?
             }
-            Kind::Time => {
+            ColumnKind::Time => {
                 put::<Int64Type>(
                     group,
                     values.clone().map(|nanos| nanos as i64 / 1_000),
@@ -79,7 +79,7 @@ pub(crate) fn write<R>(
                 )?;
                 put::<Int64Type>(group, values.map(|nanos| nanos as i64), None)?;
             }
-            Kind::Word(words) => {
+            ColumnKind::Word(words) => {
                 let word = |at: u128| Bytes::from_static(words[at as usize].as_bytes()).into();
                 put::<ByteArrayType>(group, values.map(word), None)?;
             }

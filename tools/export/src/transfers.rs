@@ -18,7 +18,7 @@ use ledger::transfer::Transfer;
 use tables::changes::{TYPES, moves_money};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::columns::{Column, Kind};
+use crate::columns::{Column, ColumnKind};
 use crate::error::ExportError;
 use crate::folder::{self, Folder, Footer};
 
@@ -32,30 +32,40 @@ const LAST: &str = "quorate.last";
 const TIME: &str = "quorate.time";
 
 const COLUMNS: &[Column<ChangeEvent>] = &[
-    ("type", Kind::Word(&TYPES), |row| row.kind.into()),
-    ("timestamp", Kind::Time, |row| row.timestamp.get().into()),
-    ("id", Kind::Id, |row| row.transfer_id.get()),
-    ("debit_account_id", Kind::Id, |row| {
+    ("type", ColumnKind::Word(&TYPES), |row| row.kind.into()),
+    ("timestamp", ColumnKind::Time, |row| {
+        row.timestamp.get().into()
+    }),
+    ("id", ColumnKind::Id, |row| row.transfer_id.get()),
+    ("debit_account_id", ColumnKind::Id, |row| {
         row.debit_account.id.get()
     }),
-    ("credit_account_id", Kind::Id, |row| {
+    ("credit_account_id", ColumnKind::Id, |row| {
         row.credit_account.id.get()
     }),
-    ("amount", Kind::Amount, |row| row.transfer_amount.get()),
-    ("ledger", Kind::Long, |row| row.ledger.get().into()),
-    ("code", Kind::Short, |row| row.transfer_code.get().into()),
-    ("flags", Kind::Short, |row| row.transfer_flags.get().into()),
-    ("pending_id", Kind::Id, |row| row.transfer_pending_id.get()),
-    ("timeout", Kind::Long, |row| {
+    ("amount", ColumnKind::Amount, |row| {
+        row.transfer_amount.get()
+    }),
+    ("ledger", ColumnKind::Long, |row| row.ledger.get().into()),
+    ("code", ColumnKind::Short, |row| {
+        row.transfer_code.get().into()
+    }),
+    ("flags", ColumnKind::Short, |row| {
+        row.transfer_flags.get().into()
+    }),
+    ("pending_id", ColumnKind::Id, |row| {
+        row.transfer_pending_id.get()
+    }),
+    ("timeout", ColumnKind::Long, |row| {
         row.transfer_timeout.get().into()
     }),
-    ("user_data_128", Kind::Id, |row| {
+    ("user_data_128", ColumnKind::Id, |row| {
         row.transfer_user_data_128.get()
     }),
-    ("user_data_64", Kind::Unsigned64, |row| {
+    ("user_data_64", ColumnKind::Unsigned64, |row| {
         row.transfer_user_data_64.get().into()
     }),
-    ("user_data_32", Kind::Long, |row| {
+    ("user_data_32", ColumnKind::Long, |row| {
         row.transfer_user_data_32.get().into()
     }),
 ];

@@ -10,7 +10,7 @@ use crate::search::{around, best_subset};
 use crate::world::{Loss, TOGETHER_KM, World};
 
 /// A cluster with its planned sites, the leader's first.
-type Placed = (Cluster, Vec<usize>);
+type PlannedCluster = (Cluster, Vec<usize>);
 
 /// Returns the best placement of a bank.
 ///
@@ -28,17 +28,17 @@ pub fn plan(world: &World, request: &Request) -> Result<Plan, PlanError> {
     let regions = request
         .regions
         .iter()
-        .map(|region| Ok((region.clone(), planner.place_region(region)?)));
-    let regions = regions.collect::<Result<Vec<Placed>, _>>()?;
+        .map(|region| Ok((region.clone(), planner.choose_region_sites(region)?)));
+    let regions = regions.collect::<Result<Vec<PlannedCluster>, _>>()?;
     let leaders = planner.leaders(&regions);
-    let deciders = planner.place_deciders(&leaders)?;
-    let asked = vec![planner.leaders(&deciders); regions.len()];
+    let deciders = planner.choose_decider_sites(&leaders)?;
+    let preferred = vec![planner.leaders(&deciders); regions.len()];
     let mut plan = Plan {
         not_measured: planner.not_measured(&regions, &deciders)?,
-        abroad_now: planner.abroad_now(),
+        abroad_now: planner.remote_latency_now(),
         ..Plan::default()
     };
-    (plan.pairs, plan.abroad) = planner.predict(&leaders, &asked);
+    (plan.pairs, plan.abroad) = planner.predict(&leaders, &preferred);
     plan.clusters = Vec::from_iter(regions.iter().map(|region| planner.describe(region, false)));
     plan.clusters.extend(
         deciders
@@ -99,14 +99,14 @@ impl Planner<'_> {
         })
     }
 
-    fn leaders(&self, clusters: &[Placed]) -> Vec<Leader> {
+    fn leaders(&self, clusters: &[PlannedCluster]) -> Vec<Leader> {
         clusters
             .iter()
             .map(|(_, sites)| self.distances.leader(sites))
             .collect()
     }
 
-    fn place_region(&self, region: &Cluster) -> Result<Vec<usize>, PlanError> {
+    fn choose_region_sites(&self, region: &Cluster) -> Result<Vec<usize>, PlanError> {
         let (permitted, replicas) = (
             Vec::from_iter(BTreeSet::from_iter(region.permitted.clone())),
             region.replicas.max(1),
@@ -161,7 +161,7 @@ impl Planner<'_> {
             .collect()
     }
 
-    fn place_deciders(&self, leaders: &[Leader]) -> Result<Vec<Placed>, PlanError> {
+    fn choose_decider_sites(&self, leaders: &[Leader]) -> Result<Vec<PlannedCluster>, PlanError> {
         let Request {
             decider_replicas: replicas,
             deciders_survive,
@@ -214,7 +214,7 @@ impl Planner<'_> {
     }
 
     /// Gives each placement the running decision cluster that has most of its sites, or a new name.
-    fn name_deciders(&self, placements: Vec<Vec<usize>>) -> Vec<Placed> {
+    fn name_deciders(&self, placements: Vec<Vec<usize>>) -> Vec<PlannedCluster> {
         let mut free = self.request.running_deciders.clone();
         let mut names = BTreeSet::from_iter(
             free.iter()
@@ -282,14 +282,14 @@ impl Planner<'_> {
         let worst = worst
             .max_by(|one, other| one.predicted_ms.total_cmp(&other.predicted_ms))
             .cloned();
-        let abroad = worst.map(|worst| Abroad {
+        let remote_latency = worst.map(|worst| Abroad {
             mean_ms: millis(sum / weights),
             worst,
         });
-        (pairs, abroad)
+        (pairs, remote_latency)
     }
 
-    fn abroad_now(&self) -> Option<Abroad> {
+    fn remote_latency_now(&self) -> Option<Abroad> {
         let leader = |cluster: &Cluster| {
             (!cluster.nodes.is_empty()).then(|| self.distances.leader(&present(cluster)))
         };
@@ -312,8 +312,8 @@ impl Planner<'_> {
     /// Lists the estimated round trips within the clusters and between their leaders.
     fn not_measured(
         &self,
-        regions: &[Placed],
-        deciders: &[Placed],
+        regions: &[PlannedCluster],
+        deciders: &[PlannedCluster],
     ) -> Result<Vec<[String; 2]>, PlanError> {
         let all = || regions.iter().chain(deciders).map(|(_, sites)| sites);
         let within = all().flat_map(|sites| sites.iter().map(|site| (sites[0], *site)));
@@ -338,7 +338,7 @@ impl Planner<'_> {
         estimated.map(named).collect()
     }
 
-    fn describe(&self, planned: &Placed, decides: bool) -> report::Cluster {
+    fn describe(&self, planned: &PlannedCluster, decides: bool) -> report::Cluster {
         let (cluster, sites) = planned;
         let domains = &self.domains[usize::from(decides)];
         let placement = |sites: &[usize]| Placement {

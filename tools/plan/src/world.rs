@@ -126,9 +126,9 @@ impl World {
     /// Returns a number for each site, which is the same for sites that fail together.
     pub(crate) fn failure_domains(&self, loss: Loss) -> Vec<usize> {
         let are_together = |one: &Site, other: &Site| {
-            let places = one.coordinates.zip(other.coordinates);
+            let coordinates = one.coordinates.zip(other.coordinates);
             loss != Loss::Nothing
-                && places.is_some_and(|(one, other)| great_circle_km(one, other) < TOGETHER_KM)
+                && coordinates.is_some_and(|(one, other)| great_circle_km(one, other) < TOGETHER_KM)
                 || loss == Loss::Country && one.country == other.country
                 || loss == Loss::Continent && one.continent == other.continent
         };

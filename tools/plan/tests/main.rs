@@ -24,8 +24,12 @@ impl Tables {
         let mut world = World::default();
         for (site, city) in self.cities.iter().enumerate() {
             let names = [city / 2, city / 4].map(|number| number.to_string());
-            let place = (site as f64 / 100.0, *city as f64 * 10.0);
-            world.add(&format!("site {site}"), [&names[0], &names[1]], Some(place));
+            let coordinates = (site as f64 / 100.0, *city as f64 * 10.0);
+            world.add(
+                &format!("site {site}"),
+                [&names[0], &names[1]],
+                Some(coordinates),
+            );
             for (to, trip) in self.trips[site].iter().enumerate() {
                 world.measure(site, to, if to == site { 0 } else { *trip });
             }
@@ -144,8 +148,8 @@ fn plans_equal_plain_enumeration_on_a_thousand_random_worlds() {
     let (mut planned, mut obstacles, mut seed) = (0, 0, 0);
     while planned < 1_000 {
         seed += 1;
-        let mut dice = ChaCha8Rng::seed_from_u64(seed);
-        let mut below = |bound: u64| dice.next_u64() % bound;
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let mut below = |bound: u64| random.next_u64() % bound;
         let tables = Tables::random(&mut below);
         let (world, request) = (
             tables.world(),

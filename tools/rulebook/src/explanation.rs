@@ -193,7 +193,7 @@ impl Versions {
         };
         let accepted = match self.0.entry(record.version) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => place.insert(
+            Entry::Vacant(slot) => slot.insert(
                 stored::version(source, record.group, record.version)?
                     .1
                     .ok_or_else(malformed)?,

@@ -135,7 +135,7 @@ impl Reader<'_> {
                         engine::config::cluster_number(self.number(value, key, 0..=u128::MAX)?)
                 }
                 "version" => policy.version = self.number(value, key, 1..=i64::MAX as u128)? as u64,
-                "from" => policy.from = self.moment(value)?,
+                "from" => policy.from = self.instant(value)?,
                 "approvers" => policy.approvers = self.approvers(value)?,
                 "residency" => policy.residency = self.residency(value)?,
                 "clients" => policy.clients = Some(self.clients(value)?),
@@ -263,7 +263,7 @@ impl Reader<'_> {
                         .to_owned(),
                 ));
             }
-            let Err(place) = is_listed else {
+            let Err(position) = is_listed else {
                 return Err(self.fail(
                     name.span().start,
                     format!("{client} is listed twice; join the two lines"),
@@ -283,7 +283,7 @@ impl Reader<'_> {
                     .1;
                 rights = rights.with(right, self.numbers(value, key, u32::MAX)?);
             }
-            all.insert(place, rights);
+            all.insert(position, rights);
         }
         Ok(all)
     }

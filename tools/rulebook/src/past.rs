@@ -16,7 +16,7 @@ use crate::stored::{self, ReadError, Recorded};
 
 /// One step in the life of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum TransferStep {
     /// It was made, as a single-phase or pending transfer, or posted in another region.
     Made,
     /// It has posted the pending transfer with this id.
@@ -30,7 +30,7 @@ pub(crate) struct Happening {
     pub(crate) time: u64,
     /// The number of the version that was in force, or 0.
     pub(crate) version: u64,
-    pub(crate) step: Step,
+    pub(crate) step: TransferStep,
     pub(crate) facts: Facts,
 }
 
@@ -74,7 +74,7 @@ impl Follower<'_> {
                     each(&Happening {
                         time: record.time,
                         version: record.version,
-                        step: Step::Made,
+                        step: TransferStep::Made,
                         facts,
                     });
                 }
@@ -103,10 +103,10 @@ impl Happening {
             event.ledger.get(),
         );
         let step = match event.kind()? {
-            ChangeKind::SinglePhase | ChangeKind::Pending => Step::Made,
-            ChangeKind::Posted => Step::Posted(pending_id),
-            ChangeKind::Voided => Step::Ended(pending_id),
-            ChangeKind::Expired => Step::Ended(id),
+            ChangeKind::SinglePhase | ChangeKind::Pending => TransferStep::Made,
+            ChangeKind::Posted => TransferStep::Posted(pending_id),
+            ChangeKind::Voided => TransferStep::Ended(pending_id),
+            ChangeKind::Expired => TransferStep::Ended(id),
             ChangeKind::Spent => return None,
         };
         let party = |one: &ChangedAccount| {

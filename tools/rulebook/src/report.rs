@@ -12,7 +12,7 @@ use rules::judge::Judge;
 use rules::policy::{Policy, Report, Total};
 use serde::Serialize;
 
-use crate::past::{self, Happening, Step};
+use crate::past::{self, Happening, TransferStep};
 use crate::stored::{self, ReadError};
 use crate::words;
 
@@ -159,7 +159,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
     }
     let (mut items, mut sums) = (Vec::new(), BTreeMap::<_, Sum>::new());
     let mut take = |one: &Happening| {
-        let has_moved = !one.facts.is_pending && !matches!(one.step, Step::Ended(_));
+        let has_moved = !one.facts.is_pending && !matches!(one.step, TransferStep::Ended(_));
         let Some(judge) = judges.get(&one.version).filter(|_| has_moved) else {
             return;
         };

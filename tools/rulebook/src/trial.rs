@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::explanation;
 use crate::lineage::Lineage;
-use crate::past::{self, Happening, Step};
+use crate::past::{self, Happening, TransferStep};
 use crate::stored::ReadError;
 
 /// A caller that no file can name.
@@ -168,11 +168,11 @@ impl Trying {
     fn take(&mut self, one: &Happening, has_begun: bool) -> Option<Objection> {
         let facts = &one.facts;
         let pending_id = match one.step {
-            Step::Made => return self.make(one, has_begun),
-            Step::Posted(id) | Step::Ended(id) => id,
+            TransferStep::Made => return self.make(one, has_begun),
+            TransferStep::Posted(id) | TransferStep::Ended(id) => id,
         };
         let (is_posted, pending) = (
-            one.step == Step::Posted(pending_id),
+            one.step == TransferStep::Posted(pending_id),
             self.pendings.remove(&pending_id),
         );
         for ((key, is_uncounted), pending) in pending
@@ -302,7 +302,7 @@ pub fn run(
             &marks,
             |one| {
                 let has_begun = one.time >= times.start;
-                trial.tried += u64::from(has_begun && !matches!(one.step, Step::Ended(_)));
+                trial.tried += u64::from(has_begun && !matches!(one.step, TransferStep::Ended(_)));
                 if let Some(objection) = trying.take(one, has_begun).filter(|_| has_begun) {
                     trial.refusals[objection.rule] += 1;
                     if trial.refused.len() - before < most {

@@ -196,10 +196,13 @@ impl World {
     pub(crate) fn begin_action(&mut self) -> bool {
         let all = Action::ALL.iter().copied();
         let allowed: Vec<Action> = all.filter(|action| self.allows(*action)).collect();
-        if allowed.is_empty() || !self.dice.permille(ODDS) {
+        if allowed.is_empty() || !self.random.permille(ODDS) {
             return false;
         }
-        let (action, node) = (self.dice.pick(&allowed), self.dice.place(self.nodes.len()));
+        let (action, node) = (
+            self.random.pick(&allowed),
+            self.random.place(self.nodes.len()),
+        );
         let has_begun = match action {
             Action::MoveFolders => self.move_folders(node),
             Action::AcceptLoss => self.lose_all_but_one(node),
@@ -246,7 +249,7 @@ impl World {
     fn start_short(&mut self, node: usize) -> bool {
         let all = [Shortage::Descriptors, Shortage::Memory, Shortage::Rights];
         self.nodes[node].flags.shortage =
-            Some((self.dice.pick(&all), self.dice.magnitude(1, 40) - 1));
+            Some((self.random.pick(&all), self.random.magnitude(1, 40) - 1));
         self.end(node, Ending::Killed, "is started with too few resources");
         true
     }
@@ -254,7 +257,7 @@ impl World {
     /// Stalls all disks of a cluster. This action is rare, because the cluster does nothing else
     /// meanwhile.
     fn hang_disks(&mut self, node: usize) -> bool {
-        if self.faults.contains_key(Action::HangDisks.name()) || !self.dice.permille(300) {
+        if self.faults.contains_key(Action::HangDisks.name()) || !self.random.permille(300) {
             return false;
         }
         for member in self.nodes[node].members.clone() {

@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::chronicle::Applied;
 
 /// Returns the body of a request for all entries from `index` on.
-pub(crate) fn question(index: u64) -> Bytes {
+pub(crate) fn request_from(index: u64) -> Bytes {
     let cursor = Cursor {
         index: index.into(),
         offset: 0.into(),
@@ -26,16 +26,16 @@ pub(crate) fn question(index: u64) -> Bytes {
 /// Returns a description of what is wrong with this answer, or `None` if it is valid.
 pub(crate) fn wrong(
     group: &BTreeMap<u64, Applied>,
-    asked: &[u8],
+    requested: &[u8],
     reply: &[u8],
 ) -> Option<&'static str> {
-    let Ok(asked) = Cursor::read_from_bytes(asked) else {
+    let Ok(requested) = Cursor::read_from_bytes(requested) else {
         return Some("no question was asked");
     };
     let Ok((head, mut rest)) = AnswerHead::read_from_prefix(reply) else {
         return Some("the answer has no head");
     };
-    let mut expected = (asked.index.get(), asked.offset.get());
+    let mut expected = (requested.index.get(), requested.offset.get());
     let is_empty = rest.is_empty();
     while !rest.is_empty() {
         let Ok((piece, behind)) = PieceHead::read_from_prefix(rest) else {
@@ -99,7 +99,7 @@ mod tests {
 
     /// Checks an answer made of these pieces, each given as index, offset and length within an
     /// entry of ten bytes.
-    fn judged(asked: Cursor, pieces: &[(u64, u32, u32)], next: Cursor) -> Option<&'static str> {
+    fn judged(requested: Cursor, pieces: &[(u64, u32, u32)], next: Cursor) -> Option<&'static str> {
         let head = AnswerHead {
             next,
             applied: 9.into(),
@@ -115,7 +115,7 @@ mod tests {
             reply.extend_from_slice(head.as_bytes());
             reply.resize(reply.len() + here as usize, 0);
         }
-        wrong(&BTreeMap::new(), asked.as_bytes(), &reply)
+        wrong(&BTreeMap::new(), requested.as_bytes(), &reply)
     }
 
     #[test]

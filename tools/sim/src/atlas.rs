@@ -151,12 +151,12 @@ impl Map {
     }
 
     /// Builds a map whose round-trip times are modelled from the distances between the sites.
-    fn model(places: &[Site]) -> Self {
-        let sites = places.iter().map(|site| site.0.to_owned()).collect();
-        let round_trips_ns = places
+    fn model(cities: &[Site]) -> Self {
+        let sites = cities.iter().map(|site| site.0.to_owned()).collect();
+        let round_trips_ns = cities
             .iter()
             .flat_map(|one| {
-                places
+                cities
                     .iter()
                     .map(move |other| modelled_ns((one.1, one.2), (other.1, other.2)))
             })

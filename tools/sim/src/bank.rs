@@ -107,7 +107,10 @@ impl BankWorkload {
             58..=71 => (operation::LOOKUP_ACCOUNTS, self.account_ids(group)),
             72..=83 => (operation::LOOKUP_TRANSFERS, self.transfer_ids(group)),
             84..=86 => (operation::AUDIT, Bytes::new()),
-            87 => (ENTRIES, archived_log_judge::question(self.old_index(group))),
+            87 => (
+                ENTRIES,
+                archived_log_judge::request_from(self.old_index(group)),
+            ),
             88 if self.registers && group == 0 => {
                 let origin = self.client as u32 % 3;
                 (REGISTER, Bytes::copy_from_slice(&origin.to_le_bytes()))
@@ -265,10 +268,10 @@ impl BankWorkload {
                 } else {
                     0
                 };
-                let place = chance.place(reserved.len());
+                let index = chance.place(reserved.len());
                 transfer = Transfer {
                     id: transfer.id,
-                    pending_id: U128::new(reserved.swap_remove(place)),
+                    pending_id: U128::new(reserved.swap_remove(index)),
                     amount: U128::new(whole),
                     flags: U16::new(way.0),
                     ..Transfer::default()
@@ -325,7 +328,7 @@ fn remember<T>(list: &mut Vec<T>, item: T, roll: u64) {
     if list.len() < REMEMBERED {
         list.push(item);
     } else {
-        let place = usize::try_from(roll % REMEMBERED as u64).expect("small");
-        list[place] = item;
+        let index = usize::try_from(roll % REMEMBERED as u64).expect("small");
+        list[index] = item;
     }
 }

@@ -117,12 +117,12 @@ impl Campaign {
     pub fn new(measured: Option<&Path>) -> Result<Self, AtlasError> {
         let worlds = ROWS.iter().map(|row| {
             let topology = atlas::topology(row.topology, measured, row.groups)?;
-            Ok(asked(row, topology))
+            Ok(options_of(row, topology))
         });
         let settled = worlds.collect::<Result<Vec<Asked>, AtlasError>>()?;
         let mut moving = settled.clone();
-        for asked in &mut moving {
-            asked.faults = Kind::ALL.to_vec();
+        for options in &mut moving {
+            options.faults = Kind::ALL.to_vec();
         }
         Ok(Self {
             settled,
@@ -138,8 +138,8 @@ impl Campaign {
     /// Uses this workload in all worlds except those of the production stack.
     #[must_use]
     pub fn doing(mut self, workload: Workload) -> Self {
-        for asked in self.settled.iter_mut().chain(&mut self.moving) {
-            asked.workload = workload;
+        for options in self.settled.iter_mut().chain(&mut self.moving) {
+            options.workload = workload;
         }
         self
     }
@@ -168,7 +168,7 @@ impl Campaign {
     }
 }
 
-fn asked(row: &Row, topology: Topology) -> Asked {
+fn options_of(row: &Row, topology: Topology) -> Asked {
     Asked {
         topology,
         faulty_ns: row.seconds * SECOND,

@@ -20,8 +20,8 @@ impl Chance {
     #[must_use]
     pub fn named(seed: u64, name: &str) -> Self {
         let name = u64::from(crc32fast::hash(name.as_bytes()));
-        let mut dice = Dice::new(seed ^ name << 32 ^ name);
-        Self(Dice::new(dice.roll()))
+        let mut random = Dice::new(seed ^ name << 32 ^ name);
+        Self(Dice::new(random.roll()))
     }
 
     /// Returns a random 64-bit number.

@@ -33,9 +33,9 @@ const MILLISECOND: u64 = 1_000_000;
 /// The timeout of one attempt.
 const ATTEMPT_NS: u64 = 1_200 * MILLISECOND;
 /// The timeout of a request, over all its attempts.
-const PATIENCE_NS: u64 = 15_000 * MILLISECOND;
+const TIMEOUT_NS: u64 = 15_000 * MILLISECOND;
 /// The timeout of a request to a remote region.
-const PATIENCE_ABROAD_NS: u64 = 3_000 * MILLISECOND;
+const REMOTE_TIMEOUT_NS: u64 = 3_000 * MILLISECOND;
 /// The number of attempts after which a write drops its durability option, because a required node
 /// may be permanently gone.
 const DEMANDING_ATTEMPTS: u64 = 3;
@@ -111,7 +111,7 @@ pub(crate) struct Wire {
 struct Current {
     request: Request,
     demand: Option<Demand>,
-    asked_at: u64,
+    started_at: u64,
     /// The ids of the first and the latest attempt.
     attempts: (u64, u64),
     /// The node of the present attempt.
@@ -253,14 +253,14 @@ impl Client {
 
     fn answered(&mut self, head: &ReplyHead, frame: &Frame, now: u64, history: &mut History) {
         let current = self.current.take().expect("somebody waits for this answer");
-        history.longest_ns = history.longest_ns.max(now - current.asked_at);
+        history.longest_ns = history.longest_ns.max(now - current.started_at);
         if let Some(node) = current.node {
             self.leaders.insert(current.request.scope, node);
         }
         let done = Done {
             request: current.request,
             client: self.setup.number,
-            asked_at: current.asked_at,
+            asked_at: current.started_at,
             answered_at: now,
             index: head.index,
             reply: bytes::Bytes::copy_from_slice(&frame.bulk),
@@ -306,11 +306,11 @@ impl Client {
             }
         }
         let current = self.current.as_ref().expect("it was there");
-        let patience = match cluster_id(current.request.scope.cluster) == self.setup.cluster_id {
-            true => PATIENCE_NS + 4 * self.setup.slack_ns,
-            false => PATIENCE_ABROAD_NS,
+        let timeout = match cluster_id(current.request.scope.cluster) == self.setup.cluster_id {
+            true => TIMEOUT_NS + 4 * self.setup.slack_ns,
+            false => REMOTE_TIMEOUT_NS,
         };
-        if !self.is_patient && now - current.asked_at > patience {
+        if !self.is_patient && now - current.started_at > timeout {
             self.give_up(now, history);
         }
     }
@@ -329,7 +329,7 @@ impl Client {
         let given_up = GivenUp {
             request: current.request,
             client: self.setup.number,
-            asked_at: current.asked_at,
+            asked_at: current.started_at,
             at: now,
         };
         if current.is_unclear {
@@ -363,7 +363,7 @@ impl Client {
         self.current = Some(Current {
             demand: self.demand(&request),
             request,
-            asked_at: now,
+            started_at: now,
             attempts: (next, next - 1),
             node: None,
             is_sent: false,
@@ -454,7 +454,7 @@ impl Client {
         }
         let times = 1 + u8::from(self.setup.stutters);
         for _ in 0..times {
-            let _ = wire.ask(self.setup.number, current, now);
+            let _ = wire.send_request(self.setup.number, current, now);
         }
         wire.write(&self.network);
         current.is_sent = true;
@@ -474,7 +474,7 @@ fn is_clear(status: Status) -> bool {
 }
 
 impl Wire {
-    fn ask(
+    fn send_request(
         &mut self,
         client: usize,
         current: &Current,

@@ -24,7 +24,7 @@ impl World {
     /// Issues a command of this kind to a random group of the node's cluster. Returns whether the
     /// leader accepted it.
     pub(crate) fn command(&mut self, kind: Kind, node: usize) -> bool {
-        let group = self.dice.below(self.nodes[node].groups);
+        let group = self.random.below(self.nodes[node].groups);
         let members = self.nodes[node].members.clone();
         let core = usize::from(placement::core_of(group, self.plan.cores));
         let leads = |world: &Self, member: usize| {
@@ -41,10 +41,10 @@ impl World {
         let Some((leader, membership)) = leader else {
             return false;
         };
-        let other = NodeId(1 + self.dice.below(members.len() as u64) as u32);
+        let other = NodeId(1 + self.random.below(members.len() as u64) as u32);
         let now = Time(self.nodes[leader].clock.local(self.now));
         let scope = Scope::new(self.nodes[node].cluster, group);
-        if let Some(is_ordered) = self.reorder(kind, scope) {
+        if let Some(is_ordered) = self.amend_target(kind, scope) {
             return is_ordered;
         }
         if membership.member(other).is_none() {
@@ -103,9 +103,9 @@ impl World {
     /// Returns random election and commit quorum sizes that intersect for these voters.
     pub(crate) fn quorum(&mut self, membership: &Membership) -> Option<Quorum> {
         let voters = membership.quorum().voters();
-        let election = voters / 2 + 1 + self.dice.place(voters - voters / 2);
+        let election = voters / 2 + 1 + self.random.place(voters - voters / 2);
         let commit = (voters + 1 - election.min(voters)).max(1);
-        let commit = commit + self.dice.place(voters + 1 - commit);
+        let commit = commit + self.random.place(voters + 1 - commit);
         Quorum::new(voters, election.min(voters), commit, voters).ok()
     }
 
@@ -119,13 +119,13 @@ impl World {
             .map(|member| member.node)
             .collect();
         let spare = (membership.members().len() - 1) / 2;
-        let promotes = !learners.is_empty() && self.dice.permille(600);
+        let promotes = !learners.is_empty() && self.random.permille(600);
         let changes = if promotes || learners.len() >= spare {
             learners.into_iter().map(Change::voter).collect()
         } else {
             vec![Change::learner(other)]
         };
-        let transition = self.dice.pick(&[
+        let transition = self.random.pick(&[
             Transition::Auto,
             Transition::JointImplicit,
             Transition::JointExplicit,

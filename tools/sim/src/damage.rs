@@ -28,9 +28,9 @@ pub(crate) type Disk = (BTreeMap<u32, Vec<u8>>, Vec<u8>, MemoryStore);
 
 /// A bit that was flipped while the node runs.
 #[derive(Clone)]
-pub(crate) struct Rotting {
+pub(crate) struct SilentCorruption {
     node: usize,
-    place: usize,
+    core: usize,
     slot: u32,
     byte: u64,
     /// The value of the byte after the flip. Any other value means that it was overwritten.
@@ -56,9 +56,9 @@ impl World {
         if !self.may_damage(node) {
             return false;
         }
-        let place = self.dice.place(self.nodes[node].disks.len());
-        let disk = self.nodes[node].disks[place].clone();
-        let mut settled = || (0..TRIES).find_map(|_| disk.settled_write(self.dice.roll()));
+        let core = self.random.place(self.nodes[node].disks.len());
+        let disk = self.nodes[node].disks[core].clone();
+        let mut settled = || (0..TRIES).find_map(|_| disk.settled_write(self.random.roll()));
         let Some((slot, offset, bytes)) = settled() else {
             return false;
         };
@@ -67,8 +67,8 @@ impl World {
         let range = at(offset)..at(offset + bytes);
         match kind {
             Kind::Corruption => {
-                let byte = offset + self.dice.below(bytes);
-                disk.flip(slot, byte, self.dice.below(8) as u8);
+                let byte = offset + self.random.below(bytes);
+                disk.flip(slot, byte, self.random.below(8) as u8);
             }
             Kind::Misdirected => {
                 let mut moved = Vec::new();
@@ -109,23 +109,23 @@ impl World {
         if !self.nodes[node].is_up() || !self.may_damage(node) {
             return false;
         }
-        let place = self.dice.place(self.nodes[node].disks.len());
-        let disk = self.nodes[node].disks[place].clone();
-        let found = (0..TRIES).find_map(|_| disk.settled_write(self.dice.roll()));
+        let core = self.random.place(self.nodes[node].disks.len());
+        let disk = self.nodes[node].disks[core].clone();
+        let found = (0..TRIES).find_map(|_| disk.settled_write(self.random.roll()));
         let Some((slot, offset, bytes)) = found else {
             return false;
         };
         // Most of a small block is zero padding, so a nonzero byte is chosen.
-        let mut byte = || offset + self.dice.below(bytes);
+        let mut byte = || offset + self.random.below(bytes);
         let says = |byte: &u64| byte_of(&disk, slot, *byte).is_some_and(|value| value > 0);
         let Some(byte) = (0..8 * TRIES).map(|_| byte()).find(says) else {
             return false;
         };
-        disk.flip(slot, byte, self.dice.below(8) as u8);
+        disk.flip(slot, byte, self.random.below(8) as u8);
         self.suspects.insert(node);
-        self.rotting.push(Rotting {
+        self.rotting.push(SilentCorruption {
             node,
-            place,
+            core,
             slot,
             byte,
             value: byte_of(&disk, slot, byte),
@@ -135,10 +135,10 @@ impl World {
     }
 
     /// Returns whether injected silent corruption is still on the node's disks.
-    fn is_rotting(&mut self, node: usize) -> bool {
+    fn has_silent_corruption(&mut self, node: usize) -> bool {
         let nodes = &self.nodes;
         self.rotting.retain(|one| {
-            let disk = &nodes[one.node].disks[one.place];
+            let disk = &nodes[one.node].disks[one.core];
             byte_of(disk, one.slot, one.byte) == one.value
         });
         self.rotting.iter().any(|one| one.node == node)
@@ -190,9 +190,9 @@ impl World {
         if !self.may_damage(node) {
             return false;
         }
-        let place = self.dice.place(self.nodes[node].disks.len());
-        let disk = self.nodes[node].disks[place].clone();
-        let back = self.dice.magnitude(1, 200);
+        let core = self.random.place(self.nodes[node].disks.len());
+        let disk = self.nodes[node].disks[core].clone();
+        let back = self.random.magnitude(1, 200);
         let Some((slot, offset)) = disk.written_before(back) else {
             return false;
         };
@@ -252,7 +252,7 @@ impl World {
 
     /// Returns whether only the node's watermarks record that it lost data. A power failure would
     /// delete that record too.
-    pub(crate) fn hangs_on_marks(&mut self, node: usize) -> bool {
+    pub(crate) fn depends_on_watermarks(&mut self, node: usize) -> bool {
         if self.remembering.contains(&node) && self.is_whole(node) {
             self.remembering.remove(&node);
         }
@@ -264,7 +264,7 @@ impl World {
     fn variant(&mut self, forms: usize) -> usize {
         match self.plan.seed {
             ..PARTIAL_LOSSES => 0,
-            _ => self.dice.place(forms),
+            _ => self.random.place(forms),
         }
     }
 
@@ -277,9 +277,9 @@ impl World {
         let machine = &mut self.nodes[node];
         machine.known_store.take_if(|_| form == 0);
         let disks = disks.into_iter().enumerate();
-        for (at, (slots, marks, files)) in disks.filter(|(at, _)| form == 0 || *at == core) {
+        for (at, (slots, watermarks, files)) in disks.filter(|(at, _)| form == 0 || *at == core) {
             if form < 2 {
-                machine.disks[at].exchange_all(slots, marks);
+                machine.disks[at].exchange_all(slots, watermarks);
             }
             machine.stores[at].exchange(&files);
         }
@@ -293,7 +293,7 @@ impl World {
             if !self.scarred.contains(&node)
                 && self.is_whole(node)
                 && !has_hole
-                && !self.is_rotting(node)
+                && !self.has_silent_corruption(node)
             {
                 self.suspects.remove(&node);
             }

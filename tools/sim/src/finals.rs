@@ -89,7 +89,7 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
         operation: applied.operation,
         payload: &applied.payload,
     };
-    let asker = Asker {
+    let requester = Asker {
         client: applied.client,
         number: 0,
     };
@@ -99,7 +99,7 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
     {
         kept.raise(applied.level);
     }
-    machine.apply(asker, command, reply);
+    machine.apply(requester, command, reply);
 }
 
 /// Checks that every answer equals what the replayed log gives at the answer's index.
@@ -149,9 +149,9 @@ fn answers(
                 });
             }
         } else {
-            let mut told = Vec::new();
-            machine.query(done.request.operation, &done.request.payload, &mut told);
-            if told != done.reply {
+            let mut expected = Vec::new();
+            machine.query(done.request.operation, &done.request.payload, &mut expected);
+            if expected != done.reply {
                 return Err(Broken::ReadWrong {
                     scope,
                     request,
@@ -166,8 +166,8 @@ fn answers(
 /// Checks that the log order of linearizable requests agrees with their real-time order at the
 /// clients.
 fn real_time(scope: Scope, done: &[&Done]) -> Result<(), Broken> {
-    let orders = |done: &&&Done| done.request.consistency == Consistency::Linearizable;
-    let mut begun: Vec<&Done> = done.iter().filter(orders).copied().collect();
+    let is_linearizable = |done: &&&Done| done.request.consistency == Consistency::Linearizable;
+    let mut begun: Vec<&Done> = done.iter().filter(is_linearizable).copied().collect();
     let mut ended = begun.clone();
     begun.sort_by_key(|done| done.asked_at);
     ended.sort_by_key(|done| done.answered_at);
@@ -247,21 +247,21 @@ pub fn books(scope: Scope, node: usize, ledger: &Ledger, history: &History) -> R
                 how,
             })
         };
-        let (Ok(asked), Ok(results)) = (
+        let (Ok(sent), Ok(results)) = (
             <[Transfer]>::ref_from_bytes(&done.request.payload),
             <[CreateResult]>::ref_from_bytes(&done.reply),
         ) else {
             return lost("the answer is no list of results");
         };
-        if asked.len() != results.len() {
+        if sent.len() != results.len() {
             return lost("the answer has another number of results");
         }
-        for (asked, result) in asked.iter().zip(results) {
-            if !seen.insert(asked.id.get()) {
+        for (sent, result) in sent.iter().zip(results) {
+            if !seen.insert(sent.id.get()) {
                 continue;
             }
             let mut found = Vec::new();
-            ledger.query(operation::LOOKUP_TRANSFERS, asked.id.as_bytes(), &mut found);
+            ledger.query(operation::LOOKUP_TRANSFERS, sent.id.as_bytes(), &mut found);
             let status = result.transfer_status();
             // When an existing linked chain is repeated, its other events fail with this status
             // although they exist.
@@ -278,13 +278,13 @@ pub fn books(scope: Scope, node: usize, ledger: &Ledger, history: &History) -> R
                 [] if !exists => {}
                 [row] if exists => {
                     // A post or void inherits the reservation's fields.
-                    let is_alike = asked.pending_id.get() != 0
-                        || row.user_data_64 == asked.user_data_64
-                            && row.amount == asked.amount
-                            && row.debit_account_id == asked.debit_account_id
-                            && row.credit_account_id == asked.credit_account_id;
+                    let is_alike = sent.pending_id.get() != 0
+                        || row.user_data_64 == sent.user_data_64
+                            && row.amount == sent.amount
+                            && row.debit_account_id == sent.debit_account_id
+                            && row.credit_account_id == sent.credit_account_id;
                     let is_same =
-                        is_alike && row.timestamp == result.timestamp && row.flags == asked.flags;
+                        is_alike && row.timestamp == result.timestamp && row.flags == sent.flags;
                     if !is_same {
                         return lost("a transfer stands in the books otherwise");
                     }

@@ -173,7 +173,7 @@ impl World {
 
     /// Returns what `quorate status` reports when it is given all nodes of a cluster.
     fn status(&self, cluster: usize) -> Cluster {
-        let ask = |node: &Node| {
+        let query = |node: &Node| {
             let clock = node.clock.at(self.now);
             let page = |core: &crate::node::Core| {
                 let json = core.shard.status_page(0, clock.now(), clock.wall());
@@ -182,7 +182,9 @@ impl World {
             let pages = answers(node, self.now).then(|| node.cores.iter().map(page).collect());
             (node.number.to_string(), pages.ok_or_else(Silence::default))
         };
-        cluster::judge(&Vec::from_iter(self.nodes_of(cluster).into_iter().map(ask)))
+        cluster::judge(&Vec::from_iter(
+            self.nodes_of(cluster).into_iter().map(query),
+        ))
     }
 
     /// Checks that no group exceeds the level with which it was founded, and that the state

@@ -127,7 +127,7 @@ impl World {
             return Ok(());
         }
         let (scopes, until) = (Vec::from_iter(self.scopes()), self.now + SETTLED_NS);
-        while let Err(broken) = scopes.iter().try_for_each(|it| self.judge_places(*it)) {
+        while let Err(broken) = scopes.iter().try_for_each(|it| self.judge_copies(*it)) {
             if self.now > until {
                 return Err(broken);
             }
@@ -146,7 +146,7 @@ impl World {
         Ok(())
     }
 
-    fn judge_places(&self, scope: Scope) -> Result<(), Broken> {
+    fn judge_copies(&self, scope: Scope) -> Result<(), Broken> {
         let (members, mut nodes) = (self.members_of(scope), self.nodes_of(scope.cluster));
         nodes.retain(|node| members.as_ref().is_none_or(|all| all.contains(&node.id)));
         let (mut copies, mut rows) = (BTreeMap::<u64, usize>::new(), 0);

@@ -15,9 +15,9 @@ const MILLISECOND: u64 = 1_000_000;
 impl World {
     /// Injects a fault of this kind at a random node. Returns false if nothing was injected.
     pub(crate) fn inject(&mut self, kind: Kind) -> bool {
-        let node = self.dice.place(self.nodes.len());
+        let node = self.random.place(self.nodes.len());
         let (least, most) = self.plan.swarm.lasts_ns;
-        let lasts = self.dice.between(least, most);
+        let lasts = self.random.between(least, most);
         self.trace.note(
             self.now,
             Who::Node(node),
@@ -33,7 +33,8 @@ impl World {
             }
             Kind::Pause => self.pause(node, lasts),
             Kind::SlowCore => {
-                self.nodes[node].slow_ns = self.dice.magnitude(MILLISECOND / 10, 20 * MILLISECOND);
+                self.nodes[node].slow_ns =
+                    self.random.magnitude(MILLISECOND / 10, 20 * MILLISECOND);
                 self.later(lasts, Undo::Hurry(node));
             }
             Kind::ClockStep => self.step_clock(node),
@@ -48,15 +49,15 @@ impl World {
             }
             Kind::Flap => {
                 let other = self.peer_of(node);
-                let times = self.dice.between(2, 9);
+                let times = self.random.between(2, 9);
                 self.later(1, Undo::Flap(node, other, times));
             }
             Kind::Clog | Kind::Swizzle | Kind::Narrow | Kind::HalfOpen => {
                 self.slow_links(kind, node, lasts);
             }
             Kind::Strobe => {
-                let by = i64::try_from(self.dice.magnitude(MILLISECOND, 1 << 42));
-                let times = 2 * self.dice.between(2, 40);
+                let by = i64::try_from(self.random.magnitude(MILLISECOND, 1 << 42));
+                let times = 2 * self.random.between(2, 40);
                 self.later(1, Undo::Strobe(node, by.expect("below 2^63"), times));
             }
             Kind::Freeze => {
@@ -109,14 +110,14 @@ impl World {
         let Some(object_store) = &self.nodes[node].object_store else {
             return false;
         };
-        object_store.strike(kind, self.dice.roll());
+        object_store.strike(kind, self.random.roll());
         self.later(lasts, Undo::Store(cluster, kind));
         true
     }
 
     fn step_clock(&mut self, node: usize) {
-        let by = i64::try_from(self.dice.magnitude(MILLISECOND, 1 << 42)).expect("below 2^63");
-        let by = if self.dice.permille(500) { by } else { -by };
+        let by = i64::try_from(self.random.magnitude(MILLISECOND, 1 << 42)).expect("below 2^63");
+        let by = if self.random.permille(500) { by } else { -by };
         let ahead = &mut self.nodes[node].clock.wall_ahead_ns;
         *ahead = ahead.saturating_add(by).clamp(-(1 << 50), 1 << 50);
         self.nodes[node].clock_wrong_at = self.nodes[node].clock_wrong_at.min(self.now);
@@ -126,12 +127,12 @@ impl World {
     /// at random for a while.
     fn disturb(&mut self, kind: Kind, node: usize, lasts: u64) {
         let other = self.peer_of(node);
-        if kind == Kind::Reset && self.dice.permille(500) {
+        if kind == Kind::Reset && self.random.permille(500) {
             self.network.tear(node, other);
             return;
         }
         let pairs = self.all_of(node);
-        let odds = self.dice.magnitude(20, 2_000);
+        let odds = self.random.magnitude(20, 2_000);
         self.change_links(&pairs, |link| match kind {
             Kind::Flip => link.flip_one_in = odds,
             _ => link.tear_one_in = odds,
@@ -143,11 +144,11 @@ impl World {
     }
 
     fn spoil(&mut self, kind: Kind, node: usize, lasts: u64) {
-        let place = self.dice.place(self.nodes[node].disks.len());
+        let core = self.random.place(self.nodes[node].disks.len());
         let (least, most) = self.plan.disk_ns;
-        let slow = self.dice.magnitude(most, 100 * MILLISECOND.max(most));
-        let after = self.dice.below(4);
-        let disk = &self.nodes[node].disks[place];
+        let slow = self.random.magnitude(most, 100 * MILLISECOND.max(most));
+        let after = self.random.below(4);
+        let disk = &self.nodes[node].disks[core];
         match kind {
             Kind::SlowDisk => {
                 disk.set_latency_ns(least, slow);
@@ -204,7 +205,7 @@ impl World {
                 let ahead = &mut self.nodes[node].clock.wall_ahead_ns;
                 *ahead = ahead.saturating_add(by).clamp(-(1 << 50), 1 << 50);
                 if left > 1 && !self.is_calm {
-                    let pause = self.dice.magnitude(MILLISECOND / 10, 100 * MILLISECOND);
+                    let pause = self.random.magnitude(MILLISECOND / 10, 100 * MILLISECOND);
                     self.later(pause, Undo::Strobe(node, -by, left - 1));
                 }
             }
@@ -302,7 +303,7 @@ impl World {
             return;
         }
         self.cut(&pairs);
-        let pause = self.dice.magnitude(MILLISECOND, 500 * MILLISECOND);
+        let pause = self.random.magnitude(MILLISECOND, 500 * MILLISECOND);
         self.later(pause, Undo::Flap(one, other, left - 1));
     }
 
@@ -334,7 +335,7 @@ impl World {
         if others.is_empty() {
             node
         } else {
-            self.dice.pick(&others)
+            self.random.pick(&others)
         }
     }
 
@@ -365,19 +366,20 @@ impl World {
                 let mut pairs: Vec<(Machine, Machine)> = Vec::new();
                 for other in self.peers_of(node) {
                     pairs.push((node, other));
-                    if self.dice.permille(500) {
+                    if self.random.permille(500) {
                         pairs.push((other, node));
                     }
                 }
                 pairs
             }
-            Kind::Isolate if self.dice.permille(500) => self.all_of(node),
+            Kind::Isolate if self.random.permille(500) => self.all_of(node),
             Kind::Isolate => both_ways(node, self.peers_of(node)),
             _ => {
                 let everybody: Vec<Machine> =
                     members.into_iter().chain(self.clients_of(node)).collect();
-                let (left, right): (Vec<Machine>, Vec<Machine>) =
-                    everybody.into_iter().partition(|_| self.dice.permille(500));
+                let (left, right): (Vec<Machine>, Vec<Machine>) = everybody
+                    .into_iter()
+                    .partition(|_| self.random.permille(500));
                 let across = |one| both_ways(one, right.iter().copied());
                 left.into_iter().flat_map(across).collect()
             }

@@ -25,7 +25,7 @@ use crate::objects::{self, Wish};
 use net::request::Consistency;
 
 /// A call or a return.
-struct Line {
+struct HistoryLine {
     time: u64,
     /// Returns precede calls at the same time: a client sends its next request after the answer.
     is_call: bool,
@@ -39,7 +39,7 @@ struct Line {
 /// Returns the history with one JSON document per line.
 #[must_use]
 pub fn lines(history: &History) -> String {
-    let mut all: Vec<Line> = Vec::new();
+    let mut all: Vec<HistoryLine> = Vec::new();
     // Local reads are left out, because they may be stale.
     let ordered = |done: &&Done| {
         done.request.consistency == Consistency::Linearizable && !done.request.is_repeat
@@ -86,7 +86,7 @@ fn is_refusal(request: &Request, reply: &[u8]) -> bool {
 }
 
 fn pair(
-    all: &mut Vec<Line>,
+    all: &mut Vec<HistoryLine>,
     request: &Request,
     client: usize,
     times: [u64; 2],
@@ -96,7 +96,7 @@ fn pair(
     let [called, returned] = times;
     for (time, kind, reply) in [(called, "invoke", None), (returned, kind, reply)] {
         let (f, key, value) = words(request, reply);
-        all.push(Line {
+        all.push(HistoryLine {
             time,
             is_call: kind == "invoke",
             client,

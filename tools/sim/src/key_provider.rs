@@ -17,14 +17,14 @@ use crate::chance::Chance;
 
 /// The simulated key provider. Each cluster that encrypts its objects has one, and it never fails.
 #[derive(Clone, Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct SimKeyProvider {
     seed: u64,
     keys: u64,
     /// True if the provider returns the same key every time. The exam plants this bug.
     repeats: bool,
 }
 
-impl Keeper {
+impl SimKeyProvider {
     /// Creates a provider whose keys are derived from the seed.
     pub(crate) const fn new(seed: u64, repeats: bool) -> Self {
         Self {
@@ -46,13 +46,13 @@ impl Keeper {
     /// Looks for two different objects that are encrypted with the same key, and returns the
     /// second.
     pub(crate) fn repeated<'a>(&self, objects: impl Iterator<Item = &'a Bytes>) -> Option<Segment> {
-        let mut keeper = self.clone();
+        let mut provider = self.clone();
         let mut seen: BTreeMap<[u8; 32], Segment> = BTreeMap::new();
         for object in objects {
             let Ok(head) = read_head(object) else {
                 continue;
             };
-            let Some(Ok(key)) = head.key.map(|wrapped| keeper.open(&wrapped)) else {
+            let Some(Ok(key)) = head.key.map(|wrapped| provider.open(&wrapped)) else {
                 continue;
             };
             // Storing the same file twice under one key is safe, because the ciphertext is
@@ -66,7 +66,7 @@ impl Keeper {
     }
 }
 
-impl KeyKeeper for Keeper {
+impl KeyKeeper for SimKeyProvider {
     fn generate(&mut self) -> Result<(DataKey, WrappedKey), KeyError> {
         if !self.repeats || self.keys == 0 {
             self.keys += 1;

@@ -42,11 +42,15 @@ pub(crate) fn open_transactions(ledger: &Ledger) -> Vec<OpenTransaction> {
 
 /// Returns the state of a transaction. An open intent has an outcome if its decision is deferred.
 pub(crate) fn state_of(ledger: &Ledger, number: u128) -> Answer {
-    let asked = Resolve {
+    let request = Resolve {
         number: number.into(),
         posts: TELL.into(),
         ..Resolve::default()
     };
-    let mut answers = read(ledger, operation::GET_TRANSACTION_STATES, asked.as_bytes());
+    let mut answers = read(
+        ledger,
+        operation::GET_TRANSACTION_STATES,
+        request.as_bytes(),
+    );
     answers.pop().expect("a ledger answers for every number")
 }

@@ -22,13 +22,13 @@ impl World {
                 self.network.half_open(node, other);
             }
             Kind::Narrow => {
-                let bytes = self.dice.magnitude(NARROW_BYTES, 64 * NARROW_BYTES);
+                let bytes = self.random.magnitude(NARROW_BYTES, 64 * NARROW_BYTES);
                 let pairs = self.all_of(node);
                 self.change_links(&pairs, |link| link.bytes_per_second = bytes);
                 self.later(lasts, Undo::Widen(pairs));
             }
             _ => {
-                let clog = self.dice.magnitude(MILLISECOND, 400 * MILLISECOND);
+                let clog = self.random.magnitude(MILLISECOND, 400 * MILLISECOND);
                 let pairs = self.all_of(node);
                 self.change_links(&pairs, |link| link.clog_ns = clog);
                 self.later(lasts, Undo::Unclog(pairs));
@@ -59,9 +59,9 @@ impl World {
     /// Slows a node's links down one after the other, and restores them in a different order.
     fn swizzle(&mut self, node: usize, lasts: u64) {
         for pair in self.all_of(node) {
-            let clog = self.dice.magnitude(MILLISECOND, 400 * MILLISECOND);
-            let begins = self.dice.below(lasts / 2 + 1);
-            let ends = lasts / 2 + 1 + self.dice.below(lasts / 2 + 1);
+            let clog = self.random.magnitude(MILLISECOND, 400 * MILLISECOND);
+            let begins = self.random.below(lasts / 2 + 1);
+            let ends = lasts / 2 + 1 + self.random.below(lasts / 2 + 1);
             self.later(begins, Undo::Clog(pair, clog));
             self.later(ends, Undo::Unclog(vec![pair]));
         }

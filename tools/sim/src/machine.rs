@@ -147,10 +147,10 @@ impl Machine {
     }
 
     /// Applies one entry.
-    pub fn apply(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+    pub fn apply(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         match self {
             Self::Ledger(ledger) => ledger.apply(command, reply),
-            Self::Held(held) => held.apply_for(asker, command, reply),
+            Self::Held(held) => held.apply_for(requester, command, reply),
             Self::Objects(objects) => objects.apply(command, reply),
         }
     }

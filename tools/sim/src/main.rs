@@ -48,26 +48,26 @@ struct Command {
 }
 
 impl Command {
-    fn planted_in_study(&self, asked: &Asked) -> Planted {
+    fn planted_in_study(&self, options: &Asked) -> Planted {
         #[cfg(feature = "mutants")]
         if self.without_adaptation {
             return sim::studies::without_adaptation();
         }
-        asked.planted
+        options.planted
     }
 }
 
 fn main() -> ExitCode {
     let given = Command::parse();
     let arguments = given.arguments.clone();
-    let asked = match asked(&arguments) {
-        Ok(asked) => asked,
+    let options = match run_options(&arguments) {
+        Ok(options) => options,
         Err(error) => return usage(&error),
     };
     if let Some(study) = given.study {
-        return study::run(study, &arguments, given.planted_in_study(&asked));
+        return study::run(study, &arguments, given.planted_in_study(&options));
     }
-    let command = replay::command(&asked, &arguments);
+    let command = replay::command(&options, &arguments);
     watch_panics(&command);
     if let Some(seeds_max) = arguments.exam {
         let only = arguments.only.as_deref().unwrap_or("");
@@ -77,17 +77,17 @@ fn main() -> ExitCode {
         Ok(campaign) => campaign,
         Err(error) => return usage(&full(&error)),
     };
-    let of_seed = |seed| campaign.as_ref().map_or(&asked, |all| all.of(seed));
+    let of_seed = |seed| campaign.as_ref().map_or(&options, |all| all.of(seed));
     if let Some(seed) = arguments.target {
-        let asked = of_seed(seed);
+        let options = of_seed(seed);
         // The shrunk run is not one of the campaign's worlds, so its replay command must name all
         // settings.
         let arguments = Arguments {
             campaign: false,
-            topology: asked.topology.name.clone(),
+            topology: options.topology.name.clone(),
             ..arguments.clone()
         };
-        return shrink(seed, asked, &arguments);
+        return shrink(seed, options, &arguments);
     }
     let seeds = match (&arguments.seeds, arguments.seed) {
         (Some(seeds), _) => seeds.clone(),
@@ -98,7 +98,7 @@ fn main() -> ExitCode {
     };
     let began = elapsed();
     let progress = progress(seeds.end - seeds.start);
-    let mut report = Report::new(command, &asked.faults);
+    let mut report = Report::new(command, &options.faults);
     let mut speeds = Vec::new();
     for seed in seeds {
         let (outcome, speed) = run_seed(seed, of_seed(seed), &mut report);
@@ -133,12 +133,12 @@ fn median_line(mut speeds: Vec<u64>) -> String {
 }
 
 /// Runs a seed. Returns its outcome and how many times faster than real time it ran.
-fn run_seed(seed: u64, asked: &Asked, report: &mut Report) -> (Outcome, u64) {
+fn run_seed(seed: u64, options: &Asked, report: &mut Report) -> (Outcome, u64) {
     let began = elapsed();
-    let mut outcome = run::run(seed, asked);
+    let mut outcome = run::run(seed, options);
     let speed = outcome.numbers.simulated_ns / (elapsed() - began).max(1);
     if outcome.broken.is_none() && seed.is_multiple_of(TWICE_ONE_IN) {
-        let again = run::run(seed, asked).numbers.trace_hash;
+        let again = run::run(seed, options).numbers.trace_hash;
         let first = outcome.numbers.trace_hash;
         if first == again {
             report.twice += 1;
@@ -160,8 +160,8 @@ fn keep_history(outcome: &Outcome, folder: Option<&Path>) -> Result<(), String> 
 }
 
 /// Shrinks a failing run and prints the result. A seed that does not fail is a usage error.
-fn shrink(seed: u64, asked: &Asked, arguments: &Arguments) -> ExitCode {
-    let Some(shrunk) = shrink::shrink(seed, asked) else {
+fn shrink(seed: u64, options: &Asked, arguments: &Arguments) -> ExitCode {
+    let Some(shrunk) = shrink::shrink(seed, options) else {
         return usage(&format!(
             "seed {seed} keeps all promises: nothing to shrink"
         ));
@@ -177,9 +177,9 @@ fn shrink(seed: u64, asked: &Asked, arguments: &Arguments) -> ExitCode {
         "shrunk in {} runs: faults {} to {left}, nodes {} to {}, time {} ms to {} ms\n",
         shrunk.runs,
         shrunk.faults_before,
-        asked.topology.nodes(),
+        options.topology.nodes(),
         shrunk.asked.topology.nodes(),
-        asked.faulty_ns / 1_000_000,
+        options.faulty_ns / 1_000_000,
         shrunk.asked.faulty_ns / 1_000_000,
     ));
     ExitCode::from(1)
@@ -195,19 +195,19 @@ fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
     for candidate in
         candidates.filter(|one| one.name.contains(only) || former(one.name).contains(only))
     {
-        let mark = exam::sit(candidate, seeds_max);
-        failed += u32::from(!mark.is_passed());
-        let verdict = mark.verdict.as_ref().map_or_else(
+        let result = exam::sit(candidate, seeds_max);
+        failed += u32::from(!result.is_passed());
+        let verdict = result.verdict.as_ref().map_or_else(
             || "nothing found".to_owned(),
             |(seed, broken)| format!("seed {seed}: {broken}"),
         );
-        let word = if mark.is_passed() { "ok" } else { "FAILED" };
+        let word = if result.is_passed() { "ok" } else { "FAILED" };
         if output == Output::Text {
-            let (name, seeds) = (mark.candidate.name, mark.seeds);
+            let (name, seeds) = (result.candidate.name, result.seeds);
             say(&format!("{word:<7}{name:<42}{seeds:>4} seeds  {verdict}\n"));
         }
         rows.push(serde_json::json!({
-            "name": mark.candidate.name, "passed": mark.is_passed(), "seeds": mark.seeds, "verdict": verdict,
+            "name": result.candidate.name, "passed": result.is_passed(), "seeds": result.seeds, "verdict": verdict,
         }));
     }
     if output == Output::Json {
@@ -231,7 +231,7 @@ fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
     })
 }
 
-fn asked(arguments: &Arguments) -> Result<Asked, String> {
+fn run_options(arguments: &Arguments) -> Result<Asked, String> {
     let is_map = !matches!(arguments.topology.as_str(), "three" | "five");
     let groups = arguments.groups.unwrap_or(if is_map { 1 } else { 4 });
     let topology = atlas::topology(&arguments.topology, arguments.rtt.as_deref(), groups)

@@ -22,7 +22,7 @@ pub enum Mood {
 impl World {
     /// Puts the clients of a node's cluster into another load phase for a while.
     pub(crate) fn stir(&mut self, kind: Kind, node: usize, lasts: u64) {
-        let group = self.dice.below(self.nodes[node].groups);
+        let group = self.random.below(self.nodes[node].groups);
         let mood = match kind {
             Kind::Rush => Mood::Rush,
             Kind::Lull => Mood::Idle,

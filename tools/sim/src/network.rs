@@ -111,7 +111,7 @@ struct Pipe {
 
 #[derive(Debug)]
 struct Wire {
-    places: [Place; 2],
+    endpoints: [Place; 2],
     machines: [Machine; 2],
     /// The bytes in flight towards each end.
     pipes: [Pipe; 2],
@@ -152,7 +152,7 @@ struct World {
 
 #[derive(Debug)]
 struct Listener {
-    place: Place,
+    endpoint: Place,
     machine: Machine,
     is_open: bool,
     waiting: VecDeque<(u64, usize)>,
@@ -257,8 +257,8 @@ impl Network {
             state.is_gone[side] = true;
             state.pipes[side] = Pipe::default();
             state.torn_at[side].get_or_insert(now);
-            let place = state.places[side];
-            world.wakes.push((now, place));
+            let endpoint = state.endpoints[side];
+            world.wakes.push((now, endpoint));
             world.look(wire, side);
             world.bury(wire);
         }
@@ -288,10 +288,10 @@ impl Network {
     // ---- Streams.
 
     /// Lets an endpoint listen at `address`.
-    pub fn listen(&self, address: SocketAddr, place: Place, machine: Machine) {
+    pub fn listen(&self, address: SocketAddr, endpoint: Place, machine: Machine) {
         let mut world = self.0.borrow_mut();
         let listener = world.listeners.entry(address).or_insert(Listener {
-            place,
+            endpoint,
             machine,
             is_open: false,
             waiting: VecDeque::new(),
@@ -316,8 +316,8 @@ impl Network {
 
     /// Opens a stream. If something listens at `address`, it can accept after the one-way delay.
     /// Otherwise the stream is reset, or stays silent if the machine is unreachable.
-    pub fn dial(&self, place: Place, machine: Machine, address: SocketAddr) -> Option<End> {
-        self.0.borrow_mut().dial(place, machine, address)
+    pub fn dial(&self, endpoint: Place, machine: Machine, address: SocketAddr) -> Option<End> {
+        self.0.borrow_mut().dial(endpoint, machine, address)
     }
 
     /// Returns the next stream that has arrived at `address`, and the machine that opened it.
@@ -409,10 +409,10 @@ impl World {
         link.delay_ns + link.clog_ns + self.chance.below(link.jitter_ns + 1)
     }
 
-    fn dial(&mut self, place: Place, machine: Machine, address: SocketAddr) -> Option<End> {
+    fn dial(&mut self, endpoint: Place, machine: Machine, address: SocketAddr) -> Option<End> {
         let (target, owner, is_open) = {
             let listener = self.listeners.get(&address)?;
-            (listener.machine, listener.place, listener.is_open)
+            (listener.machine, listener.endpoint, listener.is_open)
         };
         let there = self.link(machine, target);
         let back = self.link(target, machine);
@@ -426,7 +426,7 @@ impl World {
         };
         let one_way = made - arrives;
         self.wires.push(Wire {
-            places: [place, owner],
+            endpoints: [endpoint, owner],
             machines: [machine, target],
             pipes: [pipe(arrives + one_way), pipe(made + (arrives - self.now))],
             is_gone: [false; 2],
@@ -444,7 +444,7 @@ impl World {
             if self.has_power[target] && !there.is_cut && !back.is_cut {
                 self.wires[wire].torn_at[0] = Some(made);
                 self.look(wire, 0);
-                self.wakes.push((made, place));
+                self.wakes.push((made, endpoint));
             }
         }
         Some(End { wire, side: 0 })
@@ -465,10 +465,11 @@ impl World {
             // The kernel accepts the bytes; the other machine, if it answers, does not know the
             // stream.
             if self.has_power[receiver] && !link.is_cut && !back.is_cut {
-                let told = self.now + self.way(link) + self.way(back);
-                self.wires[end.wire].torn_at[from] = Some(told);
+                let noticed_at = self.now + self.way(link) + self.way(back);
+                self.wires[end.wire].torn_at[from] = Some(noticed_at);
                 self.look(end.wire, from);
-                self.wakes.push((told, self.wires[end.wire].places[from]));
+                self.wakes
+                    .push((noticed_at, self.wires[end.wire].endpoints[from]));
             }
             return bytes.len();
         }
@@ -515,7 +516,8 @@ impl World {
             self.look(wire, to);
         }
         let pipe = &self.wires[wire].pipes[to];
-        self.wakes.push((pipe.last_at, self.wires[wire].places[to]));
+        self.wakes
+            .push((pipe.last_at, self.wires[wire].endpoints[to]));
         if link.tear_one_in > 0 && self.chance.below(link.tear_one_in) == 0 {
             self.traffic.torn += 1;
             self.tear(wire, 0);
@@ -563,7 +565,7 @@ impl World {
         if std::mem::take(&mut pipe.is_awaited) {
             let [sender, receiver] = [wire.machines[1 - end.side], wire.machines[end.side]];
             let back = self.links[receiver * self.machines + sender].delay_ns;
-            self.wakes.push((now + back, wire.places[1 - end.side]));
+            self.wakes.push((now + back, wire.endpoints[1 - end.side]));
         }
         if piece.read == piece.bytes.len() {
             let piece = pipe.pieces.pop_front().expect("it was just read");
@@ -590,7 +592,7 @@ impl World {
         if pipe.shut_at.is_none() {
             let at = pipe.last_at.max(self.now + way);
             pipe.shut_at = Some(at);
-            self.wakes.push((at, wire.places[to]));
+            self.wakes.push((at, wire.endpoints[to]));
             self.look(end.wire, to);
         }
     }
@@ -620,7 +622,7 @@ impl World {
         let at = self.now + self.way(link);
         self.wires[wire].torn_at[side] = Some(at);
         self.look(wire, side);
-        self.wakes.push((at, self.wires[wire].places[side]));
+        self.wakes.push((at, self.wires[wire].endpoints[side]));
     }
 
     fn bury(&mut self, wire: usize) {
@@ -646,7 +648,7 @@ impl World {
             pipe.free_at = pipe.free_at.min(self.now);
             pipe.last_at = pipe.last_at.min(soon);
             pipe.shut_at = pipe.shut_at.map(|at| at.min(soon));
-            self.wakes.push((soon, state.places[to_side]));
+            self.wakes.push((soon, state.endpoints[to_side]));
             self.look(wire, to_side);
         }
     }
@@ -663,7 +665,7 @@ impl World {
                 // Bytes sent meanwhile reach a machine that does not know the stream.
                 if self.has_power[to] {
                     state.torn_at[1 - to_side].get_or_insert(again);
-                    self.wakes.push((again, state.places[1 - to_side]));
+                    self.wakes.push((again, state.endpoints[1 - to_side]));
                     self.look(wire, 1 - to_side);
                 }
                 continue;
@@ -680,16 +682,16 @@ impl World {
             }
             pipe.last_at = pipe.last_at.max(again);
             pipe.shut_at = pipe.shut_at.map(|at| at.max(again));
-            self.wakes.push((again, state.places[to_side]));
+            self.wakes.push((again, state.endpoints[to_side]));
             self.look(wire, to_side);
         }
         let listeners: Vec<Place> = self
             .listeners
             .values()
             .filter(|listener| listener.machine == to)
-            .map(|listener| listener.place)
+            .map(|listener| listener.endpoint)
             .collect();
         self.wakes
-            .extend(listeners.into_iter().map(|place| (self.now, place)));
+            .extend(listeners.into_iter().map(|endpoint| (self.now, endpoint)));
     }
 }

@@ -182,9 +182,12 @@ impl Node {
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
         let has_backup = self.object_store.is_some() && plan.has_backup();
         let cluster = u128::from(self.cluster_number);
-        let history = plan.history.map(|history| History { cluster, ..history });
-        self.uploader = history.filter(|_| has_backup).map(|history| {
-            NodeUploader::new(self, history, plan.cores, plan.seed ^ incarnation << 8)
+        let archived_log = plan.history.map(|archived_log| History {
+            cluster,
+            ..archived_log
+        });
+        self.uploader = archived_log.filter(|_| has_backup).map(|archived_log| {
+            NodeUploader::new(self, archived_log, plan.cores, plan.seed ^ incarnation << 8)
         });
         for core in 0..plan.cores {
             let (mut shard, opening) =
@@ -197,8 +200,8 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
-            if let Some(history) = history {
-                let opened = shard.open_history(history);
+            if let Some(archived_log) = archived_log {
+                let opened = shard.open_history(archived_log);
                 opened.map_err(|error| Broken::CannotOpen {
                     node: self.number,
                     core,
@@ -232,9 +235,9 @@ impl Node {
         now: u64,
     ) -> Result<(WorldShard, Opening), OpenError> {
         let local = self.clock.local(now);
-        let place = place_of(self.number, core, plan.cores);
+        let endpoint = place_of(self.number, core, plan.cores);
         let config = self.config(core, plan.cores, incarnation);
-        let tcp = SimTransport::open(network, place, self.number, config, local)
+        let tcp = SimTransport::open(network, endpoint, self.number, config, local)
             .expect("the configuration is sound");
         let options = self.log_options(core, plan);
         let setup = Setup {

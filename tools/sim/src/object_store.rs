@@ -41,7 +41,7 @@ pub(crate) use self::reader::Reader;
 pub(crate) use self::uploader::NodeUploader;
 use crate::chance::Chance;
 use crate::faults::Kind;
-use crate::key_provider::Keeper;
+use crate::key_provider::SimKeyProvider;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
@@ -60,7 +60,7 @@ const EVERY: u64 = 2;
 /// The sizes of a manifest's pages, which are small enough to make a tree within a run.
 const PAGE_SIZES: PageSizes = PageSizes::new(2, 2);
 /// The interval at which the client polls while operations wait for a retry, as in production.
-const PATIENCE_NS: u64 = 50 * MILLISECOND;
+const RETRY_POLL_NS: u64 = 50 * MILLISECOND;
 
 /// A group's manifest, and every file that it names.
 pub type ReadBack = (Manifest, Vec<(Segment, Vec<u8>)>);
@@ -75,11 +75,11 @@ struct Inner {
     /// The operations of dead processes, each with the time at which it reaches the store.
     late: Vec<(u64, Task)>,
     /// Entries reported to cores as stored, by group.
-    told: BTreeMap<u64, IndexRanges>,
+    reported: BTreeMap<u64, IndexRanges>,
     /// The last entry of each group that was stored before the backup began.
     before_backup: BTreeMap<u64, u64>,
     /// The provider of the keys for stored objects.
-    keeper: Option<Keeper>,
+    key_provider: Option<SimKeyProvider>,
     /// The number of segments that were merged.
     joined: u64,
     /// The reading of the store's clock at the start of the run, in nanoseconds.
@@ -104,8 +104,8 @@ impl SimObjectStore {
             return crate::stack::stores::first_store(plan);
         }
         let (seed, repeats) = (plan.seed ^ number << 40, plan.asked.planted.keys_repeat);
-        let keeper = plan.is_secret.then(|| Keeper::new(seed, repeats));
-        let store = Self::new(seed, (MILLISECOND, 60 * MILLISECOND), keeper);
+        let key_provider = plan.is_secret.then(|| SimKeyProvider::new(seed, repeats));
+        let store = Self::new(seed, (MILLISECOND, 60 * MILLISECOND), key_provider);
         // The kept periods are short enough for objects to expire within a run.
         let policies = [
             Policy::Keep,
@@ -120,18 +120,18 @@ impl SimObjectStore {
     }
 
     /// Creates an empty store whose latency lies within `latency_ns`.
-    fn new(seed: u64, latency_ns: (u64, u64), keeper: Option<Keeper>) -> Self {
-        let mut dice = Chance::named(seed, "object store");
-        let dice = Box::new(move || dice.roll());
-        let mut store = Memory::with_faults(Faults::default(), dice);
-        if let Some(keeper) = keeper.clone() {
-            store = store.with_keeper(Box::new(keeper));
+    fn new(seed: u64, latency_ns: (u64, u64), key_provider: Option<SimKeyProvider>) -> Self {
+        let mut random = Chance::named(seed, "object store");
+        let random = Box::new(move || random.roll());
+        let mut store = Memory::with_faults(Faults::default(), random);
+        if let Some(key_provider) = key_provider.clone() {
+            store = store.with_keeper(Box::new(key_provider));
         }
         Self(Rc::new(RefCell::new(Inner {
             store,
-            is_encrypted: keeper.is_some(),
+            is_encrypted: key_provider.is_some(),
             losses: None,
-            keeper,
+            key_provider,
             joined: 0,
             faults: Faults::default(),
             slow_ns: 0,
@@ -139,7 +139,7 @@ impl SimObjectStore {
             chance: Chance::named(seed, "way to the object store"),
             now: 0,
             late: Vec::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             before_backup: BTreeMap::new(),
             epoch: 0,
             policy: Policy::Keep,
@@ -166,8 +166,8 @@ impl SimObjectStore {
     /// Records that a core is notified that the store has a group's entries in this range.
     fn confirm(&self, group: u64, since: u64, last: u64) {
         self.note_if_before_backup(group, last);
-        let told = &mut self.0.borrow_mut().told;
-        told.entry(group).or_default().insert(since, last);
+        let reported = &mut self.0.borrow_mut().reported;
+        reported.entry(group).or_default().insert(since, last);
     }
 
     /// Returns the last index of the contiguous range of stored entries that contains `index`, as
@@ -175,7 +175,7 @@ impl SimObjectStore {
     #[must_use]
     pub fn reach(&self, group: u64, index: u64) -> Option<u64> {
         let inner = self.0.borrow();
-        let (_, end) = inner.told.get(&group)?.holding(index)?;
+        let (_, end) = inner.reported.get(&group)?.holding(index)?;
         Some(end)
     }
 
@@ -190,7 +190,7 @@ impl SimObjectStore {
     pub(crate) fn repeats_a_nonce(&self) -> Option<String> {
         let inner = self.0.borrow();
         let objects = inner.store.objects().map(|(_, bytes)| bytes);
-        let segment = inner.keeper.as_ref()?.repeated(objects)?;
+        let segment = inner.key_provider.as_ref()?.repeated(objects)?;
         let (group, first, last) = (segment.group, segment.first, segment.last);
         Some(format!(
             "the key of {first}..={last} of group {group} serves another object too"
@@ -267,7 +267,7 @@ impl SimObjectStore {
                 self.set_now(begun);
                 return result.map_err(|error| error.to_string());
             }
-            now += PATIENCE_NS;
+            now += RETRY_POLL_NS;
             self.set_now(now);
         }
     }
@@ -288,14 +288,14 @@ impl Inner {
         for task in late {
             // The process that sent the operation is dead, so its result is dropped.
             self.note(None, &task);
-            let _ = self.ask(task);
+            let _ = self.perform_directly(task);
         }
         self.note(node, &task);
-        self.ask(task)
+        self.perform_directly(task)
     }
 
-    fn ask(&mut self, task: Task) -> Result<Outcome, StoreError> {
-        if let Some(result) = self.ask_key_ring(&task) {
+    fn perform_directly(&mut self, task: Task) -> Result<Outcome, StoreError> {
+        if let Some(result) = self.perform_on_key_ring(&task) {
             return result;
         }
         let mut ended = Vec::new();
@@ -378,14 +378,14 @@ impl Drop for Way {
     }
 }
 
-/// Returns the settings of store maintenance. `history` gives the size and compression of merged
+/// Returns the settings of store maintenance. `archived_log` gives the size and compression of merged
 /// files.
-fn chores(history: History) -> Plan {
+fn maintenance_plan(archived_log: History) -> Plan {
     Plan {
         grace: GRACE,
         every: EVERY,
-        merge_bytes: history.file_bytes,
-        merge: Box::new(move |files| merge_segments(files, &history)),
+        merge_bytes: archived_log.file_bytes,
+        merge: Box::new(move |files| merge_segments(files, &archived_log)),
     }
 }
 
@@ -408,11 +408,11 @@ struct OffloadWorker {
 pub struct SimStoreClient(Rc<RefCell<OffloadWorker>>);
 
 impl SimStoreClient {
-    /// Creates the client of a core that has just started. `history` gives the size and compression
+    /// Creates the client of a core that has just started. `archived_log` gives the size and compression
     /// of merged files.
     #[must_use]
-    pub fn new(object_store: &SimObjectStore, history: History, seed: u64) -> Self {
-        let (is_secret, plan) = (object_store.is_encrypted(), chores(history));
+    pub fn new(object_store: &SimObjectStore, archived_log: History, seed: u64) -> Self {
+        let (is_secret, plan) = (object_store.is_encrypted(), maintenance_plan(archived_log));
         let tier = Tier::new(Way::new(object_store), is_secret, BYTES_MAX);
         Self(Rc::new(RefCell::new(OffloadWorker {
             object_store: object_store.clone(),
@@ -449,7 +449,7 @@ impl SimStoreClient {
         }
         let now = worker.object_store.0.borrow().now;
         let next = worker.scheduler.offloads().tier().store().next_at();
-        Some(next.unwrap_or(u64::MAX).min(now + PATIENCE_NS))
+        Some(next.unwrap_or(u64::MAX).min(now + RETRY_POLL_NS))
     }
 }
 
@@ -505,12 +505,12 @@ impl StoreClient for SimStoreClient {
         let mut worker = self.0.borrow_mut();
         worker.next_token += 1;
         let own = worker.next_token;
-        let question = Question {
+        let request = Question {
             token: own,
             group,
             index,
         };
-        let is_taken = worker.scheduler.ask(question).is_ok();
+        let is_taken = worker.scheduler.ask(request).is_ok();
         if is_taken {
             worker.finding.insert(own, token);
         }

@@ -83,8 +83,8 @@ impl ObjectWorkload {
     fn key(&mut self) -> u64 {
         let shift = self.requests / VALUES_PER_KEY;
         // More than half of the requests go to one hot key.
-        let place = self.chance.below(2 * KEYS).saturating_sub(KEYS);
-        shift * KEYS + place
+        let index = self.chance.below(2 * KEYS).saturating_sub(KEYS);
+        shift * KEYS + index
     }
 
     fn read(&mut self, group: u64) -> Request {
@@ -115,8 +115,8 @@ impl ObjectWorkload {
 
     /// Returns an earlier write with its original id, to test idempotency.
     fn again(&mut self) -> Request {
-        let place = self.chance.place(self.written.len());
-        let (group, operation, payload) = self.written[place].clone();
+        let index = self.chance.place(self.written.len());
+        let (group, operation, payload) = self.written[index].clone();
         let mut request = self.request(group, operation, 0, 0, 0, Consistency::Linearizable);
         request.payload = payload;
         request.is_repeat = true;
@@ -163,8 +163,8 @@ impl ObjectWorkload {
             if self.written.len() < REMEMBERED {
                 self.written.push(written);
             } else {
-                let place = self.chance.place(REMEMBERED);
-                self.written[place] = written;
+                let index = self.chance.place(REMEMBERED);
+                self.written[index] = written;
             }
             return;
         }

@@ -141,8 +141,8 @@ impl Objects {
             CAS if object.as_slice() == [wish.from] => *object = vec![wish.value],
             APPEND => object.push(wish.value),
             ADD => {
-                if let Err(place) = object.binary_search(&wish.value) {
-                    object.insert(place, wish.value);
+                if let Err(index) = object.binary_search(&wish.value) {
+                    object.insert(index, wish.value);
                 }
             }
             _ => return 0,

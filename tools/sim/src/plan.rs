@@ -224,52 +224,53 @@ impl Plan {
         }
     }
 
-    /// Chooses from the seed every parameter that `asked` leaves open.
+    /// Chooses from the seed every parameter that `options` leaves open.
     #[must_use]
-    pub fn draw(seed: u64, mut asked: Asked) -> Self {
+    pub fn draw(seed: u64, mut options: Asked) -> Self {
         let mut chance = Chance::named(seed, "plan");
-        let mut swarm = Swarm::draw(&asked.faults, seed);
-        if asked.all_on {
-            swarm.kinds.clone_from(&asked.faults);
+        let mut swarm = Swarm::draw(&options.faults, seed);
+        if options.all_on {
+            swarm.kinds.clone_from(&options.faults);
         }
         if swarm.kinds.iter().any(|kind| kind.is_of_nodes()) {
-            asked.topology = asked.topology.with_spares();
+            options.topology = options.topology.with_spares();
         }
-        let clusters = asked.topology.clusters.len() as u64;
+        let clusters = options.topology.clusters.len() as u64;
         swarm.gap_ns = (swarm.gap_ns / clusters.max(1)).max(1);
         // On a map the jitter is at most half a percent, so that delays match the map.
         let jitter_permille = chance.pick(&[5, 20, 200]);
-        let jitter_permille = if asked.topology.sites.len() > 1 {
+        let jitter_permille = if options.topology.sites.len() > 1 {
             5
         } else {
             jitter_permille
         };
         let cores = chance.pick(&[1, 1, 2]);
         let rate = chance.pick(&[20, 50, 100]);
-        let rate = asked.rate.unwrap_or(rate).max(1);
+        let rate = options.rate.unwrap_or(rate).max(1);
         // Each client sends about 12 requests per second, which leaves it time to wait for the
         // answers.
         let clients = usize::try_from(rate / 12).expect("small").clamp(3, 64);
-        let clients = match has_store_losses(seed, &asked) {
+        let clients = match has_store_losses(seed, &options) {
             true => stores::CLIENTS,
-            false => asked.clients.unwrap_or(clients).max(1),
+            false => options.clients.unwrap_or(clients).max(1),
         };
         let turn_ns = chance.magnitude(1_000, 100_000);
         let mut disk_ns = chance.magnitude(10_000, 2_000_000);
         let segment_mib = chance.pick(&[1, 1, 4]);
         let (mut disk_least, mut roaming_permille) = (disk_ns / 4, 50);
-        if asked.is_storm {
+        if options.is_storm {
             (swarm.gap_ns, swarm.lasts_ns) = (150_000_000, (1_000_000, 600_000_000));
             (disk_least, disk_ns) = (100_000, 30_000_000);
         }
-        if asked.is_storm || asked.is_restless {
+        if options.is_storm || options.is_restless {
             roaming_permille = 400;
         }
-        let needs_store = asked.faults.iter().any(|kind| kind.is_of_store())
-            && (asked.all_on || asked.faults.iter().all(|kind| kind.is_of_store()));
-        let (history, has_store) = history(seed, needs_store || has_backup(seed, &asked));
+        let needs_store = options.faults.iter().any(|kind| kind.is_of_store())
+            && (options.all_on || options.faults.iter().all(|kind| kind.is_of_store()));
+        let (archived_log, has_store) =
+            archived_log(seed, needs_store || has_backup(seed, &options));
         let (snapshot_bytes, segment_bytes) =
-            sizes(seed, &asked, history.is_some(), segment_mib << 20);
+            sizes(seed, &options, archived_log.is_some(), segment_mib << 20);
         Self {
             seed,
             retention: RetentionOptions {
@@ -278,12 +279,12 @@ impl Plan {
                 fetch_bytes_per_second: 4 << 20,
                 serve_bytes_per_second: 4 << 20,
             },
-            history,
+            history: archived_log,
             has_store,
             is_secret: Chance::named(seed, "secrets").permille(500),
             roaming_permille,
             swarm,
-            cores: asked.cores.unwrap_or(cores),
+            cores: options.cores.unwrap_or(cores),
             clients,
             think_ns: clients as u64 * SECOND / rate,
             turn_ns: (turn_ns / 2, turn_ns),
@@ -292,24 +293,24 @@ impl Plan {
             window_bytes: usize::try_from(chance.magnitude(1 << 10, 1 << 20)).expect("small"),
             election_ns: chance.pick(&[300_000_000, 500_000_000, SECOND]),
             segment_bytes,
-            asked,
+            asked: options,
         }
     }
 }
 
-fn has_backup(seed: u64, asked: &Asked) -> bool {
-    asked.workload == Workload::Chains && seed >= crate::stack::FIRST_BACKUP_SEED
+fn has_backup(seed: u64, options: &Asked) -> bool {
+    options.workload == Workload::Chains && seed >= crate::stack::FIRST_BACKUP_SEED
 }
 
-fn has_store_losses(seed: u64, asked: &Asked) -> bool {
-    seed >= crate::stack::FIRST_STORE_SEED && asked.topology.name == stores::TOPOLOGY
+fn has_store_losses(seed: u64, options: &Asked) -> bool {
+    seed >= crate::stack::FIRST_STORE_SEED && options.topology.name == stores::TOPOLOGY
 }
 
 /// Chooses the bytes of log between two snapshots, and the size of a log segment. Both are small if
 /// the log is archived, so that the log is truncated within seconds.
-fn sizes(seed: u64, asked: &Asked, keeps: bool, segment_bytes: u64) -> (u64, u64) {
+fn sizes(seed: u64, options: &Asked, keeps: bool, segment_bytes: u64) -> (u64, u64) {
     let mut knobs = Chance::named(seed, "knobs");
-    if has_store_losses(seed, asked) {
+    if has_store_losses(seed, options) {
         return (knobs.pick(&[4 << 10, 8 << 10]), 96 << 10);
     }
     if keeps {
@@ -324,11 +325,11 @@ fn sizes(seed: u64, asked: &Asked, keeps: bool, segment_bytes: u64) -> (u64, u64
 }
 
 /// Chooses whether and how the log is archived, and whether it goes to an object store.
-fn history(seed: u64, needs_store: bool) -> (Option<History>, bool) {
+fn archived_log(seed: u64, needs_store: bool) -> (Option<History>, bool) {
     let mut chance = Chance::named(seed, "history");
     let has_store = chance.permille(350) || needs_store;
     let keeps = chance.permille(250) || has_store;
-    let history = History {
+    let archived_log = History {
         // Each node fills in the id of its own cluster.
         cluster: 0,
         codec: chance.pick(&[Codec::Plain, Codec::Lz4, Codec::Zstd(1)]),
@@ -340,7 +341,7 @@ fn history(seed: u64, needs_store: bool) -> (Option<History>, bool) {
             u64::MAX
         },
     };
-    (keeps.then_some(history), has_store)
+    (keeps.then_some(archived_log), has_store)
 }
 
 /// Returns the keys with which a process encrypts its logs, if the run uses encryption.

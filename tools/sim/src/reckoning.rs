@@ -219,11 +219,11 @@ impl Reckoning {
                 }
                 results.push(CreateResult::new(at, status.number()));
             }
-            let Some((place, id, status)) = culprit else {
+            let Some((index, id, status)) = culprit else {
                 continue;
             };
             self.take_back();
-            for result in &mut results[first..place] {
+            for result in &mut results[first..index] {
                 let at = result.timestamp.get();
                 *result = CreateResult::new(at, S::LinkedEventFailed.number());
             }

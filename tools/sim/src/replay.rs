@@ -9,7 +9,7 @@ use crate::plan::Asked;
 
 /// Returns the command line for this configuration, without the seed.
 #[must_use]
-pub fn command(asked: &Asked, arguments: &Arguments) -> String {
+pub fn command(options: &Asked, arguments: &Arguments) -> String {
     if arguments.campaign {
         let moving = if arguments.moving { " --moving" } else { "" };
         let mut words = format!("cargo run --release -p sim -- --campaign{moving}");
@@ -31,19 +31,19 @@ pub fn command(asked: &Asked, arguments: &Arguments) -> String {
         "--release"
     };
     let mut words = format!("cargo run {build} -p sim --");
-    world(&mut words, asked, arguments);
+    world(&mut words, options, arguments);
     let numbers = [
-        ("cores", asked.cores.map(u64::from)),
-        ("rate", asked.rate),
-        ("clients", asked.clients.map(|clients| clients as u64)),
-        ("requests", asked.requests_max),
+        ("cores", options.cores.map(u64::from)),
+        ("rate", options.rate),
+        ("clients", options.clients.map(|clients| clients as u64)),
+        ("requests", options.requests_max),
     ];
     for (flag, number) in numbers {
         if let Some(number) = number {
             word(&mut words, flag, &number);
         }
     }
-    if let Some(only) = &asked.only_faults {
+    if let Some(only) = &options.only_faults {
         let numbers = only.iter().map(u64::to_string).collect();
         word(&mut words, "only-faults", &list(numbers));
     }
@@ -51,9 +51,9 @@ pub fn command(asked: &Asked, arguments: &Arguments) -> String {
         word(&mut words, "plant", name);
     }
     let switches = [
-        ("all-on", asked.all_on),
-        ("storm", asked.is_storm),
-        ("restless", asked.is_restless),
+        ("all-on", options.all_on),
+        ("storm", options.is_storm),
+        ("restless", options.is_restless),
     ];
     for (flag, _) in switches.iter().filter(|(_, is_on)| *is_on) {
         let _ = write!(words, " --{flag}");
@@ -62,24 +62,24 @@ pub fn command(asked: &Asked, arguments: &Arguments) -> String {
 }
 
 /// Appends the flags for the topology, duration, workload and faults.
-fn world(words: &mut String, asked: &Asked, arguments: &Arguments) {
-    let is_three = asked.topology.sites.len() == 1 && asked.topology.nodes() == 3;
+fn world(words: &mut String, options: &Asked, arguments: &Arguments) {
+    let is_three = options.topology.sites.len() == 1 && options.topology.nodes() == 3;
     let name = if is_three {
         "three"
     } else {
         &arguments.topology
     };
     word(words, "topology", &name);
-    word(words, "minutes", &(asked.faulty_ns as f64 / 60e9));
-    word(words, "groups", &asked.topology.clusters[0].groups);
-    if asked.workload != Workload::Bank {
-        let name = format!("{:?}", asked.workload).to_lowercase();
+    word(words, "minutes", &(options.faulty_ns as f64 / 60e9));
+    word(words, "groups", &options.topology.clusters[0].groups);
+    if options.workload != Workload::Bank {
+        let name = format!("{:?}", options.workload).to_lowercase();
         word(words, "workload", &name);
     }
-    if asked.faults == Kind::of_settled_clusters() {
+    if options.faults == Kind::of_settled_clusters() {
         word(words, "faults", &"settled");
-    } else if asked.faults != Kind::ALL {
-        let names = asked.faults.iter().map(|kind| kind.name().to_owned());
+    } else if options.faults != Kind::ALL {
+        let names = options.faults.iter().map(|kind| kind.name().to_owned());
         word(words, "faults", &list(names.collect()));
     }
     if let Some(folder) = &arguments.rtt {

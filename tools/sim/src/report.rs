@@ -241,11 +241,12 @@ fn count_list(counts: &BTreeMap<&str, u64>) -> String {
 /// Returns the commit of the checkout, or "unknown".
 #[must_use]
 pub fn commit() -> String {
-    let said = std::process::Command::new("git")
+    let output = std::process::Command::new("git")
         .args(["rev-parse", "--short=12", "HEAD"])
         .output();
-    let said = said.ok().filter(|said| said.status.success());
-    said.and_then(|said| String::from_utf8(said.stdout).ok())
+    let output = output.ok().filter(|output| output.status.success());
+    output
+        .and_then(|output| String::from_utf8(output.stdout).ok())
         .map_or_else(|| "unknown".to_owned(), |text| text.trim().to_owned())
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Rosters {
     named: BTreeSet<usize>,
     /// The nodes that are shut down as soon as they have left all groups.
     leaving: BTreeSet<usize>,
-    orders: u64,
+    changes_requested: u64,
     /// The number of completed membership changes.
     done: u64,
     /// The time at which the last membership change completed.
@@ -68,7 +68,7 @@ impl World {
             .map(|group| Scope { cluster, group })
             .collect();
         if kind == Kind::MoveGroup {
-            let scope = self.dice.pick(&scopes);
+            let scope = self.random.pick(&scopes);
             return self.move_group(scope);
         }
         let newcomer = self.newcomer(cluster);
@@ -124,7 +124,7 @@ impl World {
         if roster.len() < VOTERS_MIN {
             return false;
         }
-        self.order_voters(scope, roster, leaves.into_iter().collect())
+        self.request_voters(scope, roster, leaves.into_iter().collect())
     }
 
     /// Replaces as many of a group's voters as possible by nodes that have never left the group.
@@ -149,7 +149,7 @@ impl World {
         let is_without_store = self.plan.has_store
             && scope.group != 0
             && next.is_disjoint(&self.roster(Scope { group: 0, ..scope }));
-        if is_without_store || !self.order_voters(scope, next, leave) {
+        if is_without_store || !self.request_voters(scope, next, leave) {
             return false;
         }
         self.rosters
@@ -206,16 +206,16 @@ impl World {
         }
         let now = Time(node.clock.local(self.now));
         let core = usize::from(placement::core_of(scope.group, self.plan.cores));
-        let ordered = node.cores[core]
+        let submitted = node.cores[core]
             .shard
             .order(GroupId(scope.group), target, now);
-        ordered.expect("the only operator orders what can be reached");
+        submitted.expect("the only operator orders what can be reached");
         self.nudge(leader);
     }
 
     /// Makes `target` the group's target, unless damaged replicas would leave it without a quorum.
     /// Returns whether it did.
-    fn order(&mut self, scope: Scope, mut target: Target) -> bool {
+    fn request_change(&mut self, scope: Scope, mut target: Target) -> bool {
         let damaged = self.damaged_of(scope.cluster);
         let Some(goal) = goal(&target).filter(|goal| survives(goal, &damaged)) else {
             return false;
@@ -227,8 +227,8 @@ impl World {
         target.addresses = newcomers
             .map(|node| (node.id, transport::address(node.number, 0).to_string()))
             .collect();
-        self.rosters.orders += 1;
-        (target.number, target.level) = (self.rosters.orders, self.founding_level());
+        self.rosters.changes_requested += 1;
+        (target.number, target.level) = (self.rosters.changes_requested, self.founding_level());
         let present = self.leader_of(scope).map(|(_, membership)| membership);
         self.rosters
             .open
@@ -240,24 +240,29 @@ impl World {
     }
 
     /// Requests these voters for a group. The nodes in `leave` never return to it.
-    fn order_voters(&mut self, scope: Scope, voters: BTreeSet<NodeId>, leave: Vec<NodeId>) -> bool {
-        let is_ordered = self.order(
+    fn request_voters(
+        &mut self,
+        scope: Scope,
+        voters: BTreeSet<NodeId>,
+        leave: Vec<NodeId>,
+    ) -> bool {
+        let is_requested = self.request_change(
             scope,
             Target {
                 voters: voters.into_iter().collect(),
                 ..Target::default()
             },
         );
-        if is_ordered {
+        if is_requested {
             self.rosters.left.entry(scope).or_default().extend(leave);
         }
-        is_ordered
+        is_requested
     }
 
     /// Changes the quorum sizes of a group that has a target, or drains leadership from some of its
     /// nodes, by submitting a new target. Returns `None` for groups without a target and for other
     /// kinds of command.
-    pub(crate) fn reorder(&mut self, kind: Kind, scope: Scope) -> Option<bool> {
+    pub(crate) fn amend_target(&mut self, kind: Kind, scope: Scope) -> Option<bool> {
         let mut target = self.rosters.targets.get(&scope)?.clone();
         match kind {
             Kind::Quorums => {
@@ -268,17 +273,17 @@ impl World {
                 };
             }
             Kind::Members => {
-                let leads = self.dice.pick(&target.voters);
+                let leads = self.random.pick(&target.voters);
                 target.resting = target
                     .voters
                     .iter()
                     .copied()
-                    .filter(|node| *node != leads && self.dice.permille(500))
+                    .filter(|node| *node != leads && self.random.permille(500))
                     .collect();
             }
             _ => return None,
         }
-        Some(self.order(scope, target))
+        Some(self.request_change(scope, target))
     }
 
     /// Returns whether the node has left all groups according to their leaders, and no membership

@@ -111,12 +111,12 @@ pub struct Numbers {
 /// Runs a seed. If panics unwind, a failed assertion in the production code is also reported as a
 /// violation.
 #[must_use]
-pub fn run(seed: u64, asked: &Asked) -> Outcome {
-    planted::plant(&asked.planted);
+pub fn run(seed: u64, options: &Asked) -> Outcome {
+    planted::plant(&options.planted);
     // The world is kept outside the closure, so that it can be inspected after a failure or a panic.
     let (mut world, mut recovered_ns) = (None::<World>, 0);
     let ended = catch_unwind(AssertUnwindSafe(|| {
-        let world = world.insert(World::new(Plan::draw(seed, asked.clone()))?);
+        let world = world.insert(World::new(Plan::draw(seed, options.clone()))?);
         survey::survey(world)?;
         live(world, &mut recovered_ns)
     }));
@@ -140,7 +140,7 @@ pub fn run(seed: u64, asked: &Asked) -> Outcome {
         broken,
         coverage: world.map_or_else(Coverage::default, |world| world.coverage.clone()),
         history: world
-            .filter(|_| asked.keeps_history)
+            .filter(|_| options.keeps_history)
             .map(|world| jsonl::lines(&world.history)),
         numbers: Numbers {
             recovered_ns,

@@ -28,11 +28,11 @@ impl World {
         {
             return false;
         }
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for group in 0..self.nodes[node].groups {
-            places.extend(self.scattered(group, &members));
+            locations.extend(self.scattered(group, &members));
         }
-        if places.is_empty() {
+        if locations.is_empty() {
             return false;
         }
         // From here on, any good copy may be the last one, so the cluster is exempt from further
@@ -44,8 +44,8 @@ impl World {
             let last = self.nodes[*member].disks[*core].written_before(3);
             last.is_some_and(|(newest, from)| *slot == newest && *offset >= from)
         };
-        let is_ambiguous = places.iter().any(is_last);
-        let ending = match self.dice.below(2) {
+        let is_ambiguous = locations.iter().any(is_last);
+        let ending = match self.random.below(2) {
             0 => Ending::Killed,
             _ if is_ambiguous => Ending::Killed,
             _ => Ending::PowerLoss,
@@ -56,9 +56,9 @@ impl World {
                 self.remembering.insert(member);
             }
         }
-        for (member, core, (slot, offset, bytes)) in places {
-            let byte = offset + self.dice.below(bytes);
-            let bit = self.dice.below(8) as u8;
+        for (member, core, (slot, offset, bytes)) in locations {
+            let byte = offset + self.random.below(bytes);
+            let bit = self.random.below(8) as u8;
             self.nodes[member].disks[core].flip(slot, byte, bit);
         }
         true
@@ -92,16 +92,16 @@ impl World {
         if ranges.len() < members.len() || last < first + 2 * count {
             return Vec::new();
         }
-        let from = first + self.dice.below(last - first - count);
-        let turn = self.dice.place(members.len());
+        let from = first + self.random.below(last - first - count);
+        let turn = self.random.place(members.len());
         let core = usize::from(placement::core_of(group, self.plan.cores));
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for (nth, member) in members.iter().enumerate() {
             let index = from + ((nth + turn) % members.len()) as u64;
             let shard = self.nodes[*member].shard_of(group);
-            let place = shard.and_then(|shard| shard.place_of(GroupId(group), Index(index)));
-            places.extend(place.map(|place| (*member, core, place)));
+            let location = shard.and_then(|shard| shard.place_of(GroupId(group), Index(index)));
+            locations.extend(location.map(|location| (*member, core, location)));
         }
-        places
+        locations
     }
 }

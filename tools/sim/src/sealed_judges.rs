@@ -169,12 +169,12 @@ impl SealedJudges {
                     continue;
                 };
                 let applied = node.replica(scope).map_or(0, |replica| replica.applied.0);
-                let is_told = |index: &u64| {
+                let is_reported = |index: &u64| {
                     sealed.stored().holding(*index).is_some()
                         || object_store.reach(group, *index).is_some()
                 };
                 let missing = (object_store.expired_upto(group) + 1..=applied)
-                    .filter(is_told)
+                    .filter(is_reported)
                     .find(|index| manifest.holding(*index).is_none());
                 if let Some(index) = missing {
                     return Err(Broken::NotStored {

@@ -37,14 +37,14 @@ struct Shrinker {
 
 /// Shrinks the run of a seed. Returns `None` if the run does not fail.
 #[must_use]
-pub fn shrink(seed: u64, asked: &Asked) -> Option<Shrunk> {
-    let outcome = run::run(seed, asked);
+pub fn shrink(seed: u64, options: &Asked) -> Option<Shrunk> {
+    let outcome = run::run(seed, options);
     outcome.broken.as_ref()?;
     let struck = outcome.numbers.drawn;
     let mut shrinker = Shrinker {
         seed,
         runs: 1,
-        best: asked.clone(),
+        best: options.clone(),
         outcome,
     };
     shrinker.less_time();
@@ -115,7 +115,7 @@ impl Shrinker {
     }
 
     fn fewer_of_everything(&mut self) {
-        let is_one_site = |asked: &Asked| asked.topology.sites.len() == 1;
+        let is_one_site = |options: &Asked| options.topology.sites.len() == 1;
         let clusters = self.best.topology.clusters.clone();
         if is_one_site(&self.best) && clusters[0].sites.len() > 3 {
             let topology = Topology::one_site("three", 3, clusters[0].groups);

@@ -95,7 +95,7 @@ fn in_quiet_world<T>(
     rate: u64,
     study: impl FnOnce(&mut World) -> Result<T, Broken>,
 ) -> Result<T, Broken> {
-    let asked = Asked {
+    let options = Asked {
         topology,
         faulty_ns: 0,
         faults: Vec::new(),
@@ -111,7 +111,7 @@ fn in_quiet_world<T>(
         requests_max: None,
         planted,
     };
-    let mut plan = Plan::draw(seed, asked);
+    let mut plan = Plan::draw(seed, options);
     (plan.election_ns, plan.roaming_permille) = (SECOND, 0);
     (plan.history, plan.has_store) = (None, false);
     // A node that a study stops is back after this time.

@@ -14,7 +14,7 @@ const KEPT: usize = 8_192;
 /// separately.
 const KEPT_TURNS: usize = 4_096;
 /// The number of events that are printed from each of the two lists.
-const TOLD: usize = 60;
+const PRINTED: usize = 60;
 
 /// The subject of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,8 +144,8 @@ impl Trace {
             return Vec::new();
         };
         let newest = |kept: &VecDeque<(u64, Event)>| {
-            let told = kept.iter().rev().filter(|(_, event)| concerns(event));
-            told.take(TOLD).copied().collect::<Vec<_>>()
+            let matching = kept.iter().rev().filter(|(_, event)| concerns(event));
+            matching.take(PRINTED).copied().collect::<Vec<_>>()
         };
         let mut story = newest(&inner.last);
         story.extend(newest(&inner.turns));

@@ -24,7 +24,7 @@ pub struct SimTransport {
     network: Network,
     endpoint: Endpoint,
     address: SocketAddr,
-    place: Place,
+    network_endpoint: Place,
     machine: Machine,
     /// The stream of each connection, sorted by connection id.
     ends: Vec<(ConnectionId, End)>,
@@ -57,19 +57,19 @@ impl SimTransport {
     /// Fails if the configuration is invalid.
     pub fn open(
         network: &Network,
-        place: Place,
+        network_endpoint: Place,
         machine: Machine,
         config: TransportConfig,
         now: u64,
     ) -> Result<Self, ConfigError> {
         let address = config.listen;
         let endpoint = Endpoint::new(config, now)?;
-        network.listen(address, place, machine);
+        network.listen(address, network_endpoint, machine);
         Ok(Self {
             network: network.clone(),
             endpoint,
             address,
-            place,
+            network_endpoint,
             machine,
             ends: Vec::new(),
             dirty: Vec::new(),
@@ -163,10 +163,13 @@ impl SimTransport {
     }
 
     fn write_all(&mut self) {
-        while let Some(order) = self.endpoint.next_order() {
-            match order {
+        while let Some(command) = self.endpoint.next_order() {
+            match command {
                 Order::Dial(id, address) => {
-                    match self.network.dial(self.place, self.machine, address) {
+                    match self
+                        .network
+                        .dial(self.network_endpoint, self.machine, address)
+                    {
                         Some(end) => {
                             self.keep(id, end);
                             self.dirty.push(id);

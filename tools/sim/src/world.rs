@@ -22,7 +22,7 @@ use crate::client::{Client, ClientSetup};
 use crate::clock::NodeClock;
 use crate::counted::Counted;
 use crate::coverage::{Coverage, sometimes};
-use crate::damage::{Disk, Rotting};
+use crate::damage::{Disk, SilentCorruption};
 use crate::faults::{Kind, Undo};
 use crate::history::History;
 use crate::horizon_judge::disk_limit;
@@ -99,7 +99,7 @@ pub struct World {
     pub coverage: Coverage,
     pub(crate) chance: Chance,
     /// The random stream of the fault that is being injected.
-    pub(crate) dice: Chance,
+    pub(crate) random: Chance,
     /// The number of faults that were drawn, whether or not they were injected.
     pub struck: u64,
     clients_counted: [u64; 3],
@@ -122,9 +122,9 @@ pub struct World {
     /// Nodes whose knowledge of their losses may be only in their watermarks.
     pub(crate) remembering: BTreeSet<usize>,
     /// The bits that were flipped on the disks of running nodes.
-    pub(crate) rotting: Vec<Rotting>,
+    pub(crate) rotting: Vec<SilentCorruption>,
     /// The copies of disks that wait for a rollback, by the number of the fault.
-    pub(crate) aside: BTreeMap<u64, (Vec<Disk>, Vec<Rotting>)>,
+    pub(crate) aside: BTreeMap<u64, (Vec<Disk>, Vec<SilentCorruption>)>,
     /// Recently requested configurations.
     pub(crate) granted: BTreeMap<Scope, VecDeque<Membership>>,
     /// The intended members of groups whose members change.
@@ -135,7 +135,7 @@ pub struct World {
     undone: u32,
     /// The pending events, ordered by time, then by a random tie-breaker, then by insertion.
     queue: BinaryHeap<Reverse<(u64, u64, Due)>>,
-    order: Chance,
+    tie_breaker: Chance,
     sequence: u32,
     incarnation: u64,
     wakes: Vec<(u64, usize)>,
@@ -167,7 +167,7 @@ impl World {
             memory_max: (0, 0, 0),
             coverage: Coverage::default(),
             chance: Chance::named(plan.seed, "world"),
-            dice: Chance::named(plan.seed, "faults"),
+            random: Chance::named(plan.seed, "faults"),
             struck: 0,
             clients_counted: [0; 3],
             joined: 0,
@@ -188,7 +188,7 @@ impl World {
             actions: Actions::default(),
             undone: 0,
             queue: BinaryHeap::new(),
-            order: Chance::named(plan.seed, "order"),
+            tie_breaker: Chance::named(plan.seed, "order"),
             sequence: 0,
             incarnation: 0,
             wakes: Vec::new(),
@@ -367,7 +367,7 @@ impl World {
             .sequence
             .checked_add(1)
             .expect("a run has fewer events");
-        let lot = self.order.roll() << 32 | u64::from(self.sequence);
+        let lot = self.tie_breaker.roll() << 32 | u64::from(self.sequence);
         self.queue.push(Reverse((at, lot, due)));
     }
 
@@ -429,7 +429,7 @@ impl World {
 
     /// Returns the network endpoint of a node's gateway and services. These endpoints follow those
     /// of the clients.
-    pub(crate) fn services_place(&self, node: usize) -> usize {
+    pub(crate) fn services_endpoint(&self, node: usize) -> usize {
         self.nodes.len() * usize::from(self.plan.cores) + self.clients.len() + node
     }
 
@@ -438,14 +438,14 @@ impl World {
         let mut wakes = std::mem::take(&mut self.wakes);
         self.network.take_wakes(&mut wakes);
         let cores = usize::from(self.plan.cores);
-        for (at, place) in wakes.drain(..) {
-            let node = place / cores;
+        for (at, endpoint) in wakes.drain(..) {
+            let node = endpoint / cores;
             if node < self.nodes.len() {
-                self.due(at, Due::Turn(node as u32, (place % cores) as u16));
-            } else if let Some(node) = place.checked_sub(self.services_place(0)) {
+                self.due(at, Due::Turn(node as u32, (endpoint % cores) as u16));
+            } else if let Some(node) = endpoint.checked_sub(self.services_endpoint(0)) {
                 self.wake_services(node, at);
             } else {
-                let client = place - self.nodes.len() * cores;
+                let client = endpoint - self.nodes.len() * cores;
                 self.due(at, Due::Client(client as u32));
             }
         }
@@ -584,7 +584,7 @@ impl World {
             return;
         }
         let ending = match ending {
-            Ending::PowerLoss if self.hangs_on_marks(number) => Ending::Killed,
+            Ending::PowerLoss if self.depends_on_watermarks(number) => Ending::Killed,
             ending => ending,
         };
         self.nodes[number].end(ending, &self.network, &mut self.chance);
@@ -616,10 +616,10 @@ impl World {
         // Each fault has its own random stream, so that leaving one out changes no other.
         let number = self.struck;
         self.struck += 1;
-        self.dice = Chance::named(self.plan.seed.wrapping_add(number << 32), "faults");
+        self.random = Chance::named(self.plan.seed.wrapping_add(number << 32), "faults");
         let kinds: &[Kind] = &self.plan.swarm.kinds;
-        let kind = self.dice.pick(kinds);
-        let gap = self.dice.around(self.plan.swarm.gap_ns);
+        let kind = self.random.pick(kinds);
+        let gap = self.random.around(self.plan.swarm.gap_ns);
         self.due(self.now + gap.max(MILLISECOND), Due::Fault);
         let only = self.plan.asked.only_faults.as_ref();
         if only.is_none_or(|only| only.contains(&number)) && !self.begin_action() {

@@ -23,14 +23,14 @@ fn every_action_happens_and_breaks_no_promise() {
 
 #[test]
 fn lower_seeds_have_no_actions() {
-    let asked = Asked {
+    let options = Asked {
         faults: Action::ALL.iter().map(|one| one.comes_with()).collect(),
         is_storm: true,
         faulty_ns: 5_000_000_000,
         ..question(FIRST_SEED, Planted::default())
     };
     let has_actions = |seed| {
-        let faults = run(seed, &asked).numbers.faults;
+        let faults = run(seed, &options).numbers.faults;
         Action::ALL
             .iter()
             .any(|one| faults.contains_key(one.name()))

@@ -25,23 +25,26 @@ fn everything_bad_that_is_planted_is_caught() {
     // A planted bug may be caught by a failed assertion, so panics are expected and not printed.
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
-    let (open, marks) = (Mutex::new(candidates.into_iter()), Mutex::new(Vec::new()));
+    let (open, results) = (Mutex::new(candidates.into_iter()), Mutex::new(Vec::new()));
     let next = || open.lock().expect("no thread panics with it").next();
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                for mark in std::iter::from_fn(next).map(|candidate| sit(candidate, OTHERS)) {
-                    marks.lock().expect("no thread panics with it").push(mark);
+                for result in std::iter::from_fn(next).map(|candidate| sit(candidate, OTHERS)) {
+                    results
+                        .lock()
+                        .expect("no thread panics with it")
+                        .push(result);
                 }
             });
         }
     });
-    let marks = marks.into_inner().expect("no thread panics with it");
+    let results = results.into_inner().expect("no thread panics with it");
     std::panic::set_hook(usual);
-    let failed: Vec<_> = marks
+    let failed: Vec<_> = results
         .iter()
-        .filter(|mark| !mark.is_passed())
-        .map(|mark| (mark.candidate.name, mark.seeds, &mark.verdict))
+        .filter(|result| !result.is_passed())
+        .map(|result| (result.candidate.name, result.seeds, &result.verdict))
         .collect();
     assert!(failed.is_empty(), "{failed:#?}");
 }
@@ -50,7 +53,7 @@ fn everything_bad_that_is_planted_is_caught() {
 /// of its reuse are both in flight. That needs stalled disks, which the exam's worlds seldom have.
 #[test]
 fn a_file_of_the_log_that_is_used_again_too_early_is_a_false_alarm() {
-    let asked = storm();
+    let options = storm();
     let mut planted = storm();
     planted.planted.mutant = Some(Mutant::Log(wal::mutants::Mutant::RetiredTooEarly));
     let alarms = |seed: &u64| {
@@ -61,5 +64,5 @@ fn a_file_of_the_log_that_is_used_again_too_early_is_a_false_alarm() {
         .clone()
         .find(alarms)
         .expect("some seed shows it");
-    assert_eq!(run::run(caught, &asked).broken, None, "seed {caught}");
+    assert_eq!(run::run(caught, &options).broken, None, "seed {caught}");
 }

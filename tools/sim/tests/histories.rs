@@ -7,7 +7,7 @@ use serde_json::Value;
 use sim::linear::{Interval, Model, are_linearizable};
 use sim::machine::Workload;
 
-use crate::seeds::{asked, check};
+use crate::seeds::{check, options};
 
 /// A register, or a list that only grows.
 pub(crate) struct Object;
@@ -106,7 +106,7 @@ fn act(line: &Value, kind: &str) -> Option<(u64, Act)> {
             Some((number(key), act))
         }
         "txn" => {
-            let [f, key, value] = [0, 1, 2].map(|place| &value[0][place]);
+            let [f, key, value] = [0, 1, 2].map(|index| &value[0][index]);
             match f.as_str() {
                 Some("append") if kind != "fail" => Some((number(key), Act::Append(number(value)))),
                 Some("r") if kind == "ok" => Some((number(key), Act::Read(list(value)))),
@@ -118,9 +118,9 @@ fn act(line: &Value, kind: &str) -> Option<(u64, Act)> {
 }
 
 fn histories(workload: Workload, seed: u64) -> Histories {
-    let mut asked = asked(3, 8);
-    (asked.workload, asked.keeps_history) = (workload, true);
-    parse(&check(seed, &asked).history.expect("it was asked for"))
+    let mut options = options(3, 8);
+    (options.workload, options.keeps_history) = (workload, true);
+    parse(&check(seed, &options).history.expect("it was asked for"))
 }
 
 #[test]
@@ -156,9 +156,9 @@ fn a_read_that_went_back_is_seen() {
 fn all_workloads_keep_all_promises() {
     for workload in [Workload::Register, Workload::Append, Workload::Set] {
         for seed in 10..16 {
-            let mut asked = asked(5, 8);
-            asked.workload = workload;
-            assert!(check(seed, &asked).numbers.answered > 20, "{workload:?}");
+            let mut options = options(5, 8);
+            options.workload = workload;
+            assert!(check(seed, &options).numbers.answered > 20, "{workload:?}");
         }
     }
 }

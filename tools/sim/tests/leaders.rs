@@ -8,7 +8,7 @@ use sim::plan::Plan;
 use sim::verdict::Scope;
 use sim::world::World;
 
-use crate::seeds::asked;
+use crate::seeds::options;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -38,11 +38,11 @@ fn commit_times(world: &World) -> Vec<(u64, u64)> {
 /// folder `QUORATE_RTT` if it is set, and otherwise from the model.
 fn check(clusters: usize) {
     let folder = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
-    let mut asked = asked(5, 0);
-    asked.topology = topology("bank20x5", folder.as_deref(), 1).expect("a good map");
-    asked.topology.clusters.truncate(clusters);
-    (asked.faults, asked.rate, asked.cores) = (Vec::new(), Some(1), Some(1));
-    let mut world = World::new(Plan::draw(1, asked)).expect("it starts");
+    let mut options = options(5, 0);
+    options.topology = topology("bank20x5", folder.as_deref(), 1).expect("a good map");
+    options.topology.clusters.truncate(clusters);
+    (options.faults, options.rate, options.cores) = (Vec::new(), Some(1), Some(1));
+    let mut world = World::new(Plan::draw(1, options)).expect("it starts");
     let is_near = |(time, best): &(u64, u64)| *time <= best + best / 10;
     world.run_until(290 * SECOND).expect("no promise is broken");
     assert!(

@@ -8,16 +8,16 @@ use sim::atlas::{AtlasError, topology};
 use sim::run;
 use sim::verdict::Broken;
 
-use crate::seeds::{asked, check};
+use crate::seeds::{check, options};
 
 #[test]
 fn the_built_in_maps_carry_a_run() {
     for name in ["bank20x5", "bank100"] {
         let map = topology(name, None, 1).expect("the model needs no files");
         assert_eq!((map.sites.len(), map.clusters.len()), (100, 23));
-        let mut asked = asked(5, 2);
-        (asked.topology, asked.rate) = (map, Some(5));
-        check(1, &asked);
+        let mut options = options(5, 2);
+        (options.topology, options.rate) = (map, Some(5));
+        check(1, &options);
     }
 }
 
@@ -30,21 +30,21 @@ fn measured_maps_carry_a_run() {
         return;
     }
     for name in ["bank20x5", "bank100"] {
-        let mut asked = asked(5, 2);
-        asked.topology = topology(name, Some(&folder), 1).expect("the files are as documented");
-        asked.rate = Some(5);
-        check(2, &asked);
+        let mut options = options(5, 2);
+        options.topology = topology(name, Some(&folder), 1).expect("the files are as documented");
+        options.rate = Some(5);
+        check(2, &options);
     }
 }
 
 #[test]
 fn a_network_that_is_off_its_map_fails_the_run() {
-    let mut asked = asked(5, 1);
-    asked.topology = topology("bank20x5", None, 1).expect("the model needs no files");
-    (asked.rate, asked.faults) = (Some(5), Vec::new());
+    let mut options = options(5, 1);
+    options.topology = topology("bank20x5", None, 1).expect("the model needs no files");
+    (options.rate, options.faults) = (Some(5), Vec::new());
     let mut broken = |permille| {
-        asked.planted.longer_ways_permille = permille;
-        run::run(3, &asked).broken
+        options.planted.longer_ways_permille = permille;
+        run::run(3, &options).broken
     };
     // Jitter adds a quarter of a percent to the mean. A total deviation above one percent fails the
     // run.

@@ -77,20 +77,21 @@ fn register(text: &str) -> Vec<Interval<Act>> {
             open.insert(process, (at, words[2..].to_vec()));
             continue;
         }
-        let Some((called, asked)) = open.remove(process) else {
+        let Some((called, invoked)) = open.remove(process) else {
             continue;
         };
         let (act, returned) = match kind {
-            ":ok" => (access(&asked, &words[2..], Some(true)), Some(at)),
-            ":fail" if asked[0] == ":cas" => (access(&asked, &asked, Some(false)), Some(at)),
+            ":ok" => (access(&invoked, &words[2..], Some(true)), Some(at)),
+            ":fail" if invoked[0] == ":cas" => (access(&invoked, &invoked, Some(false)), Some(at)),
             // A failed read has no result.
             ":fail" => continue,
-            _ => (access(&asked, &asked, None), None),
+            _ => (access(&invoked, &invoked, None), None),
         };
         history.extend(act.map(|act| interval(called, returned, act)));
     }
-    for (called, asked) in open.into_values() {
-        history.extend(access(&asked, &asked, None).map(|access| interval(called, None, access)));
+    for (called, invoked) in open.into_values() {
+        history
+            .extend(access(&invoked, &invoked, None).map(|access| interval(called, None, access)));
     }
     history
 }
@@ -103,14 +104,14 @@ fn interval<O>(called: usize, returned: Option<usize>, operation: O) -> Interval
     }
 }
 
-fn access(asked: &[&str], answered: &[&str], known: Option<bool>) -> Option<Act> {
+fn access(invoked: &[&str], answered: &[&str], known: Option<bool>) -> Option<Act> {
     let number = |word: &str| word.trim_matches(['[', ']']).parse::<u64>().ok();
-    match asked[0] {
+    match invoked[0] {
         ":read" => known.map(|_| Act::Read(Vec::from_iter(number(answered[1])))),
-        ":write" => Some(Act::Write(number(asked[1]).expect("a number"))),
+        ":write" => Some(Act::Write(number(invoked[1]).expect("a number"))),
         _ => Some(Act::Cas(
-            number(asked[1]).expect("from"),
-            number(asked[2]).expect("to"),
+            number(invoked[1]).expect("from"),
+            number(invoked[2]).expect("to"),
             known,
         )),
     }
@@ -144,11 +145,11 @@ fn texts(text: &str) -> BTreeMap<String, Vec<Interval<Edit>>> {
             open.insert(process, (at, value));
             continue;
         }
-        let (called, asked) = open.remove(&process).expect("a return has its call");
+        let (called, invoked) = open.remove(&process).expect("a return has its call");
         let edit = match field(":f").as_str() {
             ":get" => Edit::Get(value),
-            ":put" => Edit::Put(asked),
-            _ => Edit::Append(asked),
+            ":put" => Edit::Put(invoked),
+            _ => Edit::Append(invoked),
         };
         histories
             .entry(field(":key"))

@@ -14,7 +14,7 @@ use sim::world::World;
 use transaction::mutants::Mutant as Fault;
 use zerocopy::FromBytes;
 
-use crate::seeds::{asked, assert_unbroken};
+use crate::seeds::{assert_unbroken, options};
 
 fn bank(seconds: u64) -> Asked {
     Asked {
@@ -22,16 +22,16 @@ fn bank(seconds: u64) -> Asked {
         workload: Workload::Chains,
         cores: Some(1),
         faults: Kind::ALL.to_vec(),
-        ..asked(5, seconds)
+        ..options(5, seconds)
     }
 }
 
 /// Returns a bank of three regions and the decision clusters.
 fn small_bank(seconds: u64) -> Asked {
-    let mut asked = bank(seconds);
-    asked.topology.clusters.drain(3..20);
-    asked.faults = vec![Kind::Partition];
-    asked
+    let mut options = bank(seconds);
+    options.topology.clusters.drain(3..20);
+    options.faults = vec![Kind::Partition];
+    options
 }
 
 #[test]
@@ -43,9 +43,9 @@ fn twenty_regions_keep_their_payments_whole_while_some_are_lost() {
 
 #[test]
 fn every_region_and_a_decider_post_payments() {
-    let mut asked = small_bank(5);
-    asked.faults.clear();
-    let mut world = World::new(Plan::draw(1, asked)).expect("it starts");
+    let mut options = small_bank(5);
+    options.faults.clear();
+    let mut world = World::new(Plan::draw(1, options)).expect("it starts");
     world
         .run_until(world.plan.asked.faulty_ns)
         .expect("no promise is broken");
@@ -67,11 +67,11 @@ fn planted_faults_halve_payments_between_regions() {
         Fault::VoidsAlone,
         Fault::PostsOnOneYes,
     ] {
-        let mut asked = small_bank(20);
-        asked.planted.mutant = Some(Mutant::Chains(fault));
+        let mut options = small_bank(20);
+        options.planted.mutant = Some(Mutant::Chains(fault));
         let halves = |seed| {
             matches!(
-                run::run(seed, &asked).broken,
+                run::run(seed, &options).broken,
                 Some(Broken::HalfAChain { .. })
             )
         };
@@ -81,17 +81,17 @@ fn planted_faults_halve_payments_between_regions() {
 
 #[test]
 fn demands_are_met_while_quorum_sizes_change() {
-    let mut asked = asked(5, 8);
-    asked.faults = vec![
+    let mut options = options(5, 8);
+    options.faults = vec![
         Kind::Quorums,
         Kind::Members,
         Kind::Partition,
         Kind::Mute,
         Kind::Power,
     ];
-    (asked.all_on, asked.is_storm) = (true, true);
+    (options.all_on, options.is_storm) = (true, true);
     for seed in DEMANDING..DEMANDING + 4 {
-        let outcome = run::run(seed, &asked);
+        let outcome = run::run(seed, &options);
         assert_unbroken(&outcome);
     }
 }

@@ -5,18 +5,18 @@ use sim::plan::Plan;
 use sim::topology::Topology;
 use sim::world::World;
 
-use crate::seeds::{asked, check};
+use crate::seeds::{check, options};
 
 const SECOND: u64 = 1_000_000_000;
 
 /// Runs a cluster with nodes at these sites. Returns the bytes sent from the leader (node 0) to
 /// node 1, from the leader to node 2, and from node 1 to node 2.
 fn carried(sites: &[usize]) -> [u64; 3] {
-    let mut asked = asked(5, 20);
-    asked.topology = Topology::three_sites(1);
-    asked.topology.clusters[0].sites = sites.to_vec();
-    (asked.faults, asked.rate, asked.cores) = (Vec::new(), Some(200), Some(1));
-    let mut world = World::new(Plan::draw(1, asked)).expect("it starts");
+    let mut options = options(5, 20);
+    options.topology = Topology::three_sites(1);
+    options.topology.clusters[0].sites = sites.to_vec();
+    (options.faults, options.rate, options.cores) = (Vec::new(), Some(200), Some(1));
+    let mut world = World::new(Plan::draw(1, options)).expect("it starts");
     let [before, after] = [10, 20].map(|seconds| {
         world
             .run_until(seconds * SECOND)
@@ -39,9 +39,9 @@ fn a_site_gets_one_copy_unless_commits_depend_on_it() {
 
 #[test]
 fn relays_that_fail_break_no_promise() {
-    let mut asked = asked(5, 25);
-    asked.topology = Topology::three_sites(2);
-    asked.faults = vec![
+    let mut options = options(5, 25);
+    options.topology = Topology::three_sites(2);
+    options.faults = vec![
         Kind::Crash,
         Kind::Pause,
         Kind::Reset,
@@ -49,6 +49,6 @@ fn relays_that_fail_break_no_promise() {
         Kind::Transfer,
     ];
     for seed in 0..6 {
-        check(seed, &asked);
+        check(seed, &options);
     }
 }

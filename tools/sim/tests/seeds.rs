@@ -9,7 +9,7 @@ use sim::report;
 use sim::run;
 use sim::topology::Topology;
 
-pub(crate) fn asked(nodes: usize, seconds: u64) -> Asked {
+pub(crate) fn options(nodes: usize, seconds: u64) -> Asked {
     Asked {
         topology: Topology::one_site("test", nodes, 3),
         faulty_ns: seconds * 1_000_000_000,
@@ -29,8 +29,8 @@ pub(crate) fn asked(nodes: usize, seconds: u64) -> Asked {
 }
 
 /// Runs a seed that must pass.
-pub(crate) fn check(seed: u64, asked: &Asked) -> run::Outcome {
-    let outcome = run::run(seed, asked);
+pub(crate) fn check(seed: u64, options: &Asked) -> run::Outcome {
+    let outcome = run::run(seed, options);
     assert_unbroken(&outcome);
     outcome
 }
@@ -39,7 +39,7 @@ pub(crate) fn check(seed: u64, asked: &Asked) -> run::Outcome {
 fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
     for seed in 0..30 {
         let nodes = if seed % 3 == 0 { 3 } else { 5 };
-        let numbers = check(seed, &asked(nodes, 17)).numbers;
+        let numbers = check(seed, &options(nodes, 17)).numbers;
         assert!(numbers.simulated_ns >= 20_000_000_000);
         assert!(numbers.answered > 20, "a run without answers shows nothing");
     }
@@ -49,17 +49,17 @@ fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
 #[test]
 fn reads_in_slices_show_the_state_at_their_index() {
     for seed in [SMALL_CHAPTERS, SMALL_CHAPTERS + 101] {
-        let mut asked = asked(3, 3);
-        asked.rate = Some(400);
-        assert!(check(seed, &asked).numbers.answered > 200);
+        let mut options = options(3, 3);
+        options.rate = Some(400);
+        assert!(check(seed, &options).numbers.answered > 200);
     }
 }
 
 #[test]
 fn without_faults_everything_is_answered() {
-    let mut asked = asked(5, 10);
-    asked.faults.clear();
-    let numbers = check(7, &asked).numbers;
+    let mut options = options(5, 10);
+    options.faults.clear();
+    let numbers = check(7, &options).numbers;
     assert_eq!((numbers.refused, numbers.timeouts), (0, 0));
     assert!(numbers.faults.is_empty());
 }
@@ -68,10 +68,10 @@ fn without_faults_everything_is_answered() {
 #[test]
 fn chains_over_groups_are_whole() {
     for seed in 0..30 {
-        let mut asked = asked(if seed % 2 == 0 { 3 } else { 5 }, 12);
-        (asked.workload, asked.rate) = (Workload::Chains, Some(100));
-        asked.is_storm = seed % 3 == 0;
-        let numbers = check(seed, &asked).numbers;
+        let mut options = options(if seed % 2 == 0 { 3 } else { 5 }, 12);
+        (options.workload, options.rate) = (Workload::Chains, Some(100));
+        options.is_storm = seed % 3 == 0;
+        let numbers = check(seed, &options).numbers;
         assert!(
             numbers.answered > 100,
             "a run without answers shows nothing"
@@ -82,9 +82,9 @@ fn chains_over_groups_are_whole() {
 #[test]
 fn storms_are_survived() {
     for seed in 0..8 {
-        let mut asked = asked(3, 6);
-        (asked.is_storm, asked.rate) = (true, Some(150));
-        check(seed, &asked);
+        let mut options = options(3, 6);
+        (options.is_storm, options.rate) = (true, Some(150));
+        check(seed, &options);
     }
 }
 
@@ -94,23 +94,23 @@ fn storms_are_survived() {
 fn what_is_corrupted_in_running_logs_is_repaired() {
     let (mut repaired, mut covered, mut struck) = (0, 0, 0);
     for seed in 8..16 {
-        let mut asked = asked(3 + 2 * (seed as usize % 2), 10);
-        asked.faults = vec![
+        let mut options = options(3 + 2 * (seed as usize % 2), 10);
+        options.faults = vec![
             Kind::QuietCorruption,
             Kind::Power,
             Kind::Crash,
             Kind::Partition,
         ];
-        asked.faults.truncate(1 + seed as usize % 4);
-        (asked.all_on, asked.keeps_history) = (true, seed % 3 == 0);
-        let outcome = check(seed, &asked);
+        options.faults.truncate(1 + seed as usize % 4);
+        (options.all_on, options.keeps_history) = (true, seed % 3 == 0);
+        let outcome = check(seed, &options);
         repaired += outcome.coverage.counts()["corruption-repaired"];
         covered += outcome.coverage.counts()["corruption-covered"];
         let corrupted = outcome.numbers.faults.get(Kind::QuietCorruption.name());
         struck += corrupted.copied().unwrap_or(0);
     }
-    let told = format!("{repaired} repaired, {covered} covered of {struck}");
-    assert!(repaired > struck / 4 && covered > 0, "{told}");
+    let summary = format!("{repaired} repaired, {covered} covered of {struck}");
+    assert!(repaired > struck / 4 && covered > 0, "{summary}");
 }
 
 /// Nodes join, leave and replace each other under new ids, and groups move, during many faults: the
@@ -120,8 +120,8 @@ fn what_is_corrupted_in_running_logs_is_repaired() {
 fn nodes_come_and_go_under_new_ids() {
     let mut redrawn = 0;
     for seed in 0..10 {
-        let mut asked = asked(if seed % 2 == 0 { 3 } else { 5 }, 8);
-        asked.faults = vec![
+        let mut options = options(if seed % 2 == 0 { 3 } else { 5 }, 8);
+        options.faults = vec![
             Kind::AddNode,
             Kind::RemoveNode,
             Kind::ReplaceNode,
@@ -131,8 +131,8 @@ fn nodes_come_and_go_under_new_ids() {
             Kind::Partition,
             Kind::Mute,
         ];
-        (asked.is_storm, asked.all_on, asked.rate) = (true, true, Some(60));
-        redrawn += check(seed, &asked).numbers.redrawn;
+        (options.is_storm, options.all_on, options.rate) = (true, true, Some(60));
+        redrawn += check(seed, &options).numbers.redrawn;
     }
     assert!(redrawn > 20, "{redrawn} groups were given other voters");
 }
@@ -143,16 +143,16 @@ fn nodes_come_and_go_under_new_ids() {
 fn programs_are_exchanged_while_the_cluster_runs() {
     let (mut older, mut newer) = (0, 0);
     for seed in 0..12 {
-        let mut asked = asked(if seed % 3 == 0 { 5 } else { 3 }, 16);
-        asked.faults = vec![
+        let mut options = options(if seed % 3 == 0 { 5 } else { 3 }, 16);
+        options.faults = vec![
             Kind::Upgrade,
             Kind::Power,
             Kind::Isolate,
             Kind::EmptyDisk,
             Kind::ReplaceNode,
         ];
-        (asked.all_on, asked.rate) = (true, Some(60));
-        let coverage = check(seed, &asked).coverage;
+        (options.all_on, options.rate) = (true, Some(60));
+        let coverage = check(seed, &options).coverage;
         older += coverage.count(Point::OlderSnapshot);
         newer += coverage.count(Point::NewerSnapshot);
     }
@@ -163,12 +163,12 @@ fn programs_are_exchanged_while_the_cluster_runs() {
 fn every_fault_strikes_alone_and_is_survived() {
     for (seed, kind) in (100..).zip(Kind::ALL) {
         // A group keeps at least three voters, so removing a node needs a larger cluster.
-        let mut asked = asked(if kind.is_of_nodes() { 5 } else { 3 }, 8);
-        asked.faults = vec![*kind];
+        let mut options = options(if kind.is_of_nodes() { 5 } else { 3 }, 8);
+        options.faults = vec![*kind];
         // A fault may find no target in one run, for example because the log is too short, so
         // several seeds are tried.
         let strikes = |nth: u64| {
-            let numbers = check(seed + 1000 * nth, &asked).numbers;
+            let numbers = check(seed + 1000 * nth, &options).numbers;
             numbers.faults.contains_key(kind.name())
         };
         assert!((0..4).any(strikes), "{} never struck", kind.name());
@@ -181,12 +181,12 @@ fn seeds_that_failed_once_keep_all_promises() {
     // An entry in a temporarily unreadable sector was repaired from peers, and the sector later
     // became readable again. Recovery mistook the second copy for an overwrite of a committed
     // entry, and the node did not start.
-    let mut asked = asked(5, 15);
-    asked.topology = Topology::one_site("five", 5, 4);
-    asked.faults = vec![Kind::BadSector, Kind::Crash, Kind::Isolate];
-    (asked.all_on, asked.rate) = (true, None);
+    let mut options = options(5, 15);
+    options.topology = Topology::one_site("five", 5, 4);
+    options.faults = vec![Kind::BadSector, Kind::Crash, Kind::Isolate];
+    (options.all_on, options.rate) = (true, None);
     for seed in [0, 2, 3] {
-        check(seed, &asked);
+        check(seed, &options);
     }
     // A node did not start because it met a corrupt or unreadable entry while it reread a group's
     // log.
@@ -222,12 +222,12 @@ fn seeds_that_failed_once_keep_all_promises() {
 
 /// Returns a world of three single-core nodes with short, frequent power losses and stalled disks.
 pub(crate) fn storm() -> Asked {
-    let mut asked = asked(3, 12);
-    asked.topology = Topology::one_site("three", 3, 2);
-    asked.faults = vec![Kind::Power, Kind::Blackout, Kind::StallDisk, Kind::SlowDisk];
-    (asked.cores, asked.rate) = (Some(1), Some(400));
-    (asked.all_on, asked.is_storm) = (true, true);
-    asked
+    let mut options = options(3, 12);
+    options.topology = Topology::one_site("three", 3, 2);
+    options.faults = vec![Kind::Power, Kind::Blackout, Kind::StallDisk, Kind::SlowDisk];
+    (options.cores, options.rate) = (Some(1), Some(400));
+    (options.all_on, options.is_storm) = (true, true);
+    options
 }
 
 /// This is a regression test. Uncommitted entries stayed in the log below a snapshot fetched from a
@@ -242,19 +242,19 @@ fn what_a_fetched_state_overtook_does_not_come_back() {
 /// Every replica has different damaged entries, and nodes crash while they repair each other.
 #[test]
 fn scattered_damage_costs_neither_the_group_nor_its_history() {
-    let mut asked = storm();
-    asked.cores = None;
-    asked.faults = vec![Kind::Power, Kind::Crash, Kind::Partition, Kind::Scattered];
+    let mut options = storm();
+    options.cores = None;
+    options.faults = vec![Kind::Power, Kind::Crash, Kind::Partition, Kind::Scattered];
     // In these seeds the new leader crashed before its repair was durable, or the missing entries
     // lay before a change of term or after a peer's own missing entries.
     for seed in [6_001_149, 6_001_189, 6_001_236, 6_001_294] {
-        check(seed, &asked);
+        check(seed, &options);
     }
     // In this seed a fetched snapshot replaced the logs that held the last copies of an old entry.
-    asked
+    options
         .faults
         .splice(3..3, [Kind::ErasedEnd, Kind::OldImage, Kind::EmptyDisk]);
-    check(6_000_082, &asked);
+    check(6_000_082, &options);
 }
 
 /// This is a regression test. A stalled disk delayed the log's base record for one snapshot. When
@@ -270,13 +270,13 @@ fn a_late_base_takes_no_files_of_a_fetch() {
 #[test]
 fn one_seed_is_one_run() {
     for seed in [3, 5] {
-        let asked = asked(5, 6);
-        let (first, again) = (run::run(seed, &asked), run::run(seed, &asked));
+        let options = options(5, 6);
+        let (first, again) = (run::run(seed, &options), run::run(seed, &options));
         assert_eq!(
             first.numbers.trace_hash, again.numbers.trace_hash,
             "seed {seed}"
         );
-        let other = run::run(seed + 1, &asked);
+        let other = run::run(seed + 1, &options);
         assert_ne!(
             first.numbers.trace_hash, other.numbers.trace_hash,
             "seed {seed}"

@@ -114,7 +114,7 @@ struct Link {
 
 /// A node's description of itself.
 #[derive(Clone, Debug)]
-struct Greeting {
+struct PeerInfo {
     node: u32,
     version: String,
     /// The node's wall clock minus this machine's, accurate to half a round trip.
@@ -123,18 +123,18 @@ struct Greeting {
 
 /// The outcome of contacting a peer.
 #[derive(Debug)]
-enum Visit {
+enum PeerProbe {
     /// The connection failed.
     Closed(io::Error),
     /// The port accepts connections; no handshake was attempted.
     Open(Link),
     /// A node of the cluster answered.
-    Node(Link, Greeting),
+    Node(Link, PeerInfo),
     /// The port answers, but not as a node of the cluster.
-    Stranger(ClientError),
+    Foreign(ClientError),
 }
 
-fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> Visit {
+fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> PeerProbe {
     let mut link = Link {
         round_trip_nanos: u64::MAX,
         segment_bytes: 0,
@@ -149,11 +149,11 @@ fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> Visit {
                 link.round_trip_nanos = link.round_trip_nanos.min(elapsed);
                 link.segment_bytes = bytes;
             }
-            Err(error) => return Visit::Closed(error),
+            Err(error) => return PeerProbe::Closed(error),
         }
     }
     let Some(cluster) = cluster else {
-        return Visit::Open(link);
+        return PeerProbe::Open(link);
     };
     let options = ClientOptions {
         timeout: TIMEOUT,
@@ -165,15 +165,15 @@ fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> Visit {
         Some(tls) => ClientConnection::connect_secured(peer, options, tls.credentials()),
     };
     match connected {
-        Ok(connection) => {
-            greet(connection).map_or_else(Visit::Stranger, |greeting| Visit::Node(link, greeting))
-        }
-        Err(error) => Visit::Stranger(error),
+        Ok(connection) => greet(connection).map_or_else(PeerProbe::Foreign, |greeting| {
+            PeerProbe::Node(link, greeting)
+        }),
+        Err(error) => PeerProbe::Foreign(error),
     }
 }
 
 /// Requests a node's status without its groups, and compares its clock with this machine's.
-fn greet(mut connection: ClientConnection) -> Result<Greeting, ClientError> {
+fn greet(mut connection: ClientConnection) -> Result<PeerInfo, ClientError> {
     let before = wall_nanos();
     connection.ask(&InspectHead {
         id: 1,
@@ -182,19 +182,19 @@ fn greet(mut connection: ClientConnection) -> Result<Greeting, ClientError> {
     })?;
     let report = connection.receive(TIMEOUT)?;
     let middle = before + (wall_nanos() - before) / 2;
-    let said: Said = serde_json::from_slice(&report.bulk).unwrap_or_default();
-    Ok(Greeting {
+    let status: PeerStatus = serde_json::from_slice(&report.bulk).unwrap_or_default();
+    Ok(PeerInfo {
         node: connection.welcome().node,
-        ahead_nanos: said
+        ahead_nanos: status
             .wall_ns
             .map_or(0, |wall| wall.wrapping_sub(middle).cast_signed()),
-        version: said.version.unwrap_or_else(|| "unknown".to_owned()),
+        version: status.version.unwrap_or_else(|| "unknown".to_owned()),
     })
 }
 
 /// The fields of a node's status that the doctor compares with its own values.
 #[derive(Default, Deserialize)]
-struct Said {
+struct PeerStatus {
     version: Option<String>,
     wall_ns: Option<u64>,
 }
@@ -218,11 +218,11 @@ fn judge_link(link: Link, who: String) -> Check {
     }
 }
 
-fn judge_peer(peer: SocketAddr, visit: &Visit) -> Check {
+fn judge_peer(peer: SocketAddr, visit: &PeerProbe) -> Check {
     const NAME: &str = PEER;
     match visit {
-        Visit::Open(link) => judge_link(*link, format!("{peer} accepts connections")),
-        Visit::Node(link, greeting) => {
+        PeerProbe::Open(link) => judge_link(*link, format!("{peer} accepts connections")),
+        PeerProbe::Node(link, greeting) => {
             let node = greeting.node;
             let apart = greeting.ahead_nanos;
             let clock = match display_nanos(apart.unsigned_abs()) {
@@ -243,7 +243,7 @@ fn judge_peer(peer: SocketAddr, visit: &Visit) -> Check {
                 judge_link(*link, seen)
             }
         }
-        Visit::Closed(error) => Check::fatal(NAME, format!("{peer} cannot be reached"))
+        PeerProbe::Closed(error) => Check::fatal(NAME, format!("{peer} cannot be reached"))
             .because(error.to_string())
             .fix(
                 cluster::NOBODY_ANSWERS
@@ -252,7 +252,7 @@ fn judge_peer(peer: SocketAddr, visit: &Visit) -> Check {
                     .map(|line| format!("# {line}")),
             )
             .code(&cluster::NOBODY_ANSWERS),
-        Visit::Stranger(error) => {
+        PeerProbe::Foreign(error) => {
             let entry = match error {
                 ClientError::Session(SessionError::ToldOff(Refusal::WrongCluster(_))) => {
                     &cluster::WRONG_CLUSTER
@@ -307,40 +307,40 @@ mod tests {
             round_trip_nanos,
             segment_bytes,
         };
-        let node = |version: &str, ahead_nanos| Greeting {
+        let node = |version: &str, ahead_nanos| PeerInfo {
             node: 2,
             version: version.to_owned(),
             ahead_nanos,
         };
         let ours = env!("CARGO_PKG_VERSION");
         let near = link(90_000, 1448);
-        check(Visit::Open(near), Verdict::Ok, None);
-        check(Visit::Open(link(90_000, 536)), Verdict::Warn, None);
-        check(Visit::Node(near, node(ours, 0)), Verdict::Ok, None);
+        check(PeerProbe::Open(near), Verdict::Ok, None);
+        check(PeerProbe::Open(link(90_000, 536)), Verdict::Warn, None);
+        check(PeerProbe::Node(near, node(ours, 0)), Verdict::Ok, None);
         check(
-            Visit::Node(near, node(ours, -90_000_000)),
+            PeerProbe::Node(near, node(ours, -90_000_000)),
             Verdict::Warn,
             None,
         );
-        check(Visit::Node(near, node("9.9.9", 0)), Verdict::Warn, None);
+        check(PeerProbe::Node(near, node("9.9.9", 0)), Verdict::Warn, None);
         check(
-            Visit::Node(link(70_000_000, 1448), node(ours, 0)),
+            PeerProbe::Node(link(70_000_000, 1448), node(ours, 0)),
             Verdict::Warn,
             None,
         );
         check(
-            Visit::Closed(io::ErrorKind::ConnectionRefused.into()),
+            PeerProbe::Closed(io::ErrorKind::ConnectionRefused.into()),
             Verdict::Fatal,
             Some("E4002"),
         );
-        let told = |refusal| Visit::Stranger(SessionError::ToldOff(refusal).into());
+        let refused = |refusal| PeerProbe::Foreign(SessionError::ToldOff(refusal).into());
         check(
-            told(Refusal::WrongCluster(8)),
+            refused(Refusal::WrongCluster(8)),
             Verdict::Fatal,
             Some("E4003"),
         );
         check(
-            Visit::Stranger(ClientError::TimedOut),
+            PeerProbe::Foreign(ClientError::TimedOut),
             Verdict::Fatal,
             Some("E4002"),
         );
@@ -350,8 +350,8 @@ mod tests {
     fn nobody_is_found_where_nobody_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let peer = listener.local_addr().expect("it listens");
-        assert!(matches!(visit(peer, None, None), Visit::Open(_)));
+        assert!(matches!(visit(peer, None, None), PeerProbe::Open(_)));
         drop(listener);
-        assert!(matches!(visit(peer, None, None), Visit::Closed(_)));
+        assert!(matches!(visit(peer, None, None), PeerProbe::Closed(_)));
     }
 }

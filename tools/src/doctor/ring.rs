@@ -85,7 +85,7 @@ pub(super) fn judge(evidence: &Evidence) -> Check {
 }
 
 pub(super) fn why_refused(errno: i32, evidence: &Evidence) -> (String, &'static Entry) {
-    let place = if evidence.container {
+    let environment = if evidence.container {
         "of this container"
     } else {
         "on this process"
@@ -101,7 +101,7 @@ pub(super) fn why_refused(errno: i32, evidence: &Evidence) -> (String, &'static 
                 |value| format!("kernel.io_uring_disabled={value}"),
             );
             let filter = if evidence.filtered {
-                format!("so it is the seccomp filter {place}")
+                format!("so it is the seccomp filter {environment}")
             } else {
                 "so a security module or an outer sandbox forbids it".to_owned()
             };
@@ -213,14 +213,14 @@ mod tests {
 
     #[test]
     fn how_bad_it_is_depends_on_the_driver_asked_for() {
-        let asked = |wanted| {
+        let with_driver = |wanted| {
             judge(&Evidence {
                 wanted,
                 ..refused(libc::EPERM, Some(2), false)
             })
         };
-        assert_verdict(&asked(Some(Io::Glommio)), Verdict::Fatal);
-        assert_verdict(&asked(Some(Io::Threads)), Verdict::Info);
+        assert_verdict(&with_driver(Some(Io::Glommio)), Verdict::Fatal);
+        assert_verdict(&with_driver(Some(Io::Threads)), Verdict::Info);
     }
 
     #[test]

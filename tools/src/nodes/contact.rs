@@ -13,7 +13,7 @@ use engine::addresses::place::Place;
 use engine::folder::Folder;
 use engine::tls::Tls;
 
-use super::{Nodes, Silence, connect, in_parallel, typed, unanswered};
+use super::{Nodes, QueryError, connect, in_parallel, typed, unanswered};
 use crate::catalogue::usage;
 use crate::certificates;
 use crate::failure::Failure;
@@ -21,7 +21,7 @@ use crate::settings::given::USUAL_FILE;
 use crate::verbs::start;
 
 /// The timeout for finding out who listens at an address.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The cluster that a command talks to.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Contact {
 struct Settings {
     cluster: u64,
     /// The node's own addresses, followed by those that the other nodes had when it was formatted.
-    places: Vec<Place>,
+    addresses: Vec<Place>,
     tls: Option<PathBuf>,
 }
 
@@ -59,7 +59,7 @@ impl Contact {
         // A file that is named on the command line wins over addresses from the environment.
         let is_typed = typed("--addresses").is_some() || is_typed_at(&flags.addresses);
         let addresses = match settings.filter(|_| !is_typed) {
-            Some(settings) => vec![first_to_answer(settings.places, cluster, tls.as_ref())?],
+            Some(settings) => vec![first_to_answer(settings.addresses, cluster, tls.as_ref())?],
             None => flags.addresses.clone(),
         };
         Ok(Self {
@@ -84,10 +84,10 @@ impl Settings {
         }
         let node = start::operation::read_file(file)?;
         let given = (node.nodes.iter()).fold(Addresses::default(), |given, moved| {
-            given.with_node(moved.id, moved.place.clone())
+            given.with_node(moved.id, moved.address.clone())
         });
         let contacts = Folder::contacts(&node.data_dir, given, node.listen.as_ref());
-        let (cluster, places) = contacts.map_err(|error| {
+        let (cluster, addresses) = contacts.map_err(|error| {
             let cause = format!("{error}, or this user may not read it");
             Failure::new(
                 &usage::NO_CLUSTER_NAMED,
@@ -97,7 +97,7 @@ impl Settings {
         })?;
         Ok(Self {
             cluster,
-            places,
+            addresses,
             tls: node.tls.clone(),
         })
     }
@@ -114,18 +114,18 @@ fn is_typed_at(addresses: &[Place]) -> bool {
 /// Returns the first of the addresses at which a node answers. The others may belong to former
 /// members, and the node that answers names the present ones.
 fn first_to_answer(
-    mut places: Vec<Place>,
+    mut addresses: Vec<Place>,
     cluster: u64,
     tls: Option<&Tls>,
 ) -> Result<Place, Failure> {
-    places.dedup();
+    addresses.dedup();
     let mut silent = Vec::new();
-    for place in places {
-        match Nodes::ask_at(&place, |address| {
-            Ok(connect(cluster, tls, address, PATIENCE)?)
+    for host in addresses {
+        match Nodes::query_at(&host, |address| {
+            Ok(connect(cluster, tls, address, TIMEOUT)?)
         }) {
-            Ok(_) => return Ok(place),
-            Err(silence) => silent.push((place, silence)),
+            Ok(_) => return Ok(host),
+            Err(silence) => silent.push((host, silence)),
         }
     }
     Err(unanswered(silent))
@@ -133,21 +133,22 @@ fn first_to_answer(
 
 /// Returns the number of the cluster at these addresses. A node names its cluster when it refuses a
 /// client of another one.
-fn cluster_at(places: &[Place]) -> Result<u64, Failure> {
+fn cluster_at(addresses: &[Place]) -> Result<u64, Failure> {
     const GUESS: u64 = 0;
-    let answers = in_parallel(places, |place| {
-        match Nodes::ask_at(place, |address| {
-            Ok(connect(GUESS, None, address, PATIENCE)?)
-        }) {
+    let answers = in_parallel(addresses, |host| {
+        match Nodes::query_at(host, |address| Ok(connect(GUESS, None, address, TIMEOUT)?)) {
             Ok(_) => Ok(GUESS),
             Err(silence) => silence.other_cluster().ok_or(silence),
         }
     });
-    let (mut found, mut silent) = (Vec::<(&Place, u64)>::new(), Vec::<(&Place, Silence)>::new());
-    for (place, answer) in places.iter().zip(answers) {
+    let (mut found, mut silent) = (
+        Vec::<(&Place, u64)>::new(),
+        Vec::<(&Place, QueryError)>::new(),
+    );
+    for (host, answer) in addresses.iter().zip(answers) {
         match answer {
-            Ok(cluster) => found.push((place, cluster)),
-            Err(silence) => silent.push((place, silence)),
+            Ok(cluster) => found.push((host, cluster)),
+            Err(silence) => silent.push((host, silence)),
         }
     }
     let Some(&(first, cluster)) = found.first() else {
@@ -155,9 +156,9 @@ fn cluster_at(places: &[Place]) -> Result<u64, Failure> {
     };
     match found.iter().find(|(_, other)| *other != cluster) {
         None => Ok(cluster),
-        Some((place, other)) => {
+        Some((host, other)) => {
             let cause =
-                format!("{first} belongs to cluster {cluster}, but {place} to cluster {other}");
+                format!("{first} belongs to cluster {cluster}, but {host} to cluster {other}");
             let fix = "give the addresses of one cluster, or choose one with --cluster".to_owned();
             Err(Failure::new(&usage::NO_CLUSTER_NAMED, cause, "--addresses").with_fix(vec![fix]))
         }

@@ -32,13 +32,13 @@ pub(crate) fn given<'a>(values: Named<'a>, region: &'a str) -> impl Iterator<Ite
 /// Returns the nodes of a region, and its operator's certificate if one is given. The nodes are reached
 /// with a client's or a node's certificate if there is one.
 pub(crate) fn nodes_of(
-    places: Named<'_>,
+    hosts: Named<'_>,
     tls: Named<'_>,
     region: &str,
     cluster: Option<u64>,
 ) -> Result<(Nodes, Option<Tls>), Failure> {
     let (mut addresses, mut config) = (Vec::new(), None);
-    for value in given(places, region) {
+    for value in given(hosts, region) {
         if Path::new(value).is_file() {
             config = Some(PathBuf::from(value));
             continue;

@@ -103,11 +103,9 @@ impl Settings {
             {
                 let setting =
                     Setting::checked(definition, value, format!("{name} in the environment"));
-                settings.given.push(
-                    setting.map_err(|(cause, place)| {
-                        Failure::new(&usage::COMMAND_LINE, cause, place)
-                    })?,
-                );
+                settings.given.push(setting.map_err(|(cause, location)| {
+                    Failure::new(&usage::COMMAND_LINE, cause, location)
+                })?);
             }
         }
         // If the check is denied, assume that the file exists, so that reading it reports the
@@ -240,13 +238,13 @@ fn typed(line: &[OsString], table: &[Definition]) -> Option<Vec<Setting>> {
     Some(typed.collect())
 }
 
-fn refused(cause: &str, place: &str, fix: String) -> Failure {
-    Failure::new(&usage::CONFIGURATION, printable(cause), printable(place)).with_fix(vec![fix])
+fn refused(cause: &str, location: &str, fix: String) -> Failure {
+    Failure::new(&usage::CONFIGURATION, printable(cause), printable(location)).with_fix(vec![fix])
 }
 
 /// Reads and validates all settings of a file, including those that a flag overrides.
 fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
-    let place = |line| printable(&format!("{}, line {line}", file.display()));
+    let location = |line| printable(&format!("{}, line {line}", file.display()));
     let text = settings_file::read_text(file).map_err(|error| {
         let fix = "name a text file that this user may read; `quorate config default` prints one";
         refused(
@@ -265,20 +263,20 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
             .collect();
         let fix =
             "write TOML: each key once, and text in straight quotes, as in  log_max = \"16GiB\"";
-        refused(&why, &place(line), fix.to_owned()).also_at(&printable(&written))
+        refused(&why, &location(line), fix.to_owned()).also_at(&printable(&written))
     })?;
     let mut settings: Vec<Setting> = Vec::new();
     for entry in entries {
-        let place = place(entry.line);
+        let location = location(entry.line);
         let definition =
-            define(&entry, table).map_err(|(cause, fix)| refused(&cause, &place, fix))?;
+            define(&entry, table).map_err(|(cause, fix)| refused(&cause, &location, fix))?;
         if let Some(first) = settings
             .iter()
             .find(|setting| setting.definition.key == definition.key)
         {
             return Err(refused(
                 &format!("{} is set a second time", first.described()),
-                &place,
+                &location,
                 "remove one of the two".to_owned(),
             ));
         }
@@ -291,8 +289,8 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
         };
         let fix = || format!("correct the value. {}", definition.help());
         settings.push(
-            Setting::checked(definition, value, place)
-                .map_err(|(cause, place)| refused(&cause, &place, fix()))?,
+            Setting::checked(definition, value, location)
+                .map_err(|(cause, location)| refused(&cause, &location, fix()))?,
         );
     }
     Ok(settings)

@@ -19,7 +19,7 @@ use crate::choices::Output;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
 use crate::instants::{
-    Typed, display_instant, display_local, display_zone, parse_instant, parse_zone,
+    TypedTime, display_instant, display_local, display_zone, parse_instant, parse_zone,
 };
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
@@ -52,20 +52,20 @@ pub(crate) struct Arguments {
 
     /// Show the balances at this time, including transfers at that very time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with_all = ["since", "to", "before", "every", "code"])]
-    pub(crate) at: Option<Typed>,
+    pub(crate) at: Option<TypedTime>,
 
     /// Show totals of debits and credits instead of balances, from this time on [default: the first
     /// transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
-    pub(crate) since: Option<Typed>,
+    pub(crate) since: Option<TypedTime>,
 
     /// Show totals up to and including this time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
-    pub(crate) to: Option<Typed>,
+    pub(crate) to: Option<TypedTime>,
 
     /// Show totals up to this time, but without it
     #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
-    pub(crate) before: Option<Typed>,
+    pub(crate) before: Option<TypedTime>,
 
     /// Time zone of the periods, of the output, and of times that name no zone: a name such as
     /// Europe/Berlin, an offset, or local [default: UTC for such times, and otherwise the zone of the
@@ -88,17 +88,17 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct BalanceReport {
     schema_version: u32,
     /// The time of the balances, or null for the current balances.
     at: Option<String>,
     /// The zone of the fields that end in `_local`. The other times are in UTC.
     time_zone: String,
-    accounts: Vec<Line>,
+    accounts: Vec<BalanceLine>,
 }
 
 #[derive(Serialize)]
-struct Line {
+struct BalanceLine {
     id: u128,
     ledger: u32,
     /// False if the account was created after the requested time.
@@ -141,7 +141,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
     }
     balances.resize(accounts.len(), None);
-    let report = Report {
+    let report = BalanceReport {
         schema_version: SCHEMA_VERSION,
         at: times.at.map(display_instant),
         time_zone: display_zone(&times.zone),
@@ -171,11 +171,11 @@ pub(super) fn find_all(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Vec<Account>
     Err(Failure::new(&cluster::NO_ACCOUNT, cause, "ACCOUNT"))
 }
 
-fn line(account: &Account, balance: Option<&BalanceAt>, zone: &TimeZone) -> Line {
+fn line(account: &Account, balance: Option<&BalanceAt>, zone: &TimeZone) -> BalanceLine {
     let amount = |of: fn(&BalanceAt) -> u128| balance.map_or(0, of);
     let changed = balance.map_or(account.timestamp.get(), |balance| balance.changed.get());
     let changed = Some(changed).filter(|changed| *changed > 0);
-    Line {
+    BalanceLine {
         id: account.id.get(),
         ledger: account.ledger.get(),
         existed: balance.is_some(),
@@ -189,7 +189,7 @@ fn line(account: &Account, balance: Option<&BalanceAt>, zone: &TimeZone) -> Line
     }
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &BalanceReport) -> String {
     let mut rows = vec![
         [
             "account",

@@ -29,7 +29,7 @@ use cold::location::{Location, LocationError};
 use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::shared::Shared;
+use self::shared::SharedFlags;
 use crate::answer::{Answer, Exit, formatted};
 use crate::authority::{Authority, AuthorityError};
 use crate::catalogue::cold::COLD_ADDRESS;
@@ -71,7 +71,7 @@ pub(crate) struct Arguments {
     task: Option<Task>,
 
     #[command(flatten)]
-    shared: Shared,
+    shared: SharedFlags,
 
     /// Encrypt all connections as `quorate start --tls` does, with temporary certificates
     #[arg(long = "with-tls", help_heading = "Cluster")]
@@ -198,7 +198,7 @@ fn options(arguments: &Arguments) -> Result<Options, Failure> {
 
 /// Runs the main benchmark.
 fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answer, Failure> {
-    let (clients, place) = (
+    let (clients, store_location) = (
         arguments.through_clients.load(arguments.random_ids)?,
         store(arguments.cold.clone().flatten())?,
     );
@@ -210,7 +210,7 @@ fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answ
     extras.scrape = arguments.scrape;
     extras.random_ids = arguments.random_ids;
     extras.rules = arguments.rules;
-    extras.backup = arguments.cold.as_ref().map(|_| place.as_ref());
+    extras.backup = arguments.cold.as_ref().map(|_| store_location.as_ref());
     extras.clients = clients.as_ref();
     let run = match arguments.sweep {
         None => bench::run_in_detail(options, extras, &mut bar).map(|run| (run, None)),
@@ -288,8 +288,8 @@ fn failure(error: &BenchError, is_stopped: &AtomicBool) -> Failure {
 }
 
 /// Returns the I/O driver for the nodes that a benchmark or the demo starts.
-pub(super) fn driver(asked: Option<Io>) -> bench::options::Io {
-    match start::driver(asked) {
+pub(super) fn driver(requested: Option<Io>) -> bench::options::Io {
+    match start::driver(requested) {
         engine::config::Io::Glommio => bench::options::Io::Glommio,
         engine::config::Io::Threads => bench::options::Io::Threads,
     }
@@ -331,13 +331,13 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         arguments: Arguments,
     }
 
     fn arguments(line: &[&str]) -> Result<Arguments, clap::Error> {
-        Line::try_parse_from([&["bench"], line].concat()).map(|line| line.arguments)
+        CommandLine::try_parse_from([&["bench"], line].concat()).map(|line| line.arguments)
     }
 
     #[test]

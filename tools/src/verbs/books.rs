@@ -21,10 +21,10 @@ use tables::units::AmountReader;
 use crate::catalogue::usage;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::instants::{Moment, Typed, parse_zone};
+use crate::instants::{TimeSpan, TypedTime, parse_zone};
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
-use crate::verbs::balance::times::moment_of;
+use crate::verbs::balance::times::span_of;
 
 /// The largest number of rows in a report, which is built in memory.
 const ROWS_MAX: usize = 1_000_000;
@@ -48,7 +48,7 @@ impl Connection {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Mark {
+enum DecimalMark {
     #[value(alias = ".")]
     Point,
     #[value(alias = ",")]
@@ -65,16 +65,16 @@ struct Amounts {
 
     /// The mark before the decimals [default: either, and an amount such as 1.234 is refused]
     #[arg(long, value_name = "MARK", value_enum)]
-    decimal_mark: Option<Mark>,
+    decimal_mark: Option<DecimalMark>,
 }
 
 fn parse_decimals(text: &str) -> Result<(Option<u32>, u8), &'static str> {
-    let (ledger, places) = match text.split_once('=') {
-        Some((ledger, places)) => (ledger.trim().parse().ok().map(Some), places),
+    let (ledger, digits) = match text.split_once('=') {
+        Some((ledger, digits)) => (ledger.trim().parse().ok().map(Some), digits),
         None => (Some(None), text),
     };
-    let places = places.trim().parse().ok().filter(|places| *places <= 38);
-    (ledger.zip(places))
+    let digits = digits.trim().parse().ok().filter(|digits| *digits <= 38);
+    (ledger.zip(digits))
         .ok_or("expected a number from 0 to 38, or a ledger with its number, as in 978=2")
 }
 
@@ -82,18 +82,18 @@ impl Amounts {
     /// Returns the options with which the amounts are read.
     fn options(&self) -> Result<Options, Failure> {
         let mut options = Options::default();
-        options.notation.mark = self.decimal_mark.map(|mark| match mark {
-            Mark::Point => '.',
-            Mark::Comma => ',',
+        options.notation.mark = self.decimal_mark.map(|decimal_mark| match decimal_mark {
+            DecimalMark::Point => '.',
+            DecimalMark::Comma => ',',
         });
-        for (ledger, places) in &self.decimals {
+        for (ledger, digits) in &self.decimals {
             let earlier = match ledger {
-                Some(ledger) => options.decimals_by_ledger.insert(*ledger, *places),
-                None => options.notation.decimals.replace(*places),
+                Some(ledger) => options.decimals_by_ledger.insert(*ledger, *digits),
+                None => options.notation.decimals.replace(*digits),
             };
-            if let Some(earlier) = earlier.filter(|earlier| earlier != places) {
+            if let Some(earlier) = earlier.filter(|earlier| earlier != digits) {
                 let cause =
-                    format!("the same amounts have both {earlier} and {places} decimal places");
+                    format!("the same amounts have both {earlier} and {digits} decimal places");
                 let fix = "name the ledger of each, as in  --decimals 978=2,392=0".to_owned();
                 return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--decimals")
                     .with_fix(vec![fix]));
@@ -102,18 +102,18 @@ impl Amounts {
         Ok(options)
     }
 
-    /// Parses the amounts of a command line, each with its ledger or 0. `place` names their flag.
+    /// Parses the amounts of a command line, each with its ledger or 0. `location` names their flag.
     fn parse<'a>(
         &self,
         all: impl Iterator<Item = (u32, &'a str)>,
-        place: &str,
+        location: &str,
     ) -> Result<Vec<u128>, Failure> {
         let options = self.options()?;
         let mut reader = AmountReader::new(&options);
         let amounts: Result<Vec<_>, _> = all
             .map(|(ledger, text)| reader.read(ledger, text))
             .collect();
-        let amounts = amounts.map_err(|fault| refuse_value(fault, place))?;
+        let amounts = amounts.map_err(|fault| refuse_value(fault, location))?;
         if let Some(warning) = reader
             .finish()
             .map_err(|fault| refuse_value(fault, "--decimals"))?
@@ -124,8 +124,8 @@ impl Amounts {
     }
 }
 
-fn refuse_value(fault: Fault, place: &str) -> Failure {
-    Failure::new(&usage::COMMAND_LINE, fault.cause, place).with_fix(vec![fault.fix])
+fn refuse_value(fault: Fault, location: &str) -> Failure {
+    Failure::new(&usage::COMMAND_LINE, fault.cause, location).with_fix(vec![fault.fix])
 }
 
 /// The flags for the fields that the ledger only stores.
@@ -154,8 +154,8 @@ struct Zone {
 }
 
 impl Zone {
-    fn resolve(&self, flag: &str, typed: Option<&Typed>) -> Result<Option<Moment>, Failure> {
-        let resolve = |typed: &Typed| moment_of(flag, typed, &self.time_zone, SystemClock.wall());
+    fn resolve(&self, flag: &str, typed: Option<&TypedTime>) -> Result<Option<TimeSpan>, Failure> {
+        let resolve = |typed: &TypedTime| span_of(flag, typed, &self.time_zone, SystemClock.wall());
         typed.map(resolve).transpose()
     }
 }

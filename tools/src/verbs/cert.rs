@@ -70,7 +70,7 @@ pub(crate) enum Action {
         )]
         regions: Vec<String>,
         #[command(flatten)]
-        place: Place,
+        place: OutputFlags,
     },
     /// Create a certificate for another node, client, auditor, operator or region
     Add {
@@ -82,7 +82,7 @@ pub(crate) enum Action {
         #[arg(value_name = "NAME")]
         name: String,
         #[command(flatten)]
-        place: Place,
+        place: OutputFlags,
     },
     /// Replace certificates by new ones with the same names and new keys
     Renew {
@@ -115,7 +115,7 @@ pub(crate) enum Action {
 
 /// The flags for the output folder and the lifetime of new certificates.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Place {
+pub(crate) struct OutputFlags {
     /// Folder that contains the folders of the authority and of all holders
     #[arg(long, default_value = "tls", value_name = "DIR")]
     out: PathBuf,
@@ -149,7 +149,7 @@ struct Row {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+struct CertificateReport {
     schema_version: u32,
     certificates: Vec<Row>,
 }
@@ -172,32 +172,36 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             cluster,
             nodes,
             regions,
-            place,
+            place: out_flags,
         } => {
             let regions = regions.iter().map(|name| holder(Role::Region, name));
             let regions = regions.collect::<Result<BTreeSet<_>, _>>()?;
-            check_new(&place.out)?;
+            check_new(&out_flags.out)?;
             let cluster = match regions.is_empty() {
                 true => cluster.unwrap_or_default(),
                 false => REGIONS,
             };
-            let authority = Authority::create(&place.out.join(AUTHORITY), domain, cluster);
+            let authority = Authority::create(&out_flags.out.join(AUTHORITY), domain, cluster);
             if authority.is_err() {
                 // Another command may have created one meanwhile.
-                check_new(&place.out)?;
+                check_new(&out_flags.out)?;
             }
-            let authority = authority.map_err(|error| told(&error, &place.out))?;
+            let authority = authority.map_err(|error| authority_failure(&error, &out_flags.out))?;
             let nodes = (1..=nodes.unwrap_or(0)).map(Holder::Node);
             let admin = Label::new("admin").map(Holder::Operator);
             let holders = nodes.chain(admin.filter(|_| regions.is_empty()));
             let rows = holders.chain(regions);
-            let rows = rows.map(|holder| add(&authority, holder, place));
+            let rows = rows.map(|holder| add(&authority, holder, out_flags));
             rows.collect::<Result<Vec<_>, _>>()?
         }
-        Action::Add { role, name, place } => {
-            let authority = Authority::open(&place.out.join(AUTHORITY));
-            let authority = authority.map_err(|error| told(&error, &place.out))?;
-            vec![add(&authority, holder(*role, name)?, place)?]
+        Action::Add {
+            role,
+            name,
+            place: out_flags,
+        } => {
+            let authority = Authority::open(&out_flags.out.join(AUTHORITY));
+            let authority = authority.map_err(|error| authority_failure(&error, &out_flags.out))?;
+            vec![add(&authority, holder(*role, name)?, out_flags)?]
         }
         Action::Renew {
             holders,
@@ -215,7 +219,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         .all(|row| row.days_left > 0 && row.problem.is_none());
     let text = match output {
         Output::Text => render(&rows),
-        Output::Json => to_json(&Report {
+        Output::Json => to_json(&CertificateReport {
             schema_version: SCHEMA_VERSION,
             certificates: rows,
         }),
@@ -230,16 +234,16 @@ fn check_new(out: &Path) -> Result<(), Failure> {
     if !authority.exists() {
         return Ok(());
     }
-    let place = authority.display().to_string();
+    let location = authority.display().to_string();
     let cause = "there is an authority already";
     let fix = vec![
         format!("quorate cert add client NAME --out {}", out.display()),
         "or, for another cluster, another folder with --out".to_owned(),
     ];
-    Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(fix))
+    Err(Failure::new(&cluster::CERTIFICATE, cause, location).with_fix(fix))
 }
 
-fn told(error: &AuthorityError, dir: &Path) -> Failure {
+fn authority_failure(error: &AuthorityError, dir: &Path) -> Failure {
     Failure::new(
         &cluster::CERTIFICATE,
         error.to_string(),
@@ -270,16 +274,16 @@ fn holder(role: Role, name: &str) -> Result<Holder, Failure> {
 }
 
 /// Issues a certificate to a new holder. Fails if the holder already has a folder.
-fn add(authority: &Authority, holder: Holder, place: &Place) -> Result<Row, Failure> {
-    let dir = place.out.join(holder.to_string().replace('/', "-"));
+fn add(authority: &Authority, holder: Holder, out_flags: &OutputFlags) -> Result<Row, Failure> {
+    let dir = out_flags.out.join(holder.to_string().replace('/', "-"));
     if dir.exists() {
         let cause = format!("{holder} has a certificate already");
         let fix = vec![format!("quorate cert renew {}", dir.display())];
         let failure = Failure::new(&cluster::CERTIFICATE, cause, dir.display().to_string());
         return Err(failure.with_fix(fix));
     }
-    let signed = authority.sign(holder, place.days, &dir);
-    let signed = signed.map_err(|error| told(&error, &dir))?;
+    let signed = authority.sign(holder, out_flags.days, &dir);
+    let signed = signed.map_err(|error| authority_failure(&error, &dir))?;
     Ok(row(&dir, &signed))
 }
 
@@ -291,7 +295,7 @@ fn renew(dir: &Path, authority: Option<&Path>, days: u32) -> Result<Row, Failure
         authority.check(&old.name, dir)?;
         authority.sign(old.name.holder, days, dir)
     });
-    let renewed = renewed.map_err(|error| told(&error, dir))?;
+    let renewed = renewed.map_err(|error| authority_failure(&error, dir))?;
     Ok(row(dir, &renewed))
 }
 
@@ -301,17 +305,18 @@ fn revoke(
     output: Output,
 ) -> Result<Answer, Failure> {
     let (mut revoked, mut list) = (Vec::new(), String::new());
-    let place_of = |dir: &Path| authority.map_or(dir.with_file_name(AUTHORITY), Path::to_owned);
+    let authority_of = |dir: &Path| authority.map_or(dir.with_file_name(AUTHORITY), Path::to_owned);
     // Look up every holder first, so that a mistyped name revokes nobody.
     for dir in holders {
-        let his = Authority::open(&place_of(dir)).and_then(|authority| authority.issued_to(dir));
-        his.map_err(|error| told(&error, dir))?;
+        let his =
+            Authority::open(&authority_of(dir)).and_then(|authority| authority.issued_to(dir));
+        his.map_err(|error| authority_failure(&error, dir))?;
     }
     for dir in holders {
-        let place = place_of(dir);
-        let his = Authority::open(&place).and_then(|authority| authority.revoke(dir));
-        revoked.extend(his.map_err(|error| told(&error, dir))?);
-        list = place.join(REVOKED).display().to_string();
+        let authority_dir = authority_of(dir);
+        let his = Authority::open(&authority_dir).and_then(|authority| authority.revoke(dir));
+        revoked.extend(his.map_err(|error| authority_failure(&error, dir))?);
+        list = authority_dir.join(REVOKED).display().to_string();
     }
     let text = match output {
         Output::Json => to_json(&Revocation {
@@ -333,10 +338,10 @@ fn revoke(
 }
 
 fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
-    let place = || dir.display().to_string();
+    let location = || dir.display().to_string();
     let failed = |error: std::io::Error| {
         let cause = format!("cannot read the folder: {error}");
-        Failure::new(&cluster::CERTIFICATE, cause, place())
+        Failure::new(&cluster::CERTIFICATE, cause, location())
     };
     let mut dirs = vec![dir.to_owned()];
     for entry in std::fs::read_dir(dir).map_err(failed)? {
@@ -350,10 +355,11 @@ fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
     dirs.sort();
     if dirs.is_empty() {
         let cause = "there is no cert.pem or tls.crt in this folder or its subfolders";
-        return Err(Failure::new(&cluster::CERTIFICATE, cause, place()));
+        return Err(Failure::new(&cluster::CERTIFICATE, cause, location()));
     }
     let rows = dirs.iter().map(|dir| {
-        let certificate = certificate_in(dir).map_err(|error| told(&error.into(), dir))?;
+        let certificate =
+            certificate_in(dir).map_err(|error| authority_failure(&error.into(), dir))?;
         Ok(Row {
             problem: problem_of(dir),
             ..row(dir, &certificate)

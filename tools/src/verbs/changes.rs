@@ -224,7 +224,7 @@ impl Feed<'_> {
             Failure::new(
                 &cluster::NOBODY_ANSWERS,
                 error.to_string(),
-                self.arguments.nodes.places(),
+                self.arguments.nodes.addresses_text(),
             )
         })?;
         let changes = <[Change]>::ref_from_bytes(&reply).map_err(|_| {
@@ -235,7 +235,7 @@ impl Feed<'_> {
             Failure::new(
                 &cluster::WRONG_VERSION,
                 cause,
-                self.arguments.nodes.places(),
+                self.arguments.nodes.addresses_text(),
             )
         })?;
         Ok(changes.to_vec())
@@ -272,8 +272,12 @@ impl Feed<'_> {
     }
 
     fn went_back(&self, cause: String) -> Failure {
-        let place = format!("group {} at {}", self.group, self.arguments.nodes.places());
-        Failure::new(&disk::READER_AHEAD, cause, place)
+        let location = format!(
+            "group {} at {}",
+            self.group,
+            self.arguments.nodes.addresses_text()
+        );
+        Failure::new(&disk::READER_AHEAD, cause, location)
     }
 }
 
@@ -298,11 +302,11 @@ fn number(value: impl Into<u128>) -> Value {
 
 fn line(change: &Change) -> Value {
     let event = &change.event;
-    let place = number(change.number.get());
+    let position = number(change.number.get());
     let kind = match type_name(event) {
         CREDIT_LIMIT => {
             return json!({
-                "number": place,
+                "number": position,
                 "timestamp": number(event.timestamp.get()),
                 "type": CREDIT_LIMIT,
                 "ledger": event.ledger.get(),
@@ -313,12 +317,12 @@ fn line(change: &Change) -> Value {
         }
         ID_FAILED => {
             let id = number(event.transfer_id.get());
-            return json!({ "number": place, "type": ID_FAILED, "transfer": { "id": id } });
+            return json!({ "number": position, "type": ID_FAILED, "transfer": { "id": id } });
         }
         kind => kind,
     };
     json!({
-        "number": place,
+        "number": position,
         "timestamp": number(event.timestamp.get()),
         "type": kind,
         "ledger": event.ledger.get(),

@@ -32,7 +32,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::{Entry, cold as entries, disk};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::instants::{Typed, parse_instant};
+use crate::instants::{TypedTime, parse_instant};
 
 /// The flags that name an object store, its keys and a group in it.
 #[derive(Clone, Debug, Args)]
@@ -78,7 +78,7 @@ pub(crate) enum Action {
         replay: bool,
         /// The time to replay, such as 2026-06-30T14:05:00Z or "2h ago" [default: the newest]
         #[arg(long, requires = "replay", value_name = "TIME", value_parser = parse_instant)]
-        at: Option<Typed>,
+        at: Option<TypedTime>,
     },
     /// Download one sealed segment into a file
     Fetch {
@@ -146,7 +146,7 @@ pub(crate) fn run(action: &Action, output: Output) -> Result<Answer, Failure> {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct StoreReport {
     schema_version: u32,
     location: String,
     /// True if objects exist and none is known to be damaged. Only `verify` checks their content.
@@ -155,7 +155,7 @@ struct Report {
     empty: bool,
     #[serde(skip)]
     is_verified: bool,
-    segments: Vec<Line>,
+    segments: Vec<SegmentLine>,
     /// The problems of the groups' manifests; only `verify` looks for them.
     manifests: Vec<Damage>,
     /// The number of objects that no manifest references, left by interrupted uploads or by merges.
@@ -191,7 +191,7 @@ const NOTHING: &str = "  if nodes have stored entries (see quorate status), the 
 const WITHOUT_MANIFEST: &str = "bring the manifest's edits back from another copy of the store: without them it is unknown what is stored, and nothing here is deleted";
 
 #[derive(Serialize)]
-struct Line {
+struct SegmentLine {
     object: String,
     group: u64,
     first: u64,
@@ -214,7 +214,7 @@ pub(super) struct Session {
     tier: Tier<Remote>,
     woken: Receiver<()>,
     pub(super) has_keys: bool,
-    pub(super) place: String,
+    pub(super) address: String,
 }
 
 impl Session {
@@ -226,22 +226,26 @@ impl Session {
         cold_keys: Option<&Path>,
         keys: Option<&str>,
     ) -> Result<Self, Failure> {
-        let keeper = match cold_keys {
+        let key_provider = match cold_keys {
             None => {
                 let provider = keys.map(crate::keys::provider).transpose()?;
                 provider.map(|provider| Box::new(provider) as _)
             }
             Some(path) => {
-                let place = path.display().to_string();
-                let keeper = cold::key::FileKeeper::open(path)
-                    .map_err(|error| Failure::new(&entries::COLD_KEY, error.to_string(), place))?;
-                Some(Box::new(keeper) as Box<dyn KeyKeeper>)
+                let location = path.display().to_string();
+                let key_provider = cold::key::FileKeeper::open(path).map_err(|error| {
+                    Failure::new(&entries::COLD_KEY, error.to_string(), location)
+                })?;
+                Some(Box::new(key_provider) as Box<dyn KeyKeeper>)
             }
         };
-        Self::at(address, keeper).map_err(|failure| failure.at(flag))
+        Self::at(address, key_provider).map_err(|failure| failure.at(flag))
     }
 
-    pub(super) fn at(address: &str, keeper: Option<Box<dyn KeyKeeper>>) -> Result<Self, Failure> {
+    pub(super) fn at(
+        address: &str,
+        key_provider: Option<Box<dyn KeyKeeper>>,
+    ) -> Result<Self, Failure> {
         let wrong = |cause: String| Failure::new(&entries::COLD_ADDRESS, cause, "--cold");
         let location: Location = address
             .parse()
@@ -251,18 +255,18 @@ impl Session {
         {
             return Err(wrong(format!("there is no folder {}", folder.display())));
         }
-        let ((wake, woken), has_keys) = (channel(), keeper.is_some());
+        let ((wake, woken), has_keys) = (channel(), key_provider.is_some());
         let wake = Arc::new(move || {
             // The session may already have been dropped.
             let _ = wake.send(());
         });
-        let store =
-            Remote::open(&location, keeper, wake).map_err(|error| wrong(error.to_string()))?;
+        let store = Remote::open(&location, key_provider, wake)
+            .map_err(|error| wrong(error.to_string()))?;
         Ok(Self {
             tier: Tier::new(store.finding_all_hidden(), false, 256 << 20),
             woken,
             has_keys,
-            place: location.to_string(),
+            address: location.to_string(),
         })
     }
 
@@ -291,7 +295,7 @@ impl Session {
             JobError::Object { .. } | JobError::Manifest { .. } => &entries::COLD_DAMAGED,
             _ => &entries::COLD_UNREACHABLE,
         };
-        Failure::new(entry, error.to_string(), self.place.clone())
+        Failure::new(entry, error.to_string(), self.address.clone())
     }
 
     /// Reads a group's manifest, with at least the segments that overlap `indexes`.
@@ -338,7 +342,7 @@ impl Session {
     /// Adds the backup and the verdict to a report that has the segments and manifests.
     fn conclude(
         &mut self,
-        report: &mut Report,
+        report: &mut StoreReport,
         groups: &[u64],
         only: Option<u64>,
         depth: Depth,
@@ -357,7 +361,7 @@ impl Session {
 
     /// Returns the segments in a group's manifest, as far as it can be read, and adds the
     /// manifest's problems to the report.
-    fn named(&mut self, group: u64, report: &mut Report) -> Result<Vec<Stored>, Failure> {
+    fn named(&mut self, group: u64, report: &mut StoreReport) -> Result<Vec<Stored>, Failure> {
         let mut damaged = |object: String, damage: String| {
             report.manifests.push(Damage {
                 object,
@@ -423,7 +427,7 @@ impl Session {
         Ok(stored)
     }
 
-    fn verify(&mut self, group: Option<u64>, without_keys: bool) -> Result<Report, Failure> {
+    fn verify(&mut self, group: Option<u64>, without_keys: bool) -> Result<StoreReport, Failure> {
         let mut report = self.report();
         let (mut stored, groups) = (Vec::new(), self.groups(group)?);
         for group in &groups {
@@ -452,7 +456,7 @@ impl Session {
                 _ => None,
             };
             bar.inc(stored.segment.bytes);
-            report.segments.push(Line {
+            report.segments.push(SegmentLine {
                 store_lock,
                 ..line(stored, damage)
             });
@@ -486,8 +490,12 @@ impl Session {
         let manifest = self.manifest(group, index..=index)?;
         let Some(stored) = manifest.holding(index).copied() else {
             let cause = format!("group {group} has no segment with index {index}");
-            let place = self.place.clone();
-            return Err(Failure::new(&entries::COLD_UNKNOWN_SEGMENT, cause, place));
+            let location = self.address.clone();
+            return Err(Failure::new(
+                &entries::COLD_UNKNOWN_SEGMENT,
+                cause,
+                location,
+            ));
         };
         let job = self.tier.download(stored.segment);
         let file = match self.finish(job) {
@@ -496,15 +504,15 @@ impl Session {
             Err(JobError::Store(StoreError::NotFound)) => {
                 let object = stored.segment.object();
                 let cause = format!("{object}: no such object, although the manifest names it");
-                let place = self.place.clone();
-                return Err(Failure::new(&entries::COLD_DAMAGED, cause, place));
+                let location = self.address.clone();
+                return Err(Failure::new(&entries::COLD_DAMAGED, cause, location));
             }
             Err(error) => return Err(self.failure(&error)),
         };
         self.check_cluster(&file, &stored)?;
         write_new(to, &file).map_err(|error| {
-            let place = to.display().to_string();
-            Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), place)
+            let location = to.display().to_string();
+            Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), location)
         })?;
         let mut report = self.report();
         report.segments.push(line(&stored, None));
@@ -532,17 +540,17 @@ impl Session {
                 Err(Failure::new(
                     &entries::COLD_DAMAGED,
                     cause,
-                    self.place.clone(),
+                    self.address.clone(),
                 ))
             }
             _ => Ok(()),
         }
     }
 
-    fn report(&self) -> Report {
-        Report {
+    fn report(&self) -> StoreReport {
+        StoreReport {
             schema_version: SCHEMA_VERSION,
-            location: self.place.clone(),
+            location: self.address.clone(),
             intact: true,
             empty: false,
             is_verified: false,
@@ -554,7 +562,7 @@ impl Session {
     }
 }
 
-impl Report {
+impl StoreReport {
     /// Returns the names of the segments, restore points, stored snapshots and blocks that were
     /// found lost.
     fn lost(&self) -> BTreeSet<String> {
@@ -590,9 +598,9 @@ fn write_new(path: &PathBuf, bytes: &[u8]) -> std::io::Result<()> {
     file.sync_all()
 }
 
-fn line(stored: &Stored, damage: Option<String>) -> Line {
+fn line(stored: &Stored, damage: Option<String>) -> SegmentLine {
     let segment = stored.segment;
-    Line {
+    SegmentLine {
         object: segment.object(),
         group: segment.group,
         first: segment.first,
@@ -616,7 +624,7 @@ fn locked(second: u64, store: Option<u64>) -> String {
     format!("locked until {second}{by}")
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &StoreReport) -> String {
     let total: u64 = report.segments.iter().map(|line| line.bytes).sum();
     let mut lines = vec![format!(
         "{}: {} segment(s), {total} bytes, {}",

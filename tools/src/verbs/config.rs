@@ -95,8 +95,8 @@ fn check(node: &start::Arguments) -> Result<String, Failure> {
     let file = match &settings.file {
         None => "the environment, without a settings file".to_owned(),
         Some(file) if settings.in_file == 0 => {
-            let (cause, place) = ("the file sets nothing", file.display().to_string());
-            return Err(Failure::new(&usage::NOTHING_TO_CHECK, cause, place));
+            let (cause, location) = ("the file sets nothing", file.display().to_string());
+            return Err(Failure::new(&usage::NOTHING_TO_CHECK, cause, location));
         }
         Some(file) => format!("{} and the environment", file.display()),
     };

@@ -58,7 +58,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct CreditReport {
     schema_version: u32,
     ledger: u32,
     account: u128,
@@ -103,13 +103,13 @@ fn newest(changes: &[CreditLimit]) -> u128 {
     changes.first().map_or(0, |change| change.amount.get())
 }
 
-fn report(arguments: &Arguments, changes: &[CreditLimit]) -> Report {
+fn report(arguments: &Arguments, changes: &[CreditLimit]) -> CreditReport {
     let change = |change: &CreditLimit| Change {
         id: change.id.get(),
         limit: change.amount.get(),
         time_ns: change.timestamp.get(),
     };
-    Report {
+    CreditReport {
         schema_version: SCHEMA_VERSION,
         ledger: arguments.ledger,
         account: arguments.account,
@@ -127,14 +127,14 @@ fn set(arguments: &Arguments, ledger: &Ledger, amount: u128) -> Result<(), Failu
         ledger: arguments.ledger.into(),
         ..CreditLimit::default()
     };
-    let results = ledger.ask(|client| client.set_credit_limits(&[change]))?;
+    let results = ledger.request(|client| client.set_credit_limits(&[change]))?;
     let status = results.first().and_then(CreateResult::credit_limit_status);
     match status {
         Some(CreditLimitStatus::Created | CreditLimitStatus::Exists) => Ok(()),
         status => {
             let cause = status.map_or("an unknown status", CreditLimitStatus::name);
-            let place = format!("account {}", arguments.account);
-            Err(Failure::new(&cluster::LIMIT_REFUSED, cause, place))
+            let location = format!("account {}", arguments.account);
+            Err(Failure::new(&cluster::LIMIT_REFUSED, cause, location))
         }
     }
 }

@@ -173,12 +173,12 @@ fn state(demo: &Demo) -> String {
                 (true, false) => format!("{}: up     ", node.name),
             },
         );
-        let [at_home, abroad] = demo.tallies(at);
-        let mut line = format!("{} {} payments", String::from_iter(nodes), at_home.made);
+        let [local, remote] = demo.tallies(at);
+        let mut line = format!("{} {} payments", String::from_iter(nodes), local.made);
         if demo.regions().len() > 1 {
             line += &format!(
                 " locally, {} remote, {} refused",
-                abroad.made, abroad.refused
+                remote.made, remote.refused
             );
         }
         line + if region.is_cut { ", cut off" } else { "" }
@@ -218,12 +218,12 @@ fn welcome(demo: &Demo) -> String {
     };
     let mut transfers = transfer(1, (*payer, payee), ledger, "");
     let mut shown = first;
-    if let [home, abroad, ..] = demo.regions() {
-        let [debt, claim] = demo.settlement(0, 1);
-        let at_home = transfer(1, (*payer, debt), ledger, r#", "flags": ["linked"]"#);
+    if let [local_region, remote_region, ..] = demo.regions() {
+        let [debt, receivable] = demo.settlement(0, 1);
+        let local_leg = transfer(1, (*payer, debt), ledger, r#", "flags": ["linked"]"#);
         transfers = format!(
-            "{at_home}, {}",
-            transfer(2, (claim, payee), abroad.ledger, "")
+            "{local_leg}, {}",
+            transfer(2, (receivable, payee), remote_region.ledger, "")
         );
         shown = demo
             .nodes()
@@ -233,8 +233,8 @@ fn welcome(demo: &Demo) -> String {
         text += &format!(
             "{}\nThe first command below pays from {} to {}.\n",
             bench::world::atlas::BUILT_IN_NOTICE,
-            home.name,
-            abroad.name
+            local_region.name,
+            remote_region.name
         );
     }
     text += "\n  node  console                 API                     commands\n";

@@ -286,10 +286,10 @@ mod tests {
 
     #[test]
     fn an_unknown_topic_is_refused_with_the_known_ones() {
-        let asked = Arguments {
+        let arguments = Arguments {
             topic: Some("cooking".to_owned()),
         };
-        let failure = run(&asked, Output::Text)
+        let failure = run(&arguments, Output::Text)
             .expect_err("no such topic")
             .to_string();
         assert!(

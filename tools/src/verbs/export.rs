@@ -93,7 +93,7 @@ fn parse_folder(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 #[derive(Default, Serialize)]
-struct Report {
+struct ExportReport {
     schema_version: u32,
     /// The number of accounts in the files that were written.
     accounts: u64,
@@ -109,11 +109,11 @@ struct Report {
 }
 
 /// An export in progress.
-struct Run<'a> {
+struct ExportRun<'a> {
     arguments: &'a Arguments,
     export: Export,
     bar: ProgressBar,
-    report: Report,
+    report: ExportReport,
     has_warned_of_keys: bool,
 }
 
@@ -121,11 +121,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let style = ProgressStyle::with_template("exporting {msg}: {human_pos} rows");
     let start = || {
         let export = Export::open(&arguments.out).map_err(|error| failure(&error, arguments))?;
-        Ok(Run {
+        Ok(ExportRun {
             arguments,
             export,
             bar: ProgressBar::no_length().with_style(style.expect("the template is valid")),
-            report: Report::default(),
+            report: ExportReport::default(),
             has_warned_of_keys: false,
         })
     };
@@ -144,7 +144,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 session: Session::with_keys(address, "--store", cold_keys, keys)?,
                 copies: BTreeMap::new(),
                 folder: temporary_folder()?,
-                history: None,
+                timeline: None,
             };
             start()?.repeat(|run| backup.export(run))?
         }
@@ -169,13 +169,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::looked(text, report.shortfall.is_none()))
 }
 
-impl Run<'_> {
+impl ExportRun<'_> {
     /// Updates all groups once, or for ever with `--follow`. An outage of the source ends only the
     /// first update.
     fn repeat(
         mut self,
         mut update: impl FnMut(&mut Self) -> Result<(), Failure>,
-    ) -> Result<Report, Failure> {
+    ) -> Result<ExportReport, Failure> {
         update(&mut self)?;
         while self.arguments.follow {
             self.bar.set_message("is up to date");
@@ -247,18 +247,18 @@ struct Backup {
     copies: BTreeMap<u64, GroupCopy>,
     folder: TempDir,
     /// The cluster and the origin of the timeline that the copies belong to.
-    history: Option<(u64, Option<u64>)>,
+    timeline: Option<(u64, Option<u64>)>,
 }
 
 impl Backup {
     /// Fails if the store has been replaced by that of another timeline since the last update.
-    fn check_history(&mut self, route: &Route) -> Result<(), Failure> {
+    fn check_timeline(&mut self, route: &Route) -> Result<(), Failure> {
         let (cluster, origin) = (
             route.moment.source().cluster,
             route.identity.map(|it| it.origin),
         );
-        let (own, own_origin) = self.history.unwrap_or((cluster, origin));
-        self.history = Some((own, own_origin.or(origin)));
+        let (own, own_origin) = self.timeline.unwrap_or((cluster, origin));
+        self.timeline = Some((own, own_origin.or(origin)));
         if own == cluster && own_origin.zip(origin).is_none_or(|(own, it)| own == it) {
             return Ok(());
         }
@@ -269,9 +269,9 @@ impl Backup {
         Err(Failure::new(&disk::READER_AHEAD, cause, "--store").with_fix(fix))
     }
 
-    fn export(&mut self, run: &mut Run<'_>) -> Result<(), Failure> {
+    fn export(&mut self, run: &mut ExportRun<'_>) -> Result<(), Failure> {
         let route = self.session.route(None, None, &BTreeSet::new())?;
-        self.check_history(&route)?;
+        self.check_timeline(&route)?;
         run.report.shortfall = match self
             .session
             .run(async |store| route.check_newest(store).await)
@@ -292,10 +292,10 @@ impl Backup {
             let refuse = |error| restore::failure(&error, &dir.display().to_string());
             let copy = match self.copies.entry(group) {
                 Entry::Occupied(kept) => kept.into_mut(),
-                Entry::Vacant(place) => {
+                Entry::Vacant(vacant) => {
                     fs::create_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
                     let copy = GroupCopy::open((&route, group), &dir, self.session.has_keys);
-                    place.insert(copy.map_err(refuse)?)
+                    vacant.insert(copy.map_err(refuse)?)
                 }
             };
             run.bar
@@ -339,19 +339,19 @@ fn temporary_folder() -> Result<TempDir, Failure> {
 
 fn no_temporary_folder(error: &std::io::Error) -> Failure {
     let fix = vec!["set TMPDIR to a folder with room for a copy of the ledger".to_owned()];
-    let place = std::env::temp_dir().display().to_string();
-    Failure::new(&disk::EXPORT_FAILED, error.to_string(), place).with_fix(fix)
+    let location = std::env::temp_dir().display().to_string();
+    Failure::new(&disk::EXPORT_FAILED, error.to_string(), location).with_fix(fix)
 }
 
 fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
-    let place = |to: &Path| format!("--out {}", to.display());
+    let location = |to: &Path| format!("--out {}", to.display());
     match error {
         ExportError::Source(ChangesError::Client(error)) => {
-            unanswered(error, arguments.nodes.places())
+            unanswered(error, arguments.nodes.addresses_text())
         }
         ExportError::Source(_) => {
             let cause = "the folder has transfers that the ledger lacks";
-            Failure::new(&disk::READER_AHEAD, cause, place(&arguments.out)).with_fix(vec![
+            Failure::new(&disk::READER_AHEAD, cause, location(&arguments.out)).with_fix(vec![
                 "if the ledger was restored, or the folder is another cluster's: export into an empty folder".to_owned(),
                 "if the folder was exported from the nodes a moment ago: wait for the backup to catch up".to_owned(),
             ])
@@ -359,7 +359,7 @@ fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
         _ => Failure::new(
             &disk::EXPORT_FAILED,
             error.to_string(),
-            place(&arguments.out),
+            location(&arguments.out),
         ),
     }
 }

@@ -118,17 +118,17 @@ pub(crate) struct Arguments {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(crate) id: u32,
-    pub(crate) place: Place,
+    pub(crate) address: Place,
 }
 
 pub(crate) fn parse_node(text: &str) -> Result<Node, String> {
     let expected = "expected ID=HOST:PORT with an id from 1, like 1=10.0.0.1:4000";
-    let (id, place) = text.split_once('=').ok_or(expected)?;
+    let (id, address) = text.split_once('=').ok_or(expected)?;
     let id = id.trim().parse().ok().filter(|&id| id > 0);
-    let place: Result<Place, _> = place.parse();
+    let address: Result<Place, _> = address.parse();
     Ok(Node {
         id: id.ok_or(expected)?,
-        place: place.map_err(|error| error.to_string())?,
+        address: address.map_err(|error| error.to_string())?,
     })
 }
 
@@ -172,22 +172,22 @@ fn advice(cores: u16, groups: u64, processors: usize) -> Option<String> {
 
 /// Formats a node of a running cluster; returns its number.
 fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
-    let asked = Nodes::new(
+    let nodes = Nodes::new(
         arguments.cluster,
         arguments.join.clone(),
         arguments.tls.clone(),
     );
-    let survey = Survey::take(&asked)?;
+    let survey = Survey::take(&nodes)?;
     survey.check_level()?;
-    let told = &survey.newest;
-    let used = told
+    let newest = &survey.newest;
+    let used = newest
         .nodes
         .nodes
         .iter()
         .map(|node| node.id)
-        .chain(told.removed.iter().copied());
+        .chain(newest.removed.iter().copied());
     let free = used.max().unwrap_or(0).saturating_add(1);
-    let awaited = awaited_at(told, address);
+    let awaited = awaited_at(newest, address);
     let node = arguments.node.or(awaited).unwrap_or(free);
     if let Some(other) = awaited.filter(|other| *other != node) {
         ::log::warn!(
@@ -195,7 +195,7 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
         );
     }
     let is_running = survey.answers.contains_key(&node);
-    if is_running || told.removed.contains(&node) {
+    if is_running || newest.removed.contains(&node) {
         let cause = format!(
             "node {node} {}",
             if is_running {
@@ -207,28 +207,28 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
         let failure = Failure::new(&cluster::ORDER_REFUSED, cause, format!("--node {node}"));
         return Err(failure.with_fix(vec![format!("take a new number:  --node {free}")]));
     }
-    let place = arguments.data_dir.display().to_string();
-    let layout = Layout::parse(&told.founding)
-        .map_err(|error| refusal::of_engine(&error.into(), &asked.places()))?;
+    let location = arguments.data_dir.display().to_string();
+    let layout = Layout::parse(&newest.founding)
+        .map_err(|error| refusal::of_engine(&error.into(), &nodes.addresses_text()))?;
     members::format_joining_with_origin(
         &arguments.data_dir,
         options(arguments, layout, node),
         address,
-        &told.nodes,
-        Origin::noted_in(&told.founding),
+        &newest.nodes,
+        Origin::noted_in(&newest.founding),
     )
-    .map_err(|error| refusal::of_engine(&error, &place))?;
+    .map_err(|error| refusal::of_engine(&error, &location))?;
     Ok(node)
 }
 
 /// Returns the node that `quorate cluster members` has added at this address and that has not
 /// joined yet. A dead voter at the address does not count, because its replacement takes a new id.
-fn awaited_at(cluster: &members::Progress, place: &Place) -> Option<u32> {
-    let addresses = place.resolve().unwrap_or_default();
+fn awaited_at(cluster: &members::Progress, host: &Place) -> Option<u32> {
+    let addresses = host.resolve().unwrap_or_default();
     let is_there = |node: &&members::Node| {
         node.place.parse::<Place>().is_ok_and(|ordered| {
             let mut found = ordered.resolve().unwrap_or_default().into_iter();
-            ordered == *place || found.any(|address| addresses.contains(&address))
+            ordered == *host || found.any(|address| addresses.contains(&address))
         })
     };
     let wanted = cluster.nodes.nodes.iter().take(cluster.nodes.wanted);
@@ -258,7 +258,7 @@ fn found(arguments: &Arguments, node: u32) -> Result<u32, Failure> {
     let nodes = arguments.nodes.iter().enumerate();
     let nodes = nodes.map(|(rank, node)| NodeAddress {
         id: node.id,
-        address: Addresses::layout_address(&node.place, rank),
+        address: Addresses::layout_address(&node.address, rank),
     });
     let mut layout = Layout::new(
         arguments.cluster.unwrap_or(0),
@@ -270,14 +270,14 @@ fn found(arguments: &Arguments, node: u32) -> Result<u32, Failure> {
     limits.accounts_max = arguments.accounts_max.unwrap_or(limits.accounts_max);
     limits.transfers_max = arguments.transfers_max.unwrap_or(limits.transfers_max);
     let options = options(arguments, layout, node);
-    let place = arguments.data_dir.display().to_string();
-    let is_name = |node: &&Node| node.place.fixed().is_none();
+    let location = arguments.data_dir.display().to_string();
+    let is_name = |node: &&Node| node.address.fixed().is_none();
     let named = arguments.nodes.iter().filter(is_name);
     let names = named.fold(Addresses::default(), |names, node| {
-        names.with_node(node.id, node.place.clone())
+        names.with_node(node.id, node.address.clone())
     });
     log::format_at(&arguments.data_dir, &options, &names)
-        .map_err(|error| refusal::of_engine(&error, &place))?;
+        .map_err(|error| refusal::of_engine(&error, &location))?;
     Ok(node)
 }
 
@@ -308,7 +308,7 @@ fn advice_comes_only_if_most_processors_would_be_idle() {
 #[test]
 fn nodes_are_read_as_people_type_them() {
     assert_eq!(
-        parse_node("2=10.0.0.2:4000").map(|node| (node.id, node.place.port())),
+        parse_node("2=10.0.0.2:4000").map(|node| (node.id, node.address.port())),
         Ok((2, 4_000))
     );
     assert!(parse_node(" 3 = db3.example:4000 ").is_ok());

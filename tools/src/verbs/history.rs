@@ -48,10 +48,10 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct EntriesReport {
     schema_version: u32,
     group: u64,
-    entries: Vec<Line>,
+    entries: Vec<EntryLine>,
     gaps: Vec<Gap>,
     /// The index at which to continue reading.
     next: u64,
@@ -60,7 +60,7 @@ struct Report {
 }
 
 #[derive(Serialize)]
-struct Line {
+struct EntryLine {
     index: u64,
     term: u64,
     time_ns: u64,
@@ -83,7 +83,7 @@ struct Gap {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut client = arguments.nodes.client(arguments.timeout)?;
-    let mut report = Report {
+    let mut report = EntriesReport {
         schema_version: SCHEMA_VERSION,
         group: arguments.group,
         entries: Vec::new(),
@@ -92,18 +92,18 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         applied: 0,
     };
     while (report.entries.len() as u64) < arguments.count {
-        let told = client.history(GroupId(arguments.group), report.next);
-        let told = told.map_err(|error| failure(arguments, &error))?;
-        report.applied = told.applied;
-        if told.entries.is_empty() && told.next > report.next {
-            let (first, last) = (report.next, told.next - 1);
+        let reply = client.history(GroupId(arguments.group), report.next);
+        let reply = reply.map_err(|error| failure(arguments, &error))?;
+        report.applied = reply.applied;
+        if reply.entries.is_empty() && reply.next > report.next {
+            let (first, last) = (report.next, reply.next - 1);
             report.gaps.push(Gap { first, last });
         }
-        if told.next == report.next || report.next > told.applied {
+        if reply.next == report.next || report.next > reply.applied {
             break;
         }
-        report.next = told.next;
-        report.entries.extend(told.entries.iter().map(line));
+        report.next = reply.next;
+        report.entries.extend(reply.entries.iter().map(line));
     }
     let most = usize::try_from(arguments.count).unwrap_or(usize::MAX);
     if let Some(beyond) = report.entries.get(most) {
@@ -114,19 +114,19 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 fn failure(arguments: &Arguments, error: &LogReadError) -> Failure {
-    let place = format!("group {}", arguments.group);
+    let location = format!("group {}", arguments.group);
     let cause = match error {
         LogReadError::Client(source) => {
             format!("{source}; a peer may still have what is lost here")
         }
         other => other.to_string(),
     };
-    Failure::new(&cluster::NO_HISTORY, cause, place)
+    Failure::new(&cluster::NO_HISTORY, cause, location)
 }
 
-fn line(entry: &LogEntry) -> Line {
+fn line(entry: &LogEntry) -> EntryLine {
     let (caller, operation, _) = raft::caller::split(entry.operation, &entry.payload);
-    Line {
+    EntryLine {
         index: entry.index,
         term: entry.term,
         time_ns: entry.time,
@@ -145,7 +145,7 @@ fn line(entry: &LogEntry) -> Line {
     }
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &EntriesReport) -> String {
     let mut lines: Vec<String> = report
         .gaps
         .iter()

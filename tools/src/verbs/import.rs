@@ -39,8 +39,8 @@ mod transfers;
 
 use self::rules::{LIFT_RULES, RulesTrial};
 use history::History;
-use report::Report;
-use resume_point::Stand;
+use report::ImportReport;
+use resume_point::ResumePoint;
 use transfers::Replay;
 
 const EXAMPLES: &str = "\
@@ -96,7 +96,7 @@ struct Import<'a> {
     target: Ledger<'a>,
     from: &'a [Place],
     /// The time of the last log line about the progress.
-    said_at: Option<u64>,
+    logged_at: Option<u64>,
     total: u64,
     rules: RulesTrial,
 }
@@ -111,28 +111,30 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         source: source.map_err(|error| silent(&arguments.source, &error))?,
         target,
         from: &arguments.source,
-        said_at: None,
+        logged_at: None,
         total: 0,
         rules: RulesTrial::default(),
     };
     if accounts::page(&mut import, 0)?.is_empty() {
         let cause = format!("cluster {} has no account", arguments.from_cluster);
-        return Err(Failure::new(&cluster::SOURCE_EMPTY, cause, import.places()));
+        return Err(Failure::new(
+            &cluster::SOURCE_EMPTY,
+            cause,
+            import.addresses_text(),
+        ));
     }
     let accounts = resume_point::of_accounts(&mut import)?;
     let transfers = resume_point::of_transfers(&mut import)?;
     import.rules = RulesTrial::begin(arguments, transfers.known)?;
     let mut history = History::default();
     import.read(&mut history)?;
-    let mut report = Report {
+    let mut report = ImportReport {
         schema_version: SCHEMA_VERSION,
         notes: report::notes(&history, import.target.groups, arguments.ahead),
-        ..Report::default()
+        ..ImportReport::default()
     };
-    if let Some(objection) = import.rules.objection().filter(|_| arguments.dry_run) {
-        (report.notes).push(format!(
-            "warning: {objection}. To import them, {LIFT_RULES}"
-        ));
+    if let Some(refusal) = import.rules.first_refusal().filter(|_| arguments.dry_run) {
+        (report.notes).push(format!("warning: {refusal}. To import them, {LIFT_RULES}"));
     }
     // A dry run prints the notes in its report instead.
     for note in report.notes.iter().filter(|_| !arguments.dry_run) {
@@ -164,10 +166,10 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 fn take_over(
     import: &mut Import,
     history: &mut History,
-    mut accounts: Stand,
-    transfers: Stand,
+    mut accounts: ResumePoint,
+    transfers: ResumePoint,
     is_ahead: bool,
-    report: &mut Report,
+    report: &mut ImportReport,
 ) -> Result<(), Failure> {
     let mut replay = Replay::from(transfers.next, transfers.known);
     for round in 0.. {
@@ -182,7 +184,7 @@ fn take_over(
                 let cause =
                     format!("an earlier run, without --ahead, left transfer {id} to be recreated at the end of the import");
                 let fix = vec!["run the command without --ahead".to_owned()];
-                let failure = Failure::new(&cluster::IMPORT_STOPPED, cause, import.places());
+                let failure = Failure::new(&cluster::IMPORT_STOPPED, cause, import.addresses_text());
                 Err(failure.with_fix(fix))
             });
         }
@@ -194,7 +196,7 @@ fn take_over(
             return Err(Failure::new(
                 &cluster::SOURCE_IN_USE,
                 cause,
-                import.places(),
+                import.addresses_text(),
             ));
         }
     }
@@ -203,7 +205,7 @@ fn take_over(
     if !open.is_empty() && import.read(history)? > 0 {
         let cause = "new transfers appeared after the import had skipped the open pending transfers in order to recreate them";
         return Err(
-            Failure::new(&cluster::SOURCE_IN_USE, cause, import.places()).with_fix(vec![
+            Failure::new(&cluster::SOURCE_IN_USE, cause, import.addresses_text()).with_fix(vec![
                 "stop all programs that write to TigerBeetle".to_owned(),
                 "then begin again, with an empty cluster".to_owned(),
             ]),
@@ -223,11 +225,11 @@ fn take_over(
     let mut causes = found.differing;
     causes.truncate(DIFFERING_MAX);
     causes.push(format!("{count} of {} accounts differ", found.accounts));
-    let place = import.target.places();
+    let location = import.target.addresses_text();
     Err(Failure::new(
         &cluster::IMPORT_DIFFERS,
         causes.join("\n"),
-        place,
+        location,
     ))
 }
 
@@ -238,8 +240,8 @@ impl Import<'_> {
     }
 
     /// Returns the addresses of the TigerBeetle replicas as text for error messages.
-    fn places(&self) -> String {
-        places(self.from)
+    fn addresses_text(&self) -> String {
+        addresses_text(self.from)
     }
 
     fn silent(&self, error: &ClientError) -> Failure {
@@ -248,10 +250,12 @@ impl Import<'_> {
 
     /// Reads the source's history to its end, and returns the number of new transfers.
     fn read(&mut self, history: &mut History) -> Result<u64, Failure> {
-        let said_at = &mut self.said_at;
+        let logged_at = &mut self.logged_at;
         let read = history.read(&mut self.source, |changes, count| {
             self.rules.take(changes);
-            say(said_at, || format!("read {count} transfers of the history"));
+            log_progress(logged_at, || {
+                format!("read {count} transfers of the history")
+            });
         });
         self.total = history.transfers + history.expired;
         read.map_err(|error| silent(self.from, &error))
@@ -259,23 +263,23 @@ impl Import<'_> {
 
     fn progress(&mut self, done: u64) {
         let total = self.total;
-        say(&mut self.said_at, || {
+        log_progress(&mut self.logged_at, || {
             format!("imported {done} of at most {total} transfers")
         });
     }
 }
 
-fn say(said_at: &mut Option<u64>, what: impl FnOnce() -> String) {
+fn log_progress(logged_at: &mut Option<u64>, what: impl FnOnce() -> String) {
     let now = SystemClock.now().0;
-    if said_at.is_none_or(|at| now - at >= SAY.as_nanos() as u64) {
-        *said_at = Some(now);
+    if logged_at.is_none_or(|at| now - at >= SAY.as_nanos() as u64) {
+        *logged_at = Some(now);
         log::info!(target: "quorate", "{}", what());
     }
 }
 
-fn places(places: &[Place]) -> String {
-    let places: Vec<String> = places.iter().map(ToString::to_string).collect();
-    format!("--source {}", places.join(","))
+fn addresses_text(addresses_text: &[Place]) -> String {
+    let addresses_text: Vec<String> = addresses_text.iter().map(ToString::to_string).collect();
+    format!("--source {}", addresses_text.join(","))
 }
 
 fn silent(from: &[Place], error: &ClientError) -> Failure {
@@ -284,7 +288,12 @@ fn silent(from: &[Place], error: &ClientError) -> Failure {
         "check --from-cluster: replicas close connections that name another cluster",
     ];
     let fix = fix.map(str::to_owned).to_vec();
-    Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), places(from)).with_fix(fix)
+    Failure::new(
+        &cluster::NOBODY_ANSWERS,
+        error.to_string(),
+        addresses_text(from),
+    )
+    .with_fix(fix)
 }
 
 /// Returns the advice that an operator gets when the ledger refuses an imported event.

@@ -92,16 +92,16 @@ struct Targets {
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     match &arguments.action {
         Action::New { file } => {
-            let place = file.display().to_string();
+            let location = file.display().to_string();
             let name = add_key(file)
-                .map_err(|why| Failure::new(&disk::KEYS_WRONG, why.to_string(), &*place))?;
+                .map_err(|why| Failure::new(&disk::KEYS_WRONG, why.to_string(), &*location))?;
             Ok(Answer::done(match output {
                 Output::Text => format!(
-                    "{place}: added the key {name}. Keep a copy: without it the data is lost.\n"
+                    "{location}: added the key {name}. Keep a copy: without it the data is lost.\n"
                 ),
-                Output::Json => {
-                    to_json(&json!({"schema_version": SCHEMA_VERSION, "file": place, "name": name}))
-                }
+                Output::Json => to_json(
+                    &json!({"schema_version": SCHEMA_VERSION, "file": location, "name": name}),
+                ),
             }))
         }
         Action::Rotate {
@@ -182,9 +182,9 @@ fn visit_folder(
         false => engine::keys::check,
     };
     let mut visit = |dir: &Path| {
-        let place = dir.display().to_string();
-        act(dir, provider).map_err(|error| keys::failure(&error, &place))?;
-        Ok(place)
+        let location = dir.display().to_string();
+        act(dir, provider).map_err(|error| keys::failure(&error, &location))?;
+        Ok(location)
     };
     let own = visit(dir)?;
     let copies =
@@ -211,8 +211,8 @@ fn visit(
     let mut report = json!({"schema_version": SCHEMA_VERSION, "rotated": rotates});
     let (mut text, mut is_whole) = (String::new(), true);
     if let Some(dir) = &targets.data_dir {
-        for place in visit_folder(dir, &mut provider, rotates)? {
-            let _ = writeln!(text, "{place}: keyring {done}");
+        for location in visit_folder(dir, &mut provider, rotates)? {
+            let _ = writeln!(text, "{location}: keyring {done}");
         }
         report["data_dir"] = json!(dir.display().to_string());
     }
@@ -228,7 +228,7 @@ fn visit(
         let _ = writeln!(
             text,
             "{}: {opened} object(s) {done}, {clear} not encrypted",
-            session.place
+            session.address
         );
         for line in &unreadable {
             let _ = writeln!(text, "  UNREADABLE {line}");

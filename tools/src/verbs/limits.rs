@@ -55,7 +55,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct LimitsReport {
     schema_version: u32,
     groups: Vec<Group>,
 }
@@ -85,11 +85,15 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     };
     let mut groups = Vec::new();
     for group in all {
-        let place = || format!("group {group} at {}", arguments.nodes.places());
+        let location = || format!("group {group} at {}", arguments.nodes.addresses_text());
         let reply = client.request(GroupId(group), operation, body.to_vec());
-        let reply = reply.map_err(|error| failure(&error, place()))?;
+        let reply = reply.map_err(|error| failure(&error, location()))?;
         let Capacity { used, most } = Capacity::read_from_bytes(&reply).map_err(|_| {
-            Failure::new(&cluster::LIMITS_FIXED, "the group keeps no ledger", place())
+            Failure::new(
+                &cluster::LIMITS_FIXED,
+                "the group keeps no ledger",
+                location(),
+            )
         })?;
         groups.push(Group {
             group,
@@ -103,19 +107,21 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
     Ok(Answer::done(match output {
         Output::Text => render(&groups),
-        Output::Json => to_json(&Report {
+        Output::Json => to_json(&LimitsReport {
             schema_version: SCHEMA_VERSION,
             groups,
         }),
     }))
 }
 
-fn failure(error: &ClientError, place: String) -> Failure {
+fn failure(error: &ClientError, location: String) -> Failure {
     match error {
-        ClientError::Refused(Status::UnknownOperation) => {
-            Failure::new(&cluster::LIMITS_FIXED, "the group is below level 2", place)
-        }
-        _ => crate::client::unanswered(error, place),
+        ClientError::Refused(Status::UnknownOperation) => Failure::new(
+            &cluster::LIMITS_FIXED,
+            "the group is below level 2",
+            location,
+        ),
+        _ => crate::client::unanswered(error, location),
     }
 }
 

@@ -9,7 +9,7 @@ use clap::Args;
 use engine::members::Target;
 
 use self::change::Change;
-use self::report::{Report, cost};
+use self::report::{MembersReport, cost};
 use crate::answer::{Answer, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
@@ -65,7 +65,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             survey.carry_out(target, arguments.timeout)?;
         }
     }
-    let report = Report::of(&survey, costs);
+    let report = MembersReport::of(&survey, costs);
     Ok(Answer::done(formatted(
         output,
         &report,
@@ -76,7 +76,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 /// Returns the new target configuration, and a description of the failures that the cluster
 /// tolerates during and after the change.
 fn plan(change: &Change, survey: &Survey<'_>) -> Result<(Target, String), String> {
-    let node_at = |place: &_| survey.node_at(place).map_err(|silence| silence.to_string());
+    let node_at = |host: &_| survey.node_at(host).map_err(|silence| silence.to_string());
     let target = change.applied(&survey.target(), &survey.newest, &node_at)?;
     let cost = cost(survey, &target)?;
     Ok((target, cost))

@@ -99,7 +99,7 @@ impl From<Survived> for Loss {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct PlanReport {
     schema_version: u32,
     #[serde(flatten)]
     plan: Plan,
@@ -108,7 +108,7 @@ struct Report {
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let (world, request) = inputs::gather(arguments)?;
     let plan = plan::plan(&world, &request).map_err(|error| {
-        let (place, fix) = match error {
+        let (location, fix) = match error {
             PlanError::NoDecider(..) => (
                 "--deciders-survive",
                 "add sites in other countries and continents with --world or --map, or demand less",
@@ -122,14 +122,14 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 "ask for fewer replicas, or add sites with --world or --map",
             ),
         };
-        Failure::new(&usage::VALUES_CONTRADICT, error.to_string(), place)
+        Failure::new(&usage::VALUES_CONTRADICT, error.to_string(), location)
             .with_fix(vec![fix.to_owned()])
     })?;
     let is_met = plan
         .clusters
         .iter()
         .all(|cluster| cluster.obstacle.is_none());
-    let report = Report {
+    let report = PlanReport {
         schema_version: SCHEMA_VERSION,
         plan,
     };
@@ -179,7 +179,7 @@ fn render(plan: &Plan) -> String {
             .into_iter()
             .chain(plan.clusters.iter().flat_map(rows)),
     ));
-    let abroad = |Abroad { mean_ms, worst, .. }: &Abroad| {
+    let remote_text = |Abroad { mean_ms, worst, .. }: &Abroad| {
         format!(
             "{mean_ms:.0} ms in the mean, and {:.0} ms from {} to {}",
             worst.predicted_ms, worst.from, worst.to
@@ -189,12 +189,12 @@ fn render(plan: &Plan) -> String {
         _ = writeln!(
             text,
             "\npayments to other regions will take {}",
-            abroad(planned)
+            remote_text(planned)
         );
         text.extend(
             plan.abroad_now
                 .as_ref()
-                .map(|now| format!("they now take {}\n", abroad(now))),
+                .map(|now| format!("they now take {}\n", remote_text(now))),
         );
     }
     for cluster in &plan.clusters {

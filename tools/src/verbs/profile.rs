@@ -32,7 +32,7 @@ read. Perfetto and chrome://tracing read the trace of the slowest requests.";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that a node may take beyond the profile's. A busy node names the functions at a low priority.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 /// Flags of `quorate debug profile`.
@@ -134,7 +134,7 @@ fn trace(port: &Port) -> Result<Fetched, Failure> {
 
 /// A node's admin port.
 struct Port {
-    place: Place,
+    address: Place,
     token: Option<String>,
 }
 
@@ -164,7 +164,7 @@ impl Port {
             SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
         }
         Ok(Self {
-            place: arguments.admin.clone().unwrap_or(address.into()),
+            address: arguments.admin.clone().unwrap_or(address.into()),
             token: token_file.as_deref().map(read_token).transpose()?,
         })
     }
@@ -193,12 +193,12 @@ impl Port {
 
     fn exchange(&self, path: &str, takes: Duration) -> io::Result<String> {
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
-        for address in self.place.resolve()? {
+        for address in self.address.resolve()? {
             connected =
                 connected.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
         }
         let mut stream = connected?;
-        stream.set_read_timeout(Some(takes + PATIENCE))?;
+        stream.set_read_timeout(Some(takes + TIMEOUT))?;
         let token = self
             .token
             .iter()
@@ -216,7 +216,7 @@ impl Port {
         Failure::new(
             &cluster::NOBODY_ANSWERS,
             cause,
-            format!("the admin port {}", self.place),
+            format!("the admin port {}", self.address),
         )
         .with_fix(vec![fix.to_owned()])
     }

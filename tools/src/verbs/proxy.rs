@@ -56,10 +56,14 @@ struct Listening {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let place = format!("--listen {}", arguments.listen);
+    let location = format!("--listen {}", arguments.listen);
     let ending = ending::listen(|| false, String::new());
     ending.map_err(|error| {
-        Failure::new(&environment::OPEN_FILES, error.to_string(), place.as_str())
+        Failure::new(
+            &environment::OPEN_FILES,
+            error.to_string(),
+            location.as_str(),
+        )
     })?;
     let tls = certificates::open_valid(&arguments.tls)?;
     let holder = tls.certificate().name.holder;
@@ -68,19 +72,19 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             "the certificate is that of {holder}, and only a client's certificate can move money"
         );
         let fix = vec!["quorate cert add client NAME".to_owned()];
-        let place = arguments.tls.display().to_string();
-        return Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(fix));
+        let location = arguments.tls.display().to_string();
+        return Err(Failure::new(&cluster::CERTIFICATE, cause, location).with_fix(fix));
     }
     if usize::from(u16::MAX - arguments.listen.port()) < arguments.gateways.len() {
         let cause = "the proxy needs one port for each node, and there are too few above this one";
-        return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, place));
+        return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, location));
     }
     let users = LocalUsers::new(&arguments.user);
     let relay = Relay::open(arguments.listen, &arguments.gateways, tls, users);
-    let relay =
-        relay.map_err(|error| Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), &*place))?;
+    let relay = relay
+        .map_err(|error| Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), &*location))?;
     let addresses = relay.addresses().to_vec();
-    let told = match output {
+    let announcement = match output {
         Output::Text => {
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
             format!("addresses for your client: {}\n", addresses.join(","))
@@ -91,12 +95,12 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }),
     };
     // If the reader has closed the pipe, the output is not needed.
-    let _ = io::stdout().lock().write_all(told.as_bytes());
+    let _ = io::stdout().lock().write_all(announcement.as_bytes());
     let ended = relay.run();
     Err(Failure::new(
         &internal::RUN_FAILED,
         format!("the proxy has failed: {ended}"),
-        place,
+        location,
     ))
 }
 

@@ -15,7 +15,7 @@ use crate::answer::{Answer, formatted};
 use crate::catalogue::{cluster, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::instants::{Typed, parse_instant};
+use crate::instants::{TypedTime, parse_instant};
 use crate::nodes::regions::{self, parse_named};
 use crate::quantity::parse_positive_duration;
 use crate::{client, refusal};
@@ -52,7 +52,7 @@ pub(crate) struct Arguments {
     /// The time to which the cluster was restored, in UTC unless it names a zone. Older payments
     /// are not compared [default: the whole history]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
-    since: Option<Typed>,
+    since: Option<TypedTime>,
 
     /// Show what would be done, and change nothing
     #[arg(long)]
@@ -64,24 +64,22 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let place = format!("--map {}", arguments.map.display());
+    let location = format!("--map {}", arguments.map.display());
     let map = engine::region::read_map(&arguments.map);
-    let map = map.map_err(|error| refusal::of_engine(&error, &place))?;
+    let map = map.map_err(|error| refusal::of_engine(&error, &location))?;
     check_names(arguments, &map)?;
     let mut options = Options::new(SystemClock.wall());
     options.is_dry_run = arguments.dry_run;
     if let Some(since) = &arguments.since {
-        let moment = since
-            .resolve(&TimeZone::UTC, options.now)
-            .and_then(|moment| {
-                let is_past = moment.first <= options.now;
-                is_past
-                    .then_some(moment)
-                    .ok_or("the time lies in the future".to_owned())
-            });
+        let span = since.resolve(&TimeZone::UTC, options.now).and_then(|span| {
+            let is_past = span.first <= options.now;
+            is_past
+                .then_some(span)
+                .ok_or("the time lies in the future".to_owned())
+        });
         let fix = "give the time to which the cluster was restored";
-        let moment = moment.map_err(|cause| wrong(cause, "--since", fix))?;
-        options.since = moment.first.saturating_sub(CLOCK_MARGIN_NS).max(1);
+        let span = span.map_err(|cause| wrong(cause, "--since", fix))?;
+        options.since = span.first.saturating_sub(CLOCK_MARGIN_NS).max(1);
     }
     let clusters = map.all.iter().map(|region| {
         let cluster = connect(arguments, region);
@@ -89,8 +87,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     });
     let clusters = clusters.collect::<Result<Vec<Cluster>, Failure>>()?;
     let found = reconcile(&map, &clusters, options, arguments.timeout);
-    let found = found.map_err(|error| failure(&error, place))?;
-    let report = report::Report::new(&map, &found, options);
+    let found = found.map_err(|error| failure(&error, location))?;
+    let report = report::ReconcileReport::new(&map, &found, options);
     let text = formatted(output, &report, report::render);
     Ok(Answer::looked(text, report.settled))
 }

@@ -19,7 +19,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::{Entry, cluster, cold, disk, restore as entries, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::instants::{Typed, parse_instant, parse_zone};
+use crate::instants::{TypedTime, parse_instant, parse_zone};
 use crate::quantity::{parse_cluster, parse_size};
 use crate::verbs::format::{Node, parse_node};
 use crate::{keys, refusal};
@@ -52,7 +52,7 @@ pub(crate) struct Arguments {
     /// Time to restore, such as 2026-12-20T02:00:00Z or "10m ago"; a day or a minute means its end
     /// [default: the newest restore point]
     #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "follow")]
-    at: Option<Typed>,
+    at: Option<TypedTime>,
 
     /// Time zone of a time that names none, such as Europe/Berlin or local [default: UTC]
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, env = "QUORATE_TIME_ZONE", allow_hyphen_values = true)]
@@ -166,21 +166,22 @@ struct Restored {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let (at, options) = (time(arguments)?, options(arguments)?);
-    let (display, place) = (Display::new(), options.dir.display().to_string());
+    let (display, location) = (Display::new(), options.dir.display().to_string());
     let report = |progress: restore::Progress<'_>| display.show(&progress);
     if arguments.follow {
-        restore::follow(&options, &|| false, &report).map_err(|error| failure(&error, &place))?;
+        restore::follow(&options, &|| false, &report)
+            .map_err(|error| failure(&error, &location))?;
         log::info!(target: TARGET, "the standby has stopped, because another process takes over");
         return Ok(Answer::done(String::new()));
     }
     let origin = restore::restore(&options, at, &report);
     let lost = display.finish();
-    let origin = origin.map_err(|error| failure(&error, &place))?;
+    let origin = origin.map_err(|error| failure(&error, &location))?;
     let restored = Restored {
         schema_version: SCHEMA_VERSION,
         cluster: options.cluster,
         node: options.node,
-        data_dir: place,
+        data_dir: location,
         from_cluster: origin.cluster,
         time: utc(origin.time),
         time_ns: origin.time,
@@ -218,10 +219,10 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 /// Returns the last nanosecond of `--at`, as `quorate account balance` does.
 fn time(arguments: &Arguments) -> Result<Option<u64>, Failure> {
     let zone = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
-    let resolve = |typed: &Typed| typed.resolve(&zone, SystemClock.wall());
-    let moment = arguments.at.as_ref().map(resolve).transpose();
-    let moment = moment.map_err(|cause| Failure::new(&usage::COMMAND_LINE, cause, "--at"))?;
-    Ok(moment.map(|moment| moment.last))
+    let resolve = |typed: &TypedTime| typed.resolve(&zone, SystemClock.wall());
+    let span = arguments.at.as_ref().map(resolve).transpose();
+    let span = span.map_err(|cause| Failure::new(&usage::COMMAND_LINE, cause, "--at"))?;
+    Ok(span.map(|span| span.last))
 }
 
 /// Returns the options. A take-over begins with those of the standby, and flags override them.
@@ -237,7 +238,7 @@ fn options(arguments: &Arguments) -> Result<RestoreOptions, Failure> {
     options.node = arguments.node.unwrap_or(options.node);
     if !arguments.nodes.is_empty() {
         let nodes = arguments.nodes.iter();
-        options.nodes = nodes.map(|node| (node.id, node.place.clone())).collect();
+        options.nodes = nodes.map(|node| (node.id, node.address.clone())).collect();
     }
     if !options.nodes.iter().any(|(id, _)| *id == options.node) {
         let cause = format!("node {} is not among --nodes", options.node);
@@ -273,7 +274,7 @@ fn other_nodes(arguments: &Arguments, options: &RestoreOptions, origin: Origin) 
     let nodes = options
         .nodes
         .iter()
-        .map(|(id, place)| format!("{id}={place}"));
+        .map(|(id, address)| format!("{id}={address}"));
     let text = |path: &PathBuf| path.display().to_string();
     let is_whole = !arguments.take_over;
     let flags = [
@@ -392,7 +393,7 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
     if let Some((entry, fix)) = choice(error) {
         return Failure::new(entry, error.to_string(), "--store").with_fix(fix);
     }
-    let (entry, place) = match error {
+    let (entry, location) = match error {
         RestoreFailure::Engine(engine::EngineError::ColdAddress { source, .. }) => {
             return Failure::new(&cold::COLD_ADDRESS, source.to_string(), "--store");
         }
@@ -437,7 +438,7 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
         RestoreFailure::NoStandby(_) => (&entries::NO_STANDBY, dir),
         _ => (&entries::REPLAY_DIFFERS, dir),
     };
-    let failure = Failure::new(entry, error.to_string(), place);
+    let failure = Failure::new(entry, error.to_string(), location);
     let nearest = match error {
         RestoreFailure::Route(error) => error.nearest(),
         _ => None,

@@ -120,17 +120,17 @@ impl Connection {
     }
 
     fn failure(&self, error: impl Into<ReadError>) -> Failure {
-        let place = self.nodes.places();
+        let location = self.nodes.addresses_text();
         match error.into() {
             ReadError::Client(ClientError::Refused(Status::UnknownOperation)) => {
                 let cause = "the cluster is below the level that this needs, or its rules do not let this client read all ledgers";
-                Failure::new(&cluster::RULES_UNREADABLE, cause, place)
+                Failure::new(&cluster::RULES_UNREADABLE, cause, location)
             }
-            ReadError::Client(error) => crate::client::unanswered(&error, place),
+            ReadError::Client(error) => crate::client::unanswered(&error, location),
             error @ ReadError::Malformed(_) => {
-                Failure::new(&cluster::RULES_UNREADABLE, error.to_string(), place)
+                Failure::new(&cluster::RULES_UNREADABLE, error.to_string(), location)
             }
-            error => Failure::new(&cluster::TRAIL_TAMPERED, error.to_string(), place),
+            error => Failure::new(&cluster::TRAIL_TAMPERED, error.to_string(), location),
         }
     }
 }

@@ -336,8 +336,8 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
     let builder = match &arguments.accounts_dir {
         None => builder,
         Some(folder) => builder.accounts_in(folder).map_err(|error| {
-            let place = folder.display().to_string();
-            Failure::new(&environment::NO_UNNAMED_FILES, error.to_string(), place)
+            let location = folder.display().to_string();
+            Failure::new(&environment::NO_UNNAMED_FILES, error.to_string(), location)
         })?,
     };
     if let Some(dir) = arguments
@@ -414,7 +414,7 @@ pub(crate) fn check(arguments: &Arguments) -> Result<Layout, Failure> {
 
 /// Starts the server and waits until it stops.
 fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let place = arguments.data_dir.display().to_string();
+    let location = arguments.data_dir.display().to_string();
     let server = Server::builder(&arguments.data_dir);
     let (stopper, running_api) = (server.stopper(), Arc::new(Mutex::new(None::<Api>)));
     let api_to_stop = Arc::clone(&running_api);
@@ -428,14 +428,18 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         stopper.stop()
     };
     ending::listen(stop, ended(output)).map_err(|error| {
-        Failure::new(&environment::OPEN_FILES, error.to_string(), place.as_str())
+        Failure::new(
+            &environment::OPEN_FILES,
+            error.to_string(),
+            location.as_str(),
+        )
     })?;
     let (builder, options, security) = builder(arguments, server)?;
     let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
     let (admin, api) = (operated.admin.clone(), http::address(arguments, &security)?);
     let no_api = |error| http::cannot_listen(&error, arguments);
     let listener = api.map(TcpListener::bind).transpose().map_err(no_api)?;
-    let refuse = |error| refusal::of_engine(&error, &place);
+    let refuse = |error| refusal::of_engine(&error, &location);
     let builder = builder.security(options::with_keys(arguments, security.clone())?);
     let server = builder
         .monitor(move || operated.monitor())

@@ -14,11 +14,11 @@ use engine::client::discovery;
 use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 
-use self::roll_call::{Present, RollCall};
+use self::roll_call::{MemberPoll, NodeAnswer};
 use crate::answer::{Answer, to_json};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::nodes::{Contact, Nodes, Silence, unanswered};
+use crate::nodes::{Contact, Nodes, QueryError, unanswered};
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
@@ -67,12 +67,12 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     match arguments.watch.is_some() || arguments.until.is_some() {
         true => watch::run(arguments, output),
-        false => look(arguments, &mut RollCall::default(), output),
+        false => look(arguments, &mut MemberPoll::default(), output),
     }
 }
 
 /// Queries all nodes once, and returns the report.
-fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<Answer, Failure> {
+fn look(arguments: &Arguments, call: &mut MemberPoll, output: Output) -> Result<Answer, Failure> {
     if arguments.bank {
         return bank::look(arguments, output);
     }
@@ -91,27 +91,27 @@ fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<An
 
 /// Queries all nodes of a cluster once, and returns its health.
 pub(crate) fn health(nodes: &Nodes, timeout: Duration) -> Result<Cluster, Failure> {
-    judge(nodes, timeout, &mut RollCall::default())
+    judge(nodes, timeout, &mut MemberPoll::default())
 }
 
-fn judge(nodes: &Nodes, timeout: Duration, call: &mut RollCall) -> Result<Cluster, Failure> {
+fn judge(nodes: &Nodes, timeout: Duration, call: &mut MemberPoll) -> Result<Cluster, Failure> {
     let contact = nodes.contact()?;
-    let answers = call.take(&contact.addresses, |place| {
-        let answer = Nodes::ask_at(place, |address| ask_node(contact, address, timeout));
+    let answers = call.take(&contact.addresses, |host| {
+        let answer = Nodes::query_at(host, |address| query_node(contact, address, timeout));
         answer.map(|(_, present)| present)
     });
     if answers.iter().all(|(_, answer)| answer.is_err()) {
         let silent = answers
             .into_iter()
-            .filter_map(|(place, answer)| Some((place, answer.err()?)));
+            .filter_map(|(host, answer)| Some((host, answer.err()?)));
         return Err(unanswered(silent));
     }
     let described =
-        |silence: Silence| cluster::Silence::new(silence.to_string(), silence.other_cluster());
+        |silence: QueryError| cluster::Silence::new(silence.to_string(), silence.other_cluster());
     let answers: Vec<Answered> = (answers.into_iter())
-        .map(|(place, answer)| {
+        .map(|(host, answer)| {
             (
-                place.to_string(),
+                host.to_string(),
                 answer.map(|one| one.status).map_err(described),
             )
         })
@@ -121,39 +121,39 @@ fn judge(nodes: &Nodes, timeout: Duration, call: &mut RollCall) -> Result<Cluste
 
 /// Fetches all status pages of all cores of a node. A silent core other than core 0 is reported as
 /// stuck.
-fn ask_node(
+fn query_node(
     contact: &Contact,
     address: SocketAddr,
     timeout: Duration,
-) -> Result<Present<Vec<Page>>, Silence> {
+) -> Result<NodeAnswer<Vec<Page>>, QueryError> {
     let mut first = contact.connect(address, timeout)?;
     let mut pages: Vec<Page> = Vec::new();
-    ask_core(&mut first, timeout, &mut pages)?;
+    query_core(&mut first, timeout, &mut pages)?;
     let members = discovery::members(&mut first, timeout)?;
     for core in 1..pages.first().map_or(0, Page::cores) {
         let mut at = address;
         at.set_port(address.port().saturating_add(core));
-        let connection = contact.connect(at, timeout).map_err(Silence::from);
-        let asked =
-            connection.and_then(|mut connection| ask_core(&mut connection, timeout, &mut pages));
-        if let (Err(silence), Some(page)) = (asked, pages.first_mut()) {
+        let connection = contact.connect(at, timeout).map_err(QueryError::from);
+        let queried =
+            connection.and_then(|mut connection| query_core(&mut connection, timeout, &mut pages));
+        if let (Err(silence), Some(page)) = (queried, pages.first_mut()) {
             page.add_trouble(Trouble::core_stuck(format!(
                 "core {core} does not answer at {at}: {silence}"
             )));
         }
     }
-    Ok(Present {
+    Ok(NodeAnswer {
         node: first.welcome().node,
         members,
         status: pages,
     })
 }
 
-fn ask_core(
+fn query_core(
     connection: &mut ClientConnection,
     timeout: Duration,
     pages: &mut Vec<Page>,
-) -> Result<(), Silence> {
+) -> Result<(), QueryError> {
     let mut from = 0;
     for id in 0..PAGES_MAX as u64 {
         connection.ask(&InspectHead {
@@ -162,7 +162,7 @@ fn ask_core(
             argument: from,
         })?;
         let frame = connection.receive(timeout)?;
-        let page = Page::parse(&frame.bulk).ok_or(Silence::Report)?;
+        let page = Page::parse(&frame.bulk).ok_or(QueryError::Report)?;
         let next = page.next();
         pages.push(page);
         match next {

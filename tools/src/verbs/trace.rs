@@ -57,12 +57,12 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Default, Serialize)]
-struct Report {
+struct TraceReport {
     schema_version: u32,
     /// The transaction's number, or `None` if no group that was queried knows the id.
     transaction: Option<String>,
     /// The steps in the order of their times.
-    steps: Vec<Step>,
+    steps: Vec<TraceStep>,
     /// The clusters that the payment names, but for which no address was given.
     clusters_not_asked: Vec<u32>,
     /// The regions that have not answered, each with the error.
@@ -70,7 +70,7 @@ struct Report {
 }
 
 #[derive(Serialize)]
-struct Step {
+struct TraceStep {
     #[serde(skip)]
     timestamp: u64,
     time: String,
@@ -93,15 +93,15 @@ struct Region {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let mut report = Report {
+    let mut report = TraceReport {
         schema_version: SCHEMA_VERSION,
-        ..Report::default()
+        ..TraceReport::default()
     };
     let mut regions = connect(arguments, &mut report.unanswered)?;
-    let named = ask(&mut regions, arguments.id, &mut report.unanswered);
+    let named = query_groups(&mut regions, arguments.id, &mut report.unanswered);
     if let Some(number) = named.first().map(|(_, _, trace)| trace.part.number.get()) {
         report.transaction = Some(number.to_string());
-        for (name, own, trace) in ask(&mut regions, number, &mut report.unanswered) {
+        for (name, own, trace) in query_groups(&mut regions, number, &mut report.unanswered) {
             report.steps.extend(steps(&name, own, &trace));
             let part = trace.part;
             let others =
@@ -109,14 +109,14 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             report.clusters_not_asked.extend(others);
         }
     }
-    let is_asked = |cluster: u32| {
+    let is_queried = |cluster: u32| {
         regions
             .iter()
             .any(|one| one.client.layout().cluster as u32 == cluster)
     };
     report
         .clusters_not_asked
-        .retain(|cluster| *cluster != 0 && !is_asked(*cluster));
+        .retain(|cluster| *cluster != 0 && !is_queried(*cluster));
     report.clusters_not_asked.sort_unstable();
     report.clusters_not_asked.dedup();
     report.steps.sort_by_key(|step| step.timestamp);
@@ -163,7 +163,7 @@ fn connect(arguments: &Arguments, unanswered: &mut Vec<String>) -> Result<Vec<Re
 }
 
 /// Queries every group for an id, and returns each part with its region and its group's address.
-fn ask(
+fn query_groups(
     regions: &mut Vec<Region>,
     id: u128,
     unanswered: &mut Vec<String>,
@@ -171,7 +171,7 @@ fn ask(
     let mut found = Vec::new();
     regions.retain_mut(|Region { name, client }| {
         let (cluster, groups) = (client.layout().cluster as u32, client.layout().groups);
-        let asked = (0..groups).try_for_each(|group| {
+        let queried = (0..groups).try_for_each(|group| {
             let reply = client.request(GroupId(group), TRACE_PAYMENT, id.to_le_bytes().to_vec());
             let reply = reply.map_err(|error| format!("{name}, group {group}: {error}"))?;
             let trace = PaymentTrace::read_from_bytes(&reply).ok();
@@ -180,13 +180,13 @@ fn ask(
             );
             Ok(())
         });
-        asked.map_err(|error| unanswered.push(error)).is_ok()
+        queried.map_err(|error| unanswered.push(error)).is_ok()
     });
     found
 }
 
 /// Returns the reservation and the end of one group's part, as far as they have happened.
-fn steps(region: &str, own: u64, trace: &PaymentTrace) -> impl Iterator<Item = Step> {
+fn steps(region: &str, own: u64, trace: &PaymentTrace) -> impl Iterator<Item = TraceStep> {
     let (part, group) = (trace.part, address::group(own));
     let end = [
         (State::Posted, "posted"),
@@ -196,7 +196,7 @@ fn steps(region: &str, own: u64, trace: &PaymentTrace) -> impl Iterator<Item = S
     let end = end
         .into_iter()
         .find_map(|(state, word)| part.is(state).then_some(word));
-    let step = |step, timestamp: u64, status: u32| Step {
+    let step = |step, timestamp: u64, status: u32| TraceStep {
         timestamp,
         time: display_instant(timestamp),
         after_ms: 0.0,
@@ -218,7 +218,7 @@ fn steps(region: &str, own: u64, trace: &PaymentTrace) -> impl Iterator<Item = S
         .filter(|step| step.timestamp > 0)
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &TraceReport) -> String {
     let mut rows = vec![["time", "after", "region", "group", "step"].map(str::to_owned)];
     for one in &report.steps {
         let mut text = match (one.step, one.decides) {

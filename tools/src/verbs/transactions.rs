@@ -56,7 +56,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Default, Serialize)]
-struct Report {
+struct TransactionsReport {
     schema_version: u32,
     /// The open transactions, oldest first.
     transactions: Vec<Open>,
@@ -87,22 +87,22 @@ struct Missing {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut client = arguments.nodes.client(arguments.timeout)?;
-    let (home, groups) = (client.layout().cluster as u32, client.layout().groups);
-    let mut report = Report {
+    let (local_cluster, groups) = (client.layout().cluster as u32, client.layout().groups);
+    let mut report = TransactionsReport {
         schema_version: SCHEMA_VERSION,
         dismissed: arguments.dismiss.map(|_| 0),
-        ..Report::default()
+        ..TransactionsReport::default()
     };
     for group in 0..groups {
-        let added = add_open(&mut client, home, group, &mut report)
+        let added = add_open(&mut client, local_cluster, group, &mut report)
             .and_then(|()| add_missing(&mut client, group, arguments.dismiss, &mut report));
-        let place = || format!("group {group} at {}", arguments.nodes.places());
-        added.map_err(|error| crate::client::unanswered(&error, place()))?;
+        let location = || format!("group {group} at {}", arguments.nodes.addresses_text());
+        added.map_err(|error| crate::client::unanswered(&error, location()))?;
     }
     if report
         .transactions
         .iter()
-        .any(|open| open.decider_cluster != home)
+        .any(|open| open.decider_cluster != local_cluster)
     {
         let cluster = Cluster::new(arguments.nodes.discover(arguments.timeout)?);
         // A client's certificate may not read the map, and then the plain description stays.
@@ -141,9 +141,9 @@ fn list<T: FromBytes + Immutable + Clone>(
 
 fn add_open(
     client: &mut Client,
-    home: u32,
+    local_cluster: u32,
     group: u64,
-    report: &mut Report,
+    report: &mut TransactionsReport,
 ) -> Result<(), ClientError> {
     let mut filter = OpenFilter {
         before: u64::MAX.into(),
@@ -159,7 +159,7 @@ fn add_open(
         )?;
         report
             .transactions
-            .extend(page.iter().map(|open| describe(open, home, group)));
+            .extend(page.iter().map(|open| describe(open, local_cluster, group)));
         match page.get(PAGE as usize - 1) {
             Some(last) => filter.from = last.number + 1,
             None => return Ok(()),
@@ -167,14 +167,17 @@ fn add_open(
     }
 }
 
-fn describe(open: &OpenTransaction, home: u32, group: u64) -> Open {
+fn describe(open: &OpenTransaction, local_cluster: u32, group: u64) -> Open {
     let decider_group = address::group(open.first_group.get());
     let (decider_cluster, waits_for) = match address::cluster(open.first_group.get()) {
-        cluster if cluster != 0 && cluster != home => {
+        cluster if cluster != 0 && cluster != local_cluster => {
             (cluster, format!("the decision of cluster {cluster}"))
         }
-        _ if decider_group == group => (home, "its coordinator, or its expiry".to_owned()),
-        _ => (home, format!("the decision of group {decider_group}")),
+        _ if decider_group == group => (local_cluster, "its coordinator, or its expiry".to_owned()),
+        _ => (
+            local_cluster,
+            format!("the decision of group {decider_group}"),
+        ),
     };
     Open {
         number: open.number.get().to_string(),
@@ -190,7 +193,7 @@ fn add_missing(
     client: &mut Client,
     group: u64,
     dismiss: Option<u64>,
-    report: &mut Report,
+    report: &mut TransactionsReport,
 ) -> Result<(), ClientError> {
     let payments: Vec<PartnerPayment> = list(client, group, operation::GET_PARTNER_PAYMENTS, &[])?;
     let is_dismissed = |payment: &PartnerPayment| {
@@ -217,7 +220,7 @@ fn add_missing(
     Ok(())
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &TransactionsReport) -> String {
     let mut text = String::new();
     if report.transactions.is_empty() {
         text += "no transaction is open\n";

@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct UpgradeReport {
     schema_version: u32,
     level_before: u8,
     level: u8,
@@ -56,12 +56,12 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (level_before, mut level, mut obstacles) =
         (survey.level(), survey.newest.program_level, Vec::new());
     for node in &survey.newest.nodes.nodes {
-        let (id, place) = (node.id, &node.place);
+        let (id, address) = (node.id, &node.place);
         match survey.answers.get(&id).map(|cores| cores.first()) {
             Some(Some(core)) => level = level.min(core.program_level),
-            Some(None) => obstacles.push(format!("node {id} at {place} runs an older version")),
+            Some(None) => obstacles.push(format!("node {id} at {address} runs an older version")),
             None if arguments.without.contains(&id) => {}
-            None => obstacles.push(format!("node {id} at {place} does not answer")),
+            None => obstacles.push(format!("node {id} at {address} does not answer")),
         }
     }
     if !obstacles.is_empty() {
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         )?;
     }
     Ok(Answer::done(match output {
-        Output::Json => to_json(&Report {
+        Output::Json => to_json(&UpgradeReport {
             schema_version: SCHEMA_VERSION,
             level_before,
             level,

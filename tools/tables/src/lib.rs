@@ -41,7 +41,7 @@ pub fn read<T: Event>(bytes: &[u8], options: &Options) -> Result<Events<T>, Vec<
 
 /// Decodes UTF-8, UTF-16 or a code page of Windows, and converts line ends to `\n`.
 fn decode(bytes: &[u8]) -> Result<String, Fault> {
-    let with_mark = |mark: [u8; 2]| transaction::syntax::decode(&[&mark, bytes].concat());
+    let with_bom = |bom: [u8; 2]| transaction::syntax::decode(&[&bom, bytes].concat());
     let text = match bytes {
         [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
             let cause = "the file is a workbook or a zip archive";
@@ -49,8 +49,8 @@ fn decode(bytes: &[u8]) -> Result<String, Fault> {
         }
         [0x1f, 0x8b, ..] => return Err(Fault::new("the file is compressed", "run gunzip on it")),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => transaction::syntax::decode(bytes),
-        [1..=255, 0, ..] => with_mark([0xff, 0xfe]),
-        [0, 1..=255, ..] => with_mark([0xfe, 0xff]),
+        [1..=255, 0, ..] => with_bom([0xff, 0xfe]),
+        [0, 1..=255, ..] => with_bom([0xfe, 0xff]),
         // Of the code pages' own letters, only currencies and thousands separators can occur in a value.
         _ => transaction::syntax::decode(bytes).or_else(|_| {
             let letter = |byte: &u8| match byte {

@@ -14,7 +14,7 @@ pub const EXACT_MAX: u64 = (1 << 53) - 1;
 const SEPARATORS: [char; 9] = [
     ',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’', '_',
 ];
-const MARKS: [char; 2] = ['.', ','];
+const DECIMAL_SEPARATORS: [char; 2] = ['.', ','];
 
 /// The way in which amounts are written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,12 +29,12 @@ pub struct Notation {
 
 /// One way to read a number: its digits before the decimal separator, and those after it.
 #[derive(PartialEq, Eq)]
-struct Reading<'a> {
+struct NumberReading<'a> {
     whole: String,
     fraction: Cow<'a, str>,
 }
 
-impl Reading<'_> {
+impl NumberReading<'_> {
     /// Returns the number times 10^`decimals`, if that is a whole number of at most 128 bits.
     fn scaled(&self, decimals: usize) -> Option<u128> {
         let (whole, fraction) = (&self.whole, self.fraction.trim_end_matches('0'));
@@ -81,9 +81,9 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Reads a number on the assumption that `mark` is its decimal separator.
-fn reading(text: &str, mark: char) -> Option<Reading<'_>> {
-    let (whole, fraction) = match text.split_once(mark) {
+/// Reads a number on the assumption that `decimal_separator` is its decimal separator.
+fn reading(text: &str, decimal_separator: char) -> Option<NumberReading<'_>> {
+    let (whole, fraction) = match text.split_once(decimal_separator) {
         Some((_, fraction)) if !is_digits(fraction) => return None,
         Some(parts) => parts,
         None if text.is_empty() => return None,
@@ -92,7 +92,7 @@ fn reading(text: &str, mark: char) -> Option<Reading<'_>> {
     let fraction = fraction.into();
     let Some(separator) = whole.chars().find(|letter| !letter.is_ascii_digit()) else {
         let whole = whole.to_owned();
-        return Some(Reading { whole, fraction });
+        return Some(NumberReading { whole, fraction });
     };
     let groups: Vec<&str> = whole.split(separator).collect();
     let [first, middle @ .., last] = &groups[..] else {
@@ -106,40 +106,46 @@ fn reading(text: &str, mark: char) -> Option<Reading<'_>> {
         && last.len() == 3
         && (has_size(3) || has_size(2));
     let whole = groups.concat();
-    is_grouped.then_some(Reading { whole, fraction })
+    is_grouped.then_some(NumberReading { whole, fraction })
 }
 
 /// Writes out a number such as `1e+05`, if it is in the form that R gives to an exact one.
 ///
 /// R uses an exponent only where that is shorter. A spreadsheet writes a capital `E`, and C's `%g` keeps six
 /// digits, and both may have rounded.
-fn without_exponent(text: &str) -> Option<Reading<'static>> {
+fn without_exponent(text: &str) -> Option<NumberReading<'static>> {
     let (mantissa, exponent) = text.split_once('e')?;
-    let (first, more) = mantissa.split_once(MARKS).unwrap_or((mantissa, ""));
+    let (first, more) = mantissa
+        .split_once(DECIMAL_SEPARATORS)
+        .unwrap_or((mantissa, ""));
     let digits = [first, more].concat();
     let is_valid = first.len() == 1 && is_digits(&digits) && exponent.starts_with(['+', '-']);
     let exponent: i8 = exponent
         .parse()
         .ok()
         .filter(|_| is_valid && digits.len() < 6)?;
-    let places = usize::from(exponent.unsigned_abs());
+    let shift = usize::from(exponent.unsigned_abs());
     let (whole, fraction) = match exponent {
-        ..0 => (String::new(), "0".repeat(places - 1) + &digits),
+        ..0 => (String::new(), "0".repeat(shift - 1) + &digits),
         _ => (
-            format!("{digits:0<width$}", width = places + 1),
+            format!("{digits:0<width$}", width = shift + 1),
             String::new(),
         ),
     };
-    let is_exact = text.len() < whole.len().max(fraction.len() + 2) && places < SPREADSHEET_DIGITS;
-    is_exact.then_some(Reading {
+    let is_exact = text.len() < whole.len().max(fraction.len() + 2) && shift < SPREADSHEET_DIGITS;
+    is_exact.then_some(NumberReading {
         whole,
         fraction: fraction.into(),
     })
 }
 
 /// Returns the different readings of a number with one of these decimal separators.
-fn readings<'a>(text: &'a str, marks: &[char]) -> Vec<Reading<'a>> {
-    let mut all = Vec::from_iter(marks.iter().filter_map(|mark| reading(text, *mark)));
+fn readings<'a>(text: &'a str, separators: &[char]) -> Vec<NumberReading<'a>> {
+    let mut all = Vec::from_iter(
+        separators
+            .iter()
+            .filter_map(|decimal_separator| reading(text, *decimal_separator)),
+    );
     all.dedup();
     all.extend(without_exponent(text));
     all
@@ -211,7 +217,7 @@ pub fn whole(cell: &str) -> Result<u128, Fault> {
         return Ok(value);
     }
     // A long number with decimals has passed through a floating-point number.
-    let mut all = readings(text, &MARKS);
+    let mut all = readings(text, &DECIMAL_SEPARATORS);
     all.retain(|one| one.fraction.is_empty() || one.whole.len() <= SPREADSHEET_DIGITS);
     match Vec::from_iter(all.iter().filter_map(|one| one.scaled(0)))[..] {
         [value] => Ok(value),
@@ -238,8 +244,11 @@ impl Notation {
         if text.eq_ignore_ascii_case("max") {
             return Ok(u128::MAX);
         }
-        let marks = self.mark.as_ref().map_or(&MARKS[..], std::slice::from_ref);
-        match &readings(text.strip_prefix('+').unwrap_or(text), marks)[..] {
+        let separators = self
+            .mark
+            .as_ref()
+            .map_or(&DECIMAL_SEPARATORS[..], std::slice::from_ref);
+        match &readings(text.strip_prefix('+').unwrap_or(text), separators)[..] {
             [] => Err(unreadable(
                 text,
                 "write only the number and perhaps its currency, and check --decimal-mark",

@@ -177,7 +177,8 @@ impl<'a> AmountReader<'a> {
         };
         let known = Vec::from_iter(self.sharing.iter().filter_map(of_currency));
         let is_alone = self.sharing.len() < 2;
-        let Some((ledger, code, places)) = known.iter().find(|one| one.2 != u16::from(decimals))
+        let Some((ledger, code, decimal_places)) =
+            known.iter().find(|one| one.2 != u16::from(decimals))
         else {
             let warning = format!(
                 "--decimals {decimals} is used for {} ledgers alike; to set each, write LEDGER={decimals} with commas between",
@@ -186,9 +187,9 @@ impl<'a> AmountReader<'a> {
             return Ok((!is_alone && known.len() < self.sharing.len()).then_some(warning));
         };
         let cause = format!(
-            "ledger {ledger} has the number of {code}, which has {places} decimal places, but its amounts are read with {decimals}"
+            "ledger {ledger} has the number of {code}, which has {decimal_places} decimal places, but its amounts are read with {decimals}"
         );
-        if known.iter().all(|one| one.2 == *places) {
+        if known.iter().all(|one| one.2 == *decimal_places) {
             return Ok(Some(format!(
                 "{cause}; if that is meant, write  --decimals {ledger}={decimals}"
             )));

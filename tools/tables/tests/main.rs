@@ -208,9 +208,9 @@ fn amounts_have_one_reading_or_none() {
         ("1e+18", None, None, None),
         ("4", Some(38), None, None),
     ];
-    for (text, decimals, mark, expected) in cases {
+    for (text, decimals, separator, expected) in cases {
         let mut notation = Notation::default();
-        (notation.decimals, notation.mark) = (decimals, mark);
+        (notation.decimals, notation.mark) = (decimals, separator);
         assert_eq!(notation.amount(text).ok(), expected, "{text}");
     }
 }

@@ -40,10 +40,10 @@ fn nanoseconds(time: &Value) -> u64 {
 }
 
 fn on_store(folder: &Path, keys: &str, procedure: impl AsyncFnOnce(&Store)) {
-    let keeper = Box::new(FileKeeper::parse(keys).expect("keys"));
+    let key_provider = Box::new(FileKeeper::parse(keys).expect("keys"));
     let store = Remote::open(
         &Location::Folder(folder.into()),
-        Some(keeper),
+        Some(key_provider),
         Arc::new(|| {}),
     );
     let mut runner = Runner::new(store.expect("the folder is there"), true);

@@ -13,7 +13,7 @@ use super::{command, quorate};
 use crate::cluster::Node;
 use crate::operator::{format, lone};
 use crate::ports::free_address;
-use crate::processes::{Ends, client, create_accounts, create_transfers, signal, transfers};
+use crate::processes::{KillOnDrop, client, create_accounts, create_transfers, signal, transfers};
 
 /// Text that would clear a terminal, set its title and reverse what follows.
 const HOSTILE: &str = "a\x1b[2J\x1b]0;t\x07\u{9b}1m\r\u{202e}z";
@@ -97,11 +97,11 @@ fn arguments(verb: &str) -> Vec<[String; 3]> {
 
 /// Returns what is wrong with the way in which a command has ended.
 fn fault(output: &Output) -> Option<String> {
-    let said = [&output.stdout[..], &output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
+    let printed = [&output.stdout[..], &output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
     let is_active = |letter: char| (letter.is_control() && letter != '\n') || letter == '\u{202e}';
-    let is_orderly = matches!(output.status.code(), Some(0..=4)) && !said.contains("E5002");
-    (!is_orderly || said.contains(is_active)).then(|| format!("{}: {said:?}", output.status))
+    let is_orderly = matches!(output.status.code(), Some(0..=4)) && !printed.contains("E5002");
+    (!is_orderly || printed.contains(is_active)).then(|| format!("{}: {printed:?}", output.status))
 }
 
 fn run(mut command: Command, dir: &Path) -> Output {
@@ -217,7 +217,7 @@ fn a_node_works_with_the_smallest_and_the_largest_values_that_a_check_accepts() 
         let log = base.path().join("log");
         start.current_dir(&base);
         start.stderr(fs::File::create(&log).expect("a file"));
-        let mut node = Ends(start.spawn().expect("the binary runs"));
+        let mut node = KillOnDrop(start.spawn().expect("the binary runs"));
         let mut client = client(&lone(address), first);
         create_accounts(&mut client);
         create_transfers(&mut client, &transfers(first * 100, 100));
@@ -225,8 +225,8 @@ fn a_node_works_with_the_smallest_and_the_largest_values_that_a_check_accepts() 
         let status = node.0.wait().expect("it is ours");
         let (stdout, stderr) = (Vec::new(), fs::read(log).expect("a file"));
         // The second start finds the snapshots of the first, which took one whenever it could.
-        let said = String::from_utf8_lossy(&stderr).into_owned();
-        assert!(!said.contains("manifest-"), "{said}");
+        let printed = String::from_utf8_lossy(&stderr).into_owned();
+        assert!(!printed.contains("manifest-"), "{printed}");
         assert_eq!(
             (
                 fault(&Output {
@@ -246,8 +246,12 @@ fn a_log_that_would_fill_the_disk_is_refused_before_anything_is_written() {
     let base = tempfile::tempdir().expect("a folder");
     let line =
         "format --data-dir new --cluster 5 --node 1 --nodes 1=127.0.0.1:1 --preallocate 9999TiB";
-    let said = run(command(line), base.path()).stderr;
-    assert!(said.starts_with(b"error[E1096]"), "{}", said.escape_ascii());
+    let printed = run(command(line), base.path()).stderr;
+    assert!(
+        printed.starts_with(b"error[E1096]"),
+        "{}",
+        printed.escape_ascii()
+    );
     assert!(!base.path().join("new").exists());
 }
 
@@ -261,8 +265,8 @@ fn a_word_that_is_not_utf8_and_json_are_harmless_too() {
     inspect.arg(HOSTILE);
     let output = run(inspect, base.path());
     assert_eq!(fault(&output), None);
-    let told: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert_eq!(told["error"]["where"], HOSTILE);
+    let reply: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(reply["error"]["where"], HOSTILE);
 }
 
 #[test]
@@ -298,10 +302,10 @@ fn an_endless_or_overlong_file_is_refused_with_its_limit() {
         ("bench world --world w --regions a,b", "64 MiB"),
         ("debug inspect segment /dev/zero", "256 MiB"),
     ] {
-        let said = String::from_utf8(run(command(line), base).stderr).expect("text");
+        let printed = String::from_utf8(run(command(line), base).stderr).expect("text");
         assert!(
-            said.contains(&format!("longer than {limit}")),
-            "{line}: {said}"
+            printed.contains(&format!("longer than {limit}")),
+            "{line}: {printed}"
         );
     }
 }

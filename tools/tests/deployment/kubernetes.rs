@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use engine::{Account, LedgerClient};
 use serde_json::Value;
 
-use crate::processes::{Ends, outcome, quorate, results_of, transfers, until};
+use crate::processes::{KillOnDrop, outcome, quorate, results_of, transfers, until};
 
 const EXAMPLE: &str = include_str!("../../packaging/kubernetes.yaml");
 /// The variable that gives the folder of the test to its run inside the namespaces.
@@ -52,9 +52,9 @@ fn the_example_grows_to_four_pods_and_everybody_follows_them_to_new_addresses() 
         std::env::current_exe().expect("a path"),
         std::thread::current(),
     );
-    let (code, said) =
+    let (code, printed) =
         outcome(isolated(&program).args(["--exact", thread.name().expect("a test")]));
-    assert!(code == Some(0) && said.contains("1 passed"), "{said}");
+    assert!(code == Some(0) && printed.contains("1 passed"), "{printed}");
 }
 
 /// Returns the block of text that follows the line with `start` in the example.
@@ -72,14 +72,14 @@ fn block(start: &str) -> String {
 }
 
 /// Starts a command that goes on running, and returns it with the JSON lines that it prints.
-fn follow(arguments: &[&str]) -> (Ends, impl Iterator<Item = Value> + use<>) {
+fn follow(arguments: &[&str]) -> (KillOnDrop, impl Iterator<Item = Value> + use<>) {
     let mut child = quorate(arguments)
         .stdout(Stdio::piped())
         .spawn()
         .expect("it runs");
     let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
     (
-        Ends(child),
+        KillOnDrop(child),
         lines.map(|line| serde_json::from_str(&line.expect("text")).expect("JSON")),
     )
 }
@@ -101,7 +101,7 @@ impl Pods {
         self.base.join(format!("quorate-{pod}.toml"))
     }
 
-    fn start(&self, pod: usize, host: u8) -> Ends {
+    fn start(&self, pod: usize, host: u8) -> KillOnDrop {
         let volume = self
             .base
             .join(format!("quorate-{pod}"))
@@ -128,7 +128,7 @@ impl Pods {
             ("QUORATE_RESERVE_TRANSFERS", "0"),
             ("QUORATE_AWAKE_US", "0"),
         ]);
-        Ends(shell.stdin(Stdio::null()).spawn().expect("bash is there"))
+        KillOnDrop(shell.stdin(Stdio::null()).spawn().expect("bash is there"))
     }
 
     /// Runs a command as `kubectl exec` would in a pod, where the settings file is the default one.
@@ -137,7 +137,7 @@ impl Pods {
     }
 
     /// Checks that the fourth pod's settings are enough for commands, also after stopping that pod.
-    fn check_settings_file(&self, pods: &mut Vec<Ends>) {
+    fn check_settings_file(&self, pods: &mut Vec<KillOnDrop>) {
         for command in [
             &["limits"][..],
             &["history"],
@@ -145,8 +145,8 @@ impl Pods {
             &["balance", "1"],
             &["members"],
         ] {
-            let (code, said) = outcome(quorate(command).arg("--config").arg(self.settings(3)));
-            assert_eq!(code, Some(0), "{command:?}: {said}");
+            let (code, printed) = outcome(quorate(command).arg("--config").arg(self.settings(3)));
+            assert_eq!(code, Some(0), "{command:?}: {printed}");
         }
         pods.truncate(3);
         until("the others report on a pod that is down", || {
@@ -164,10 +164,10 @@ impl Pods {
         let one = "--addresses=quorate-2.quorate:4000";
         let (_watch, mut reports) = follow(&["status", one, "--watch=200ms", "--output=json"]);
         let (_feed, mut changes) = follow(&["changes", one, "--follow", "--timeout=2m"]);
-        let places = ["quorate-1.quorate:3000".parse().expect("a name")];
+        let addresses = ["quorate-1.quorate:3000".parse().expect("a name")];
         let clients = [
             LedgerClient::connect(7, &[([127, 0, 1, 3], 4000).into()]),
-            LedgerClient::connect_to_gateways_by_name(7, &places, None),
+            LedgerClient::connect_to_gateways_by_name(7, &addresses, None),
         ];
         let clients = clients.map(|client| client.expect("the cluster answers"));
         let accounts = clients[0].create_accounts(&[1, 2].map(|id| Account::new(id, 1, 1)));
@@ -181,7 +181,7 @@ impl Pods {
         pay(1);
 
         pods.push(self.start(3, 4));
-        let (code, said) = self.exec(
+        let (code, printed) = self.exec(
             0,
             &[
                 "members",
@@ -190,7 +190,7 @@ impl Pods {
                 "--timeout=2m",
             ],
         );
-        assert_eq!(code, Some(0), "{said}");
+        assert_eq!(code, Some(0), "{printed}");
         let has_four =
             |report: &Value| report["verdict"] == "healthy" && report["nodes"][3].is_object();
         assert!(reports.by_ref().take(600).any(|report| has_four(&report)));
@@ -206,7 +206,7 @@ impl Pods {
         );
         let hosts = [2, 1, 13, 14];
         self.name(hosts);
-        let _pods: Vec<Ends> = (0..)
+        let _pods: Vec<KillOnDrop> = (0..)
             .zip(hosts)
             .map(|(pod, host)| self.start(pod, host))
             .collect();

@@ -17,7 +17,7 @@ use crate::caller::Caller;
 use crate::cluster;
 use crate::cluster::caller_at;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, PATIENCE, outcome, output_of, quorate, signal};
+use crate::processes::{CLUSTER, TIMEOUT, outcome, output_of, quorate, signal};
 use crate::shell::Shell;
 
 /// The holders of certificates.
@@ -27,8 +27,8 @@ pub(super) const AUDITOR: &str = "auditor-books";
 pub(super) const OPERATOR: &str = "operator-admin";
 
 /// The cluster of the other region, and its account that the local region may debit.
-pub(super) const ABROAD: u64 = 1;
-pub(super) const SETTLEMENT_ABROAD: u128 = 100_001;
+pub(super) const REMOTE: u64 = 1;
+pub(super) const SETTLEMENT_REMOTE: u128 = 100_001;
 
 pub(super) const SITES: [&str; 3] = ["Chennai", "Pune", "Hyderabad"];
 pub(super) const KEYS: &str = "--keys file:home.keys";
@@ -95,7 +95,7 @@ pub(super) struct Deployment {
     /// The nodes and the present cluster number of the local region.
     pub(super) nodes: Vec<Node>,
     pub(super) cluster: u64,
-    pub(super) abroad: Node,
+    pub(super) remote: Node,
     /// The program that nodes start with, unless it is this version.
     pub(super) older: Option<PathBuf>,
     /// The release whose features the nodes are started with.
@@ -117,12 +117,12 @@ impl Deployment {
             &["home", "abroad"],
             Some(&std::env::temp_dir()),
         );
-        let home = (1..).zip(SITES);
-        let home = home.map(|(id, site)| Node::new(id, format!("node-{id}"), site));
+        let local = (1..).zip(SITES);
+        let local = local.map(|(id, site)| Node::new(id, format!("node-{id}"), site));
         let mut this = Self {
-            nodes: home.collect(),
+            nodes: local.collect(),
             cluster: CLUSTER,
-            abroad: Node::new(1, "abroad".to_owned(), "Virginia"),
+            remote: Node::new(1, "abroad".to_owned(), "Virginia"),
             release: older.as_deref().map_or(Release::This, Release::of),
             older,
             store: String::new(),
@@ -136,19 +136,19 @@ impl Deployment {
         this.run("keys new home.keys");
         this.certify();
         this.write_map();
-        let home = format!("--cluster {CLUSTER} --groups 2 --nodes {}", this.listed());
-        let abroad = format!("--cluster {ABROAD} --nodes 1={}", this.abroad.listen);
-        let all = this.nodes.iter().map(|node| (node, &home));
-        for (node, flags) in all.chain([(&this.abroad, &abroad)]) {
+        let local = format!("--cluster {CLUSTER} --groups 2 --nodes {}", this.listed());
+        let remote = format!("--cluster {REMOTE} --nodes 1={}", this.remote.listen);
+        let all = this.nodes.iter().map(|node| (node, &local));
+        for (node, flags) in all.chain([(&this.remote, &remote)]) {
             let line = format!("format --segment 4MiB --node {} {flags}", node.id);
             let mut format = this.program();
             format
                 .args(line.split(' '))
                 .args(["--data-dir", &node.folder]);
-            let (code, said) = outcome(&mut format);
-            assert_eq!(code, Some(0), "{said}");
+            let (code, printed) = outcome(&mut format);
+            assert_eq!(code, Some(0), "{printed}");
         }
-        this.start_abroad();
+        this.start_remote();
         this.start_all();
         this.await_health();
         this
@@ -189,17 +189,17 @@ impl Deployment {
         }
     }
 
-    pub(super) fn shell_abroad(&self) -> Shell {
+    pub(super) fn remote_shell(&self) -> Shell {
         Shell {
-            flags: format!("--cluster {ABROAD} --addresses {}", self.abroad.listen),
+            flags: format!("--cluster {REMOTE} --addresses {}", self.remote.listen),
             ..self.local()
         }
     }
 
     fn discover(&self, holder: &str) -> Discovery {
         let tls = Tls::open(&self.path(&self.certificates()).join(holder)).expect("it was issued");
-        let places = Vec::from_iter(self.nodes.iter().map(|node| node.listen.into()));
-        Discovery::new(self.cluster, &places, Some(tls), PATIENCE).expect("a node answers")
+        let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.listen.into()));
+        Discovery::new(self.cluster, &addresses, Some(tls), TIMEOUT).expect("a node answers")
     }
 
     pub(super) fn ledger_client(&self, holder: &str) -> LedgerClient {
@@ -208,7 +208,7 @@ impl Deployment {
 
     pub(super) fn client(&self, holder: &str) -> Client {
         let mut client = Client::discovered(self.discover(holder), SystemClock.wall().into());
-        client.set_patience(PATIENCE);
+        client.set_patience(TIMEOUT);
         client
     }
 
@@ -237,7 +237,7 @@ impl Deployment {
     }
 
     pub(super) fn write_map(&self) {
-        let mut home = MapEntry {
+        let mut local = MapEntry {
             name: "home".to_owned(),
             cluster: self.cluster,
             groups: 2,
@@ -245,16 +245,16 @@ impl Deployment {
             succeeds: (CLUSTER..self.cluster).collect(),
             ..MapEntry::default()
         };
-        let mut abroad = MapEntry {
+        let mut remote = MapEntry {
             name: "abroad".to_owned(),
-            cluster: ABROAD,
-            peering: vec![self.abroad.peering],
-            accounts_of: vec![("home".to_owned(), vec![SETTLEMENT_ABROAD])],
+            cluster: REMOTE,
+            peering: vec![self.remote.peering],
+            accounts_of: vec![("home".to_owned(), vec![SETTLEMENT_REMOTE])],
             ..MapEntry::default()
         };
-        home.ledgers.push(1..=999);
-        abroad.ledgers.push(1000..=1999);
-        let map = map_text(&self.map_settings, &[home, abroad]);
+        local.ledgers.push(1..=999);
+        remote.ledgers.push(1000..=1999);
+        let map = map_text(&self.map_settings, &[local, remote]);
         self.base
             .write_map("map.toml", &map)
             .expect("it is writable");
@@ -264,7 +264,7 @@ impl Deployment {
     pub(super) fn store_roots(&self) -> Vec<String> {
         let folder = format!("file://{}", self.path("stores").display());
         let bucket = self.bucket.iter();
-        let bucket = bucket.map(|(place, options)| format!("{place}?{options}"));
+        let bucket = bucket.map(|(address, options)| format!("{address}?{options}"));
         bucket.chain([folder]).collect()
     }
 
@@ -273,7 +273,7 @@ impl Deployment {
     pub(super) fn new_store(&mut self, wants_bucket: bool) -> String {
         self.stores += 1;
         match self.bucket.as_ref().filter(|_| wants_bucket) {
-            Some((place, options)) => format!("{place}/{}?{options}", self.stores),
+            Some((address, options)) => format!("{address}/{}?{options}", self.stores),
             None => format!("file://{}/{}", self.path("stores").display(), self.stores),
         }
     }
@@ -307,10 +307,10 @@ impl Deployment {
         line
     }
 
-    pub(super) fn start_abroad(&mut self) {
-        self.abroad.process = None;
-        let line = self.start_line(&self.abroad, "abroad");
-        self.abroad.process = Some(self.spawn(&self.abroad, &line));
+    pub(super) fn start_remote(&mut self) {
+        self.remote.process = None;
+        let line = self.start_line(&self.remote, "abroad");
+        self.remote.process = Some(self.spawn(&self.remote, &line));
     }
 
     /// Starts a node of the local region with further flags. If it runs, it is killed first.
@@ -348,7 +348,7 @@ impl Deployment {
         let shell = self.shell(OPERATOR);
         let line = format!("status --until {state}");
         let mut waiting = shell.spawn(&line);
-        let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+        let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         while waiting.0.try_wait().expect("it is ours").is_none() {
             let troubles = || shell.document("status")["troubles"].take();
             assert!(SystemClock.now() < deadline, "{line}: {:#}", troubles());
@@ -380,7 +380,7 @@ fn bucket(seed: u64) -> Option<(String, String)> {
         );
         return None;
     };
-    let (place, options) = bucket.split_once('?').unwrap_or((bucket, ""));
-    let place = format!("{place}/matrix-{}-{seed}", std::process::id());
-    Some((place, options.to_owned()))
+    let (address, options) = bucket.split_once('?').unwrap_or((bucket, ""));
+    let address = format!("{address}/matrix-{}-{seed}", std::process::id());
+    Some((address, options.to_owned()))
 }

@@ -16,14 +16,14 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::Bank;
 use super::deployment::{
-    ABROAD, AUDITOR, KEYS, OPERATOR, Release, SETTLEMENT_ABROAD, SHOP, SITES, TELLER,
+    AUDITOR, KEYS, OPERATOR, REMOTE, Release, SETTLEMENT_REMOTE, SHOP, SITES, TELLER,
 };
 use super::interfaces::{Interface, list, number};
 use super::model::{DOLLARS, EUROS, POINTS, ledger_of, row_of};
 use crate::caller::account;
 use crate::export;
 use crate::import::Source;
-use crate::processes::{CLUSTER, Ends, eventually, files_below, results_of};
+use crate::processes::{CLUSTER, KillOnDrop, eventually, files_below, results_of};
 use crate::regions::bank::CREATED;
 use crate::rules::Office;
 use crate::rules::border::has_bytes;
@@ -49,7 +49,7 @@ pub(super) const FEATURES: &[Feature] = &[
     feature("random ids",                   Release::First,  |_| (),           pay_with_a_random_id),
     feature("chains over groups",           Release::Second, |_| (),           pay_across_groups),
     feature("credit limits",                Release::Second, raise_the_limit,  use_up_the_limit),
-    feature("payments with another region", Release::Second, open_abroad,      pay_abroad),
+    feature("payments with another region", Release::Second, open_remote_accounts,      pay_remote),
     feature("encrypted disks and objects",  Release::Second, |_| (),           keep_a_secret),
     feature("open transactions",            Release::Third,  |_| (),           renew_the_transaction),
     feature("rules and residency",          Release::Third,  put_rules,        read_the_rules),
@@ -86,7 +86,7 @@ const MERCHANT: u128 = 208;
 const SETTLEMENT: u128 = 209;
 pub(super) const IMPORTED: (u128, u128) = (210, 211);
 pub(super) const SCHEME: (u128, u128) = (301, 302);
-const PAYEE_ABROAD: u128 = 100_002;
+const PAYEE_REMOTE: u128 = 100_002;
 
 /// The code by which the rule with a total knows the spender.
 const SPENDER_CODE: u16 = 7;
@@ -100,7 +100,7 @@ const BATCH_ROWS: u128 = 8_000;
 #[derive(Default)]
 pub(super) struct Memory {
     pub(super) source: Option<Source>,
-    pub(super) export: Option<Ends>,
+    pub(super) export: Option<KillOnDrop>,
     /// The number of the open transaction.
     transaction: Option<u128>,
     /// The number of the newest version of the rules, and the cluster that it was signed for.
@@ -185,7 +185,7 @@ fn spend_an_id(bank: &mut Bank) {
 /// The id has 64 bits, because the test's JSON parser would round a longer one.
 fn pay_with_a_random_id(bank: &mut Bank) {
     let mut transfer = bank.model.transfer(CASH, CUSTOMER, 3);
-    transfer.id = u128::from(bank.dice.roll()).into();
+    transfer.id = u128::from(bank.random.roll()).into();
     assert_eq!(bank.send(&[transfer]), Status::Created);
 }
 
@@ -225,20 +225,20 @@ fn use_up_the_limit(bank: &mut Bank) {
     raise_the_limit(bank);
 }
 
-fn open_abroad(bank: &mut Bank) {
-    let ids = [SETTLEMENT_ABROAD, PAYEE_ABROAD];
-    let mut caller = bank.deployment.abroad.caller(ABROAD);
+fn open_remote_accounts(bank: &mut Bank) {
+    let ids = [SETTLEMENT_REMOTE, PAYEE_REMOTE];
+    let mut caller = bank.deployment.remote.caller(REMOTE);
     let accounts = ids.map(|id| account(id, DOLLARS));
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 2]);
     bank.model.accounts.extend(ids.map(|id| (id, [0; 4])));
 }
 
-fn pay_abroad(bank: &mut Bank) {
-    let ids = [SETTLEMENT_ABROAD, PAYEE_ABROAD];
+fn pay_remote(bank: &mut Bank) {
+    let ids = [SETTLEMENT_REMOTE, PAYEE_REMOTE];
     let payment = chain(bank, (CASH, SETTLEMENT), ids.into());
     assert_eq!(bank.send(&payment), Status::Created);
     let expected = BTreeMap::from(ids.map(|id| (id, bank.model.accounts[&id])));
-    let mut caller = bank.deployment.abroad.caller(ABROAD);
+    let mut caller = bank.deployment.remote.caller(REMOTE);
     eventually(|| same(caller.accounts(&ids), &expected));
 }
 
@@ -259,7 +259,7 @@ fn keep_a_secret(bank: &mut Bank) {
         folders.for_each(|it| drop(deployment.run(&format!("keys check {KEYS} --data-dir {it}"))));
     }
     let mut transfer = bank.model.transfer(CASH, MERCHANT, 1);
-    let [high, low] = [(); 2].map(|()| u128::from(bank.dice.roll()));
+    let [high, low] = [(); 2].map(|()| u128::from(bank.random.roll()));
     transfer.user_data_128 = (high << 64 | low).into();
     assert_eq!(bank.send(&[transfer]), Status::Created);
     bank.memory.secret = Some(transfer.user_data_128.to_bytes());
@@ -269,7 +269,7 @@ fn keep_a_secret(bank: &mut Bank) {
 /// region as its decider, so no resolver ends it within the map's timeout.
 fn renew_the_transaction(bank: &mut Bank) {
     let mut client = bank.deployment.client(SHOP);
-    let mut ask = |operation, body: &[u8]| {
+    let mut query = |operation, body: &[u8]| {
         let reply = client.request(GroupId(0), operation, body.to_vec());
         let answer = Answer::read_from_prefix(&reply.expect("an answer"))
             .map(|it| it.0)
@@ -284,13 +284,13 @@ fn renew_the_transaction(bank: &mut Bank) {
             number: number.into(),
             ..Resolve::default()
         };
-        assert_eq!(ask(RESOLVE, void.as_bytes()), Some(State::Void));
+        assert_eq!(query(RESOLVE, void.as_bytes()), Some(State::Void));
     }
     let transfer = bank.model.transfer(CASH, MERCHANT, 8);
-    let number = ledger::transaction::number(ABROAD, 1, transfer.id.get() as u32, 0);
+    let number = ledger::transaction::number(REMOTE, 1, transfer.id.get() as u32, 0);
     let head = Reserve {
         number: number.into(),
-        first_group: transaction::address::of(ABROAD, 0).into(),
+        first_group: transaction::address::of(REMOTE, 0).into(),
         events: 1.into(),
         ..Reserve::default()
     };
@@ -298,7 +298,7 @@ fn renew_the_transaction(bank: &mut Bank) {
     context.fingerprint = 1.into();
     let head = head.with_context(context);
     let body = [head.as_bytes(), transfer.as_bytes()].concat();
-    assert_eq!(ask(RESERVE, &body), Some(State::Reserved));
+    assert_eq!(query(RESERVE, &body), Some(State::Reserved));
     bank.memory.transaction = Some(number);
 }
 
@@ -462,9 +462,9 @@ fn follow_the_export(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let export = bank.memory.export.get_or_insert_with(|| {
         let mut command = shell.command("export --to lake --follow --every 200ms --timeout 10m");
-        Ends(command.spawn().expect("the binary runs"))
+        KillOnDrop(command.spawn().expect("the binary runs"))
     });
-    let (lake, accounts) = (bank.deployment.path("lake"), bank.model.accounts_at_home());
+    let (lake, accounts) = (bank.deployment.path("lake"), bank.model.local_accounts());
     eventually(|| {
         assert_eq!(
             export.0.try_wait().expect("it is ours"),
@@ -510,7 +510,7 @@ pub(super) fn check_exported_transfers(bank: &Bank, lake: &Path) {
         }
     }
     let model = &bank.model;
-    let known = model.at_home().count() + model.unsampled;
+    let known = model.local_transfers().count() + model.unsampled;
     let reservations = bank.memory.reservations.get_or_init(|| count - known);
     assert_eq!(count, known + reservations);
     for row in model.newer_than_history().map(row_of) {

@@ -50,8 +50,8 @@ pub(super) trait Interface {
 }
 
 /// Connects through every interface that the nodes' release has, to a random node and in a random order.
-pub(super) fn connect(deployment: &Deployment, dice: &mut Dice) -> Vec<Box<dyn Interface>> {
-    let node = &deployment.nodes[dice.below(deployment.nodes.len() as u64) as usize];
+pub(super) fn connect(deployment: &Deployment, random: &mut Dice) -> Vec<Box<dyn Interface>> {
+    let node = &deployment.nodes[random.below(deployment.nodes.len() as u64) as usize];
     let mut all: Vec<Box<dyn Interface>> = vec![Box::new(node.caller(deployment.cluster))];
     if deployment.release >= Release::Second {
         all.push(Box::new(deployment.ledger_client(SHOP)));
@@ -63,7 +63,7 @@ pub(super) fn connect(deployment: &Deployment, dice: &mut Dice) -> Vec<Box<dyn I
         all.push(Box::new(http));
         all.push(Box::new(deployment.shell(SHOP)));
     }
-    let first = dice.below(all.len() as u64) as usize;
+    let first = random.below(all.len() as u64) as usize;
     all.rotate_left(first);
     all
 }

@@ -160,11 +160,11 @@ impl Model {
         [old, &new[newest..]].concat()
     }
 
-    pub(super) fn at_home(&self) -> impl Iterator<Item = &Transfer> {
+    pub(super) fn local_transfers(&self) -> impl Iterator<Item = &Transfer> {
         self.transfers.iter().filter(|one| one.ledger != DOLLARS)
     }
 
-    pub(super) fn accounts_at_home(&self) -> BTreeMap<u128, Balances> {
+    pub(super) fn local_accounts(&self) -> BTreeMap<u128, Balances> {
         let mut accounts = self.accounts.clone();
         accounts.retain(|id, _| ledger_of(*id) != DOLLARS);
         accounts
@@ -172,11 +172,11 @@ impl Model {
 
     /// Checks all that an interface answers about the local region.
     pub(super) fn compare(&mut self, interface: &mut dyn Interface) {
-        let (name, accounts) = (interface.name(), self.accounts_at_home());
+        let (name, accounts) = (interface.name(), self.local_accounts());
         let ids = Vec::from_iter(accounts.keys().copied());
         assert_eq!(interface.accounts(&ids), accounts, "{name}");
 
-        let rows = Vec::from_iter(self.at_home().map(row_of));
+        let rows = Vec::from_iter(self.local_transfers().map(row_of));
         let found = interface.transfers(&Vec::from_iter(rows.iter().map(|row| row[0])));
         assert_eq!(
             Vec::from_iter(found.iter().map(|one| one.0)),

@@ -12,7 +12,7 @@ use super::features::{CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers
 use super::interfaces::{Interface, list};
 use super::model::row_of;
 use crate::ports::free_address;
-use crate::processes::{Ends, copy, eventually, files_below};
+use crate::processes::{KillOnDrop, copy, eventually, files_below};
 use crate::shell::Shell;
 
 pub(super) struct Procedure {
@@ -51,15 +51,15 @@ pub(super) const UPGRADE: Procedure = Procedure {
 fn upgrade(bank: &mut Bank) {
     let deployment = &mut bank.deployment;
     deployment.older = None;
-    deployment.abroad.stop();
-    deployment.start_abroad();
+    deployment.remote.stop();
+    deployment.start_remote();
     restart_in_turn(deployment, "healthy");
-    for shell in [deployment.shell(OPERATOR), deployment.shell_abroad()] {
+    for shell in [deployment.shell(OPERATOR), deployment.remote_shell()] {
         shell.text("upgrade --timeout 2m");
     }
     // The nodes get the flags that their release lacked.
     if std::mem::replace(&mut deployment.release, Release::This) < Release::Third {
-        deployment.start_abroad();
+        deployment.start_remote();
         deployment.start_all();
     }
 }
@@ -106,7 +106,7 @@ fn rotate_keys(bank: &mut Bank) {
 /// Kills a node, and gives it an empty folder. `prepare` may change its number and address.
 fn join(bank: &mut Bank, prepare: fn(&mut Deployment, usize)) -> usize {
     let deployment = &mut bank.deployment;
-    let at = bank.dice.below(deployment.nodes.len() as u64) as usize;
+    let at = bank.random.below(deployment.nodes.len() as u64) as usize;
     deployment.nodes[at].process = None;
     fs::remove_dir_all(deployment.path(&deployment.nodes[at].folder)).expect("it is ours");
     prepare(deployment, at);
@@ -160,7 +160,7 @@ fn delete_store(store: &str) {
 
 /// Makes a new store the nodes' store at their next start, and returns the old one.
 fn choose_a_new_store(bank: &mut Bank, may_be_bucket: bool) -> String {
-    let wants_bucket = may_be_bucket && bank.has_many_buckets && bank.dice.one_in(3);
+    let wants_bucket = may_be_bucket && bank.has_many_buckets && bank.random.one_in(3);
     let new = bank.deployment.new_store(wants_bucket);
     std::mem::replace(&mut bank.deployment.store, new)
 }
@@ -216,7 +216,7 @@ fn await_backup(bank: &mut Bank) -> u64 {
 }
 
 /// Starts a restore for each node of the successor, in a new folder.
-fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<Ends> {
+fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<KillOnDrop> {
     let (store, cluster, nodes) = (
         &deployment.store,
         deployment.cluster + 1,
@@ -232,7 +232,7 @@ fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<Ends> {
     (1..=deployment.nodes.len()).map(spawn).collect()
 }
 
-fn await_success(processes: Vec<Ends>) {
+fn await_success(processes: Vec<KillOnDrop>) {
     for mut process in processes {
         assert!(process.0.wait().expect("it is ours").success());
     }
@@ -263,9 +263,9 @@ fn start_successor(bank: &mut Bank, is_in_place: bool) {
     deployment.write_map();
     deployment.start_all();
     deployment.await_state("same-map --bank");
-    let (home, abroad) = (deployment.nodes[0].listen, deployment.abroad.listen);
+    let (local, remote) = (deployment.nodes[0].listen, deployment.remote.listen);
     deployment.run(&format!(
-        "reconcile --map map.toml --region home={home} --region abroad={abroad} --tls home={}/node-1",
+        "reconcile --map map.toml --region home={local} --region abroad={remote} --tls home={}/node-1",
         deployment.certificates()
     ));
     if is_in_place {

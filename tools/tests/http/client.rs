@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::processes::{PATIENCE, eventually};
+use crate::processes::{TIMEOUT, eventually};
 
 pub(crate) const JSON: &str = "Content-Type: application/json\r\n";
 
@@ -17,7 +17,7 @@ pub(crate) struct Http<S = TcpStream>(pub(crate) BufReader<S>);
 /// Connects to a port, and waits for a node that has not opened it yet.
 pub(crate) fn dial(address: SocketAddr) -> TcpStream {
     let stream = eventually(|| TcpStream::connect(address).map_err(|error| error.to_string()));
-    stream.set_read_timeout(Some(PATIENCE)).expect("it is open");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("it is open");
     stream
 }
 
@@ -79,21 +79,21 @@ impl<S: Read + Write> Http<S> {
         Ok((status, headers, body))
     }
 
-    pub(crate) fn ask(&mut self, line: &str, headers: &str, body: &str) -> (u16, Value) {
+    pub(crate) fn request(&mut self, line: &str, headers: &str, body: &str) -> (u16, Value) {
         let answer = self.send(line, headers, body).and_then(|()| self.receive());
         answer.expect("the node answers")
     }
 
     #[track_caller]
     pub(crate) fn get(&mut self, path: &str) -> Value {
-        let (status, body) = self.ask(&format!("GET {path}"), "", "");
+        let (status, body) = self.request(&format!("GET {path}"), "", "");
         assert_eq!(status, 200, "{path}: {body}");
         body
     }
 
     #[track_caller]
     pub(crate) fn post(&mut self, path: &str, body: &Value) -> Value {
-        let (status, body) = self.ask(&format!("POST {path}"), JSON, &body.to_string());
+        let (status, body) = self.request(&format!("POST {path}"), JSON, &body.to_string());
         assert_eq!(status, 200, "{path}: {body}");
         body
     }

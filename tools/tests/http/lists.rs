@@ -99,7 +99,7 @@ fn the_pages_of_every_list_have_each_row_once_although_groups_share_timestamps()
         }
     }
     assert_eq!(
-        http.ask("GET /v1/transfers?reversed=true&after=f5-1", "", "")
+        http.request("GET /v1/transfers?reversed=true&after=f5-1", "", "")
             .0,
         409
     );
@@ -158,14 +158,14 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
     let queries = queries.map(|(path, words)| (format!("GET /v1/{path}"), String::new(), words));
     let bodies = bodies.map(|(path, body, words)| (format!("POST /v1/{path}"), body, words));
     for (line, body, words) in queries.into_iter().chain(bodies) {
-        let (status, problem) = http.ask(&line, JSON, &body);
+        let (status, problem) = http.request(&line, JSON, &body);
         assert!(
             status == 422 && problem.to_string().contains(words),
             "{line}: {problem}"
         );
     }
     let from_nginx = format!("{JSON}Host: quorate\r\n");
-    let (_, results) = http.ask(
+    let (_, results) = http.request(
         "POST /v1/transfers",
         &from_nginx,
         &with("flags", Value::Null),

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::client::{Http, JSON};
 use super::{open_accounts, transfer};
 use crate::cluster::Cluster;
-use crate::processes::{Ends, until};
+use crate::processes::{KillOnDrop, until};
 
 const EVENTS: &str = "Accept: text/event-stream\r\n";
 
@@ -34,7 +34,7 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
             body.len()
         );
         assert_eq!(
-            http.ask(&format!("POST /v1/transfers?{query}"), &headers, "")
+            http.request(&format!("POST /v1/transfers?{query}"), &headers, "")
                 .0,
             100
         );
@@ -78,7 +78,7 @@ fn readers_of_changes_outlast_an_outage() {
             .env("QUORATE_LOG", "warn")
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut reader = Ends(command.spawn().expect("the binary runs"));
+        let mut reader = KillOnDrop(command.spawn().expect("the binary runs"));
         let (out, log) = (reader.0.stdout.take(), reader.0.stderr.take());
         let (out, log) = out.zip(log).expect("both are piped");
         (

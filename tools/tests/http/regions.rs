@@ -14,12 +14,12 @@ fn two_regions(format_flags: &str) -> (Regions, [Cluster; 2]) {
     let files = Regions::new(quorate(&[]), &["de", "us"], None).expect("certificates");
     let mut entries = Vec::new();
     let regions = [("de", 1_u32, "us", 1), ("us", 2, "de", 3)];
-    let mut clusters = regions.map(|(name, id, partner, claim)| {
+    let mut clusters = regions.map(|(name, id, partner, receivable)| {
         let plan = Cluster::of(1).id(id.into()).groups(2).with_http();
         let cluster = plan.format_flags(format_flags).formatted();
         entries.push(MapEntry {
             ledgers: vec![id..=id, 10 * id..=10 * id],
-            accounts_of: vec![(partner.to_owned(), vec![claim])],
+            accounts_of: vec![(partner.to_owned(), vec![receivable])],
             ..MapEntry::of(name, &cluster)
         });
         cluster
@@ -52,7 +52,7 @@ fn a_node_without_a_gateway_of_the_user_pays_another_region() {
         transfer(11, 3, 4, 60, 2)
     ]);
     assert_eq!(
-        de.ask("POST /v1/transfers?copies=1", JSON, &payment.to_string())
+        de.request("POST /v1/transfers?copies=1", JSON, &payment.to_string())
             .0,
         409
     );
@@ -78,14 +78,14 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
             .expect("it is open");
         http
     };
-    let _abroad = send(json!([
+    let _remote = send(json!([
         flagged(transfer(10, 2, 1, 100, 1), "linked"),
         transfer(11, 3, 4, 60, 2)
     ]));
     // This event is invalid, and gets no answer once the open payment holds its id.
     let probe = json!([transfer(10, 2, 2, 1, 1)]).to_string();
     until("the payment is open", || {
-        http.ask("POST /v1/transfers?timeout_ms=1000", JSON, &probe)
+        http.request("POST /v1/transfers?timeout_ms=1000", JSON, &probe)
             .0
             == 504
     });
@@ -169,7 +169,7 @@ fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
     create_accounts(&mut http, &[(1, 1), (2, 1), (5, 10), (6, 10)]);
     let waits = |events: &Value| {
         let line = "POST /v1/transfers?timeout_ms=1000";
-        Http::of(&de, 0).ask(line, JSON, &events.to_string()).0 == 504
+        Http::of(&de, 0).request(line, JSON, &events.to_string()).0 == 504
     };
     assert!(waits(&json!([
         flagged(transfer(10, 2, 1, 1, 1), "linked"),

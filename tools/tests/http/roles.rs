@@ -88,7 +88,7 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
             "GET /v1/groups/0/limits",
         ];
         assert_eq!(
-            lines.map(|line| http.ask(line, JSON, &payment).0),
+            lines.map(|line| http.request(line, JSON, &payment).0),
             expected,
             "{holder}"
         );
@@ -106,7 +106,7 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
     let mut events = connect(api, &tls, Some("client-shop"));
     assert_eq!(
         events
-            .ask("GET /v1/changes", "Accept: text/event-stream\r\n", "")
+            .request("GET /v1/changes", "Accept: text/event-stream\r\n", "")
             .0,
         200
     );
@@ -118,6 +118,6 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
     .expect("it exists");
     while events.line().expect("the stream says why it ends") != "event: problem" {}
     until("the open connection is refused", || {
-        shop.ask("GET /v1/accounts/1", "", "").0 == 403
+        shop.request("GET /v1/accounts/1", "", "").0 == 403
     });
 }

@@ -19,7 +19,7 @@ fn a_duplicate_account_waits_until_the_founding_nodes_have_met_and_is_refused() 
     cluster.start(1, "");
     let (mut http, duplicate) = (Http::of(&cluster, 0), account(505, 2));
     assert_eq!(http.write("/v1/accounts", &account(505, 1)), ["created"]);
-    let (status, answer) = http.ask(
+    let (status, answer) = http.request(
         "POST /v1/accounts?timeout_ms=1000",
         JSON,
         &duplicate.to_string(),

@@ -24,7 +24,7 @@ use crate::shell::{Shell, words};
 
 /// A recognizable value in the user data of accounts and transfers, by which tests find plaintext
 /// in files.
-pub(super) const MARK: u128 = u128::from_le_bytes(*b"a secret of ours");
+pub(super) const CANARY: u128 = u128::from_le_bytes(*b"a secret of ours");
 pub(super) const AMOUNT: u128 = 765_432_198_713;
 pub(super) const BATCH: u128 = 8_000;
 
@@ -36,9 +36,9 @@ pub(super) struct Bank {
 
 /// A running node and the path of its log's lock file. Dropping it kills the node and waits for the
 /// lock.
-pub(super) struct Running(Option<Process>, PathBuf);
+pub(super) struct RunningNode(Option<Process>, PathBuf);
 
-impl Drop for Running {
+impl Drop for RunningNode {
     fn drop(&mut self) {
         drop(self.0.take());
         // A killed process's io_uring outlives it briefly, and keeps its writes and the lock.
@@ -72,11 +72,11 @@ pub(super) fn shows(text: &str, key: &[u8]) -> bool {
 /// Creates `count` transfers whose ids follow `after`.
 pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
     let mut transfers = large_transfers(after + 1, count);
-    // Only every second transfer is marked, so that packing cannot split `MARK` into shared bytes.
+    // Only every second transfer is marked, so that packing cannot split `CANARY` into shared bytes.
     transfers
         .iter_mut()
         .step_by(2)
-        .for_each(|it| (it.user_data_128, it.amount) = (MARK.into(), AMOUNT.into()));
+        .for_each(|it| (it.user_data_128, it.amount) = (CANARY.into(), AMOUNT.into()));
     create_transfers(client, &transfers);
 }
 
@@ -140,30 +140,30 @@ impl Bank {
         Shell::new(self.path()).with("--log trace").command(line)
     }
 
-    fn said(&self, line: &str, succeeds: bool) -> String {
-        let (code, said) = outcome(&mut self.command(line));
-        assert_eq!(code == Some(0), succeeds, "{line}: {said}");
-        said
+    fn output_text(&self, line: &str, succeeds: bool) -> String {
+        let (code, output_text) = outcome(&mut self.command(line));
+        assert_eq!(code == Some(0), succeeds, "{line}: {output_text}");
+        output_text
     }
 
     /// Runs a command that must succeed, and returns all its output.
     pub(super) fn run(&self, line: &str) -> String {
-        self.said(line, true)
+        self.output_text(line, true)
     }
 
     /// Runs a command that must fail and print all of `parts`, and returns its output.
     pub(super) fn fails(&self, line: &str, parts: &[&str]) -> String {
-        let said = self.said(line, false);
-        let text = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        let output_text = self.output_text(line, false);
+        let text = output_text.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(
             parts.iter().all(|part| text.contains(part)),
-            "{line}: {parts:?}: {said}"
+            "{line}: {parts:?}: {output_text}"
         );
-        said
+        output_text
     }
 
     /// Starts the node so that it soon has files of all kinds.
-    pub(super) fn start(&self, keys: Option<&str>) -> Running {
+    pub(super) fn start(&self, keys: Option<&str>) -> RunningNode {
         self.start_with(
             keys,
             &format!(
@@ -173,7 +173,7 @@ impl Bank {
         )
     }
 
-    pub(super) fn start_with(&self, keys: Option<&str>, flags: &str) -> Running {
+    pub(super) fn start_with(&self, keys: Option<&str>, flags: &str) -> RunningNode {
         let keys = keys
             .map(|keys| format!("--keys={keys}"))
             .unwrap_or_default();
@@ -181,12 +181,12 @@ impl Bank {
         self.start_as(quorate(&["--log", "trace"]), &flags)
     }
 
-    fn start_as(&self, mut command: Command, flags: &str) -> Running {
+    fn start_as(&self, mut command: Command, flags: &str) -> RunningNode {
         command.current_dir(self.path());
         let flags = words(self.path(), &format!("--reserve-transfers 0 {flags}"));
         let process = Process::start_node(command, Path::new("n"), &flags, self.path().join("log"));
         let process = process.expect("the binary runs");
-        Running(Some(process), self.path().join("n/core-000/lock"))
+        RunningNode(Some(process), self.path().join("n/core-000/lock"))
     }
 
     /// Replaces the data folder by an empty one that the binary `older` formats.
@@ -197,7 +197,7 @@ impl Bank {
         ));
     }
 
-    pub(super) fn start_older(&self, older: &str) -> Running {
+    pub(super) fn start_older(&self, older: &str) -> RunningNode {
         self.start_as(Command::new(older), "")
     }
 
@@ -222,7 +222,7 @@ impl Bank {
 
     pub(super) fn open_accounts(&self) {
         let accounts = [1_u128, 2].map(|id| Account {
-            user_data_128: MARK.into(),
+            user_data_128: CANARY.into(),
             ..Account::new(id, 1, 1)
         });
         let body = accounts.as_bytes().to_vec();
@@ -271,11 +271,11 @@ impl Bank {
         self.look_up();
         let (mut client, mut next) = (self.client(), 1);
         loop {
-            let told = client.history(GroupId(0), next).expect("it is kept");
-            if told.entries.is_empty() {
-                return assert!(next > told.applied, "entry {next} is kept nowhere");
+            let reply = client.history(GroupId(0), next).expect("it is kept");
+            if reply.entries.is_empty() {
+                return assert!(next > reply.applied, "entry {next} is kept nowhere");
             }
-            next = told.next;
+            next = reply.next;
         }
     }
 }

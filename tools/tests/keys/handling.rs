@@ -10,7 +10,7 @@ use std::process::{Child, Stdio};
 
 use super::bank::Bank;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, output_of, try_status, until};
+use crate::processes::{CLUSTER, KillOnDrop, output_of, try_status, until};
 
 /// Returns whether a process waits for the lock of a file.
 fn waits_for_lock(process: &Child) -> bool {
@@ -54,8 +54,8 @@ fn commands_that_change_keys_run_at_the_same_time() {
     file.lock().expect("nobody else has it");
     file.write_all(b"half 00").expect("room");
     let lines = ["keys new k", "keys rotate --keys file:k --data-dir n"].repeat(4);
-    let spawn = |line| Ends(bank.command(line).spawn().expect("the binary runs"));
-    let commands: Vec<Ends> = lines.into_iter().map(spawn).collect();
+    let spawn = |line| KillOnDrop(bank.command(line).spawn().expect("the binary runs"));
+    let commands: Vec<KillOnDrop> = lines.into_iter().map(spawn).collect();
     until("all wait", || {
         commands.iter().all(|it| waits_for_lock(&it.0))
     });
@@ -88,7 +88,7 @@ fn a_process_with_a_key_cannot_be_dumped() {
         }
         let (input, mut feed) = std::io::pipe().expect("a pipe");
         std::io::Write::write_all(&mut feed, &bank.read("k")).expect("room");
-        Ends(
+        KillOnDrop(
             command
                 .stdin(input)
                 .stderr(Stdio::null())
@@ -97,7 +97,7 @@ fn a_process_with_a_key_cannot_be_dumped() {
         )
     };
     // The kernel gives the files of a process that is not dumpable to root's user and group.
-    let is_dumpable = |process: &Ends| {
+    let is_dumpable = |process: &KillOnDrop| {
         let about = fs::metadata(format!("/proc/{}/status", process.0.id())).expect("it runs");
         (about.uid(), about.gid()) != (0, 0)
     };

@@ -26,7 +26,7 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
     );
     bank.program("lossy", "head -c 32 /dev/urandom | base64");
     bank.program("refuses", "exit 65");
-    let (before, mut said) = (files(&bank.path().join("n")), String::new());
+    let (before, mut printed) = (files(&bank.path().join("n")), String::new());
     let line = String::from_utf8(bank.read("k")).expect("text");
     let hex = line.split_whitespace().last().expect("a key");
     for (provider, cause) in [
@@ -45,12 +45,12 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
         ("command:./lossy", "another key"),
         ("command:./refuses", "refuses the key"),
     ] {
-        said += &bank.fails(
+        printed += &bank.fails(
             &format!("start --data-dir n --keys {provider}"),
             &["E3050", cause],
         );
     }
-    said += &bank.fails("keys new short", &["E3050", "line 1"]);
+    printed += &bank.fails("keys new short", &["E3050", "line 1"]);
     bank.fails("keys new /dev/null", &["E3050", "not a regular file"]);
     bank.fails("keys new huge", &["E3050", "16 MiB"]);
     bank.fails(
@@ -64,13 +64,13 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
     assert!(files(&bank.path().join("n")) == before);
 
     let provider = Provider::new(&format!("file:{}/k", bank.path().display())).expect("a key");
-    said += &format!(
+    printed += &format!(
         "{:?}",
         FolderKeys::open(&bank.path().join("n"), None, provider).expect("it opens")
     );
     let key = (0..32).map(|at| u8::from_str_radix(&hex[2 * at..][..2], 16).expect("hex"));
     let key: Vec<u8> = key.collect();
-    assert!(shows(&line, &key) && !shows(&said, &key), "{said}");
+    assert!(shows(&line, &key) && !shows(&printed, &key), "{printed}");
 }
 
 #[test]

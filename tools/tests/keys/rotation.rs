@@ -6,7 +6,7 @@ use std::fs;
 use cold::kinds::{Content, Kind};
 
 use super::bank::{Bank, files};
-use crate::processes::{Ends, until};
+use crate::processes::{KillOnDrop, until};
 
 /// Returns a name or a pattern in which each number or placeholder is a `#`.
 fn shape(text: &str) -> String {
@@ -52,7 +52,7 @@ fn the_new_key_alone_opens_every_kind_of_object_a_standby_and_a_copy_that_was_se
     let follow = format!(
         "restore --follow {from} --keys file:k --cluster 9 --node 2 --nodes 2=127.0.0.1:1 --segment 4MiB --data-dir s"
     );
-    let standby = Ends(
+    let standby = KillOnDrop(
         bank.command(&follow)
             .stderr(std::process::Stdio::null())
             .spawn()
@@ -73,9 +73,9 @@ fn the_new_key_alone_opens_every_kind_of_object_a_standby_and_a_copy_that_was_se
         &["/chapters/", "Destroy NO key"],
     );
     let unrotated = bank.read("n/keyring");
-    for place in ["--data-dir n", "--data-dir s", &cold] {
-        bank.run(&format!("keys rotate --keys file:k {place}"));
-        bank.run(&format!("keys check --keys file:new {place}"));
+    for flags_of_store in ["--data-dir n", "--data-dir s", &cold] {
+        bank.run(&format!("keys rotate --keys file:k {flags_of_store}"));
+        bank.run(&format!("keys check --keys file:new {flags_of_store}"));
     }
     drop(standby);
     bank.run("restore --take-over --keys file:new --data-dir s");

@@ -73,8 +73,8 @@ fn prepare(base: &Path) -> PathBuf {
         "keys new node.keys",
         "keys new cold.keys",
     ] {
-        let (code, said) = outcome(command(&etc).args(line.split(' ')));
-        assert_eq!(code, Some(0), "{said}");
+        let (code, printed) = outcome(command(&etc).args(line.split(' ')));
+        assert_eq!(code, Some(0), "{printed}");
     }
     let mut region = MapEntry {
         name: "de".to_owned(),
@@ -124,7 +124,7 @@ fn in_manual(row: &str) -> Vec<&'static str> {
 }
 
 /// Starts a node with the settings file, and returns it with a function that reads its log.
-fn start(mut command: Command, base: &Path) -> (Ends, impl Fn() -> String) {
+fn start(mut command: Command, base: &Path) -> (KillOnDrop, impl Fn() -> String) {
     let path = base.join("log");
     command.stderr(File::create(&path).expect("a file"));
     let child = command.args(["--config", "etc/node.toml"]).spawn();
@@ -133,7 +133,7 @@ fn start(mut command: Command, base: &Path) -> (Ends, impl Fn() -> String) {
         assert!(!log.contains("error[E"), "{log}");
         log[..log.rfind('\n').map_or(0, |end| end + 1)].to_owned()
     };
-    (Ends(child.expect("the binary runs")), read)
+    (KillOnDrop(child.expect("the binary runs")), read)
 }
 
 fn has_format(line: &str, format: &str) -> bool {
@@ -254,8 +254,8 @@ fn a_reload_changes_the_settings_that_the_manual_names_and_every_line_has_the_ch
     let (base, etc) = (base.path(), prepare(base.path()));
     write(&etc, &values(1, base));
     let check = || outcome(command(base).args(["config", "check", "--config", "etc/node.toml"]));
-    let (code, said) = check();
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = check();
+    assert_eq!(code, Some(0), "{printed}");
     assert!(!base.join("cold").exists() && !etc.join("node-1/tls").exists());
     assert!(!engine::keys::is_encrypted(&etc.join("node-1")));
     let mut starting = command(base);
@@ -276,7 +276,7 @@ fn a_reload_changes_the_settings_that_the_manual_names_and_every_line_has_the_ch
         until_has(&[awaited], &log)
     };
     reload(&[], "config.refused");
-    let said = reload(
+    let printed = reload(
         &[("keys", "file:./node.keys"), ("accounts_dir", "")],
         "only a restart",
     );
@@ -284,7 +284,7 @@ fn a_reload_changes_the_settings_that_the_manual_names_and_every_line_has_the_ch
         ("reload", "the reload changed"),
         ("restart", "only a restart"),
     ] {
-        let line = said
+        let line = printed
             .lines()
             .find(|line| line.contains(start))
             .expect("a line");
@@ -295,11 +295,11 @@ fn a_reload_changes_the_settings_that_the_manual_names_and_every_line_has_the_ch
             assert!(line.contains(&format!(" {key} from ")), "{key}: {line}");
         }
     }
-    let said = reload(&[("log_format", "text")], "from journal to text");
-    let mut lines = said.lines().peekable();
+    let printed = reload(&[("log_format", "text")], "from journal to text");
+    let mut lines = printed.lines().peekable();
     for format in FORMATS {
         let of_format = std::iter::from_fn(|| lines.next_if(|line| has_format(line, format)));
-        assert!(of_format.count() > 0, "{format}: {said}");
+        assert!(of_format.count() > 0, "{format}: {printed}");
     }
     assert_eq!(lines.next(), None);
 }
@@ -320,9 +320,12 @@ fn a_refused_start_is_logged_in_the_chosen_format() {
                 _ => _ = start.args(["--log-format", format]),
             }
             fs::write(base.path().join("node.toml"), file + mistake).expect("a file");
-            let said = outcome(start.args(["--admin", "none"])).1;
-            let is_formatted = said.lines().all(|line| has_format(line, format));
-            assert!(said.contains("error[E") && is_formatted, "{format}: {said}");
+            let printed = outcome(start.args(["--admin", "none"])).1;
+            let is_formatted = printed.lines().all(|line| has_format(line, format));
+            assert!(
+                printed.contains("error[E") && is_formatted,
+                "{format}: {printed}"
+            );
         }
     }
 }
@@ -335,14 +338,17 @@ fn a_check_refuses_what_a_start_refuses_and_a_file_without_settings() {
     let (taken, free) = (taken.local_addr().expect("an address"), free_address(1));
     let map = "map = 'bank.toml'\nregion_tls = 'bank/region";
     let refusal = |verb: &[&str]| {
-        let (code, said) = outcome(
+        let (code, printed) = outcome(
             command(&etc)
                 .args(verb)
                 .args(["--config", "node.toml"])
                 .env("QUORATE_DATA_DIR", "node-1"),
         );
-        let title = said.lines().find(|line| line.starts_with("error[E"));
-        (code, title.unwrap_or_else(|| panic!("{said}")).to_owned())
+        let title = printed.lines().find(|line| line.starts_with("error[E"));
+        (
+            code,
+            title.unwrap_or_else(|| panic!("{printed}")).to_owned(),
+        )
     };
     for wrong in [
         "keys = 'file:typo.keys'".to_owned(),

@@ -13,9 +13,9 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
     let first = Node::start(&cluster, 1, "");
     first.shows("/ready", &["503", "only 1 of 3"]);
     let [second, third] = [2, 3].map(|id| Node::start(&cluster, id, "location = '<Oslo>'"));
-    let (code, said) = cluster.remote().run("status --watch 200ms --until healthy");
-    assert_eq!(code, Some(0), "{said}");
-    assert_contains!(said, "<Oslo>: 0 transfers/s", "s to node 3");
+    let (code, printed) = cluster.remote().run("status --watch 200ms --until healthy");
+    assert_eq!(code, Some(0), "{printed}");
+    assert_contains!(printed, "<Oslo>: 0 transfers/s", "s to node 3");
     first.shows(
         "/",
         &["<h1>Healthy", "&lt;Oslo&gt;", "go on if 1 node should fail"],
@@ -46,10 +46,10 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
         ],
     );
     assert_eq!(first.metric("quorate_failures_tolerated"), -1.0);
-    let (code, said) = cluster.remote().run("status");
+    let (code, printed) = cluster.remote().run("status");
     assert!(
-        code == Some(3) && said.starts_with("unavailable: "),
-        "{said}"
+        code == Some(3) && printed.starts_with("unavailable: "),
+        "{printed}"
     );
     until_has(
         &[r#""level":"warn","event":"peer.lost","node":1,"core":0,"peer":2,"#],
@@ -136,14 +136,14 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
     create_accounts(&mut payer);
     (0..20).for_each(|nth| pay(&mut payer, nth));
 
-    let told = [
+    let expected = [
         "node 3: 0 B of 96 MiB are free",
         "enlarge the disk",
         "node 3: a snapshot or chapter could not be written",
     ];
-    assert!(others[0].shows("/", &told).contains("<h1>Degraded"));
-    assert!(until_has(&told, || cluster.remote().run("status").1).starts_with("degraded"));
-    until_has(&told, || small.log());
+    assert!(others[0].shows("/", &expected).contains("<h1>Degraded"));
+    assert!(until_has(&expected, || cluster.remote().run("status").1).starts_with("degraded"));
+    until_has(&expected, || small.log());
     small.shows("/live", &["200 OK"]);
     small.shows("/ready", &["200 OK"]);
     fs::remove_file(ballast).expect("it is ours");
@@ -171,7 +171,7 @@ impl Drop for Stopped {
 fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
     let cluster = Cluster::of(1).cores(2).groups(2).formatted();
     let systemd = UnixDatagram::bind(cluster.path("notify")).expect("a socket");
-    systemd.set_read_timeout(Some(PATIENCE)).expect("a time");
+    systemd.set_read_timeout(Some(TIMEOUT)).expect("a time");
     let hears = |parts: &[&str]| {
         until_has(parts, || {
             let mut message = [0; 1024];
@@ -200,8 +200,8 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
     if !(trace(libc::PTRACE_SEIZE, core.0) && trace(libc::PTRACE_INTERRUPT, core.0)) {
         return crate::skipping::skip("ptrace", "a thread of a child cannot be stopped");
     }
-    let told = ["node 1: core 1 does not answer", "do: restart that node"];
-    until_has(&told, || cluster.remote().run("status").1);
+    let expected = ["node 1: core 1 does not answer", "do: restart that node"];
+    until_has(&expected, || cluster.remote().run("status").1);
     assert!(!hears(&["core 1 has done nothing"]).contains("WATCHDOG"));
     node.shows(
         "/",

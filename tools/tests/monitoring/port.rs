@@ -16,7 +16,7 @@ fn the_port_only_reads_and_has_bounds() {
     let cluster = Cluster::of(1).formatted();
     let node = Node::start(&cluster, 1, "#more");
     node.shows("/ready", &["200 OK", "default-src 'none'", "nosniff"]);
-    let ask = |line: &str, field: &str| node.send(&format!("{line} HTTP/1.1\r\n{field}\r\n\r\n"));
+    let query = |line: &str, field: &str| node.send(&format!("{line} HTTP/1.1\r\n{field}\r\n\r\n"));
     for (line, field, status) in [
         ("POST /status", "Host: localhost", "405"),
         ("GET /status", "Host: other.example", "421"),
@@ -24,14 +24,14 @@ fn the_port_only_reads_and_has_bounds() {
         ("GET /node-1.toml", "Host: localhost", "404"),
         ("GET /status/groups?from=x", "Host: localhost", "400"),
     ] {
-        assert_eq!(ask(line, field).get(9..12), Some(status), "{line}");
+        assert_eq!(query(line, field).get(9..12), Some(status), "{line}");
     }
-    assert!(ask("HEAD /live", "Host: localhost").ends_with("\r\n\r\n"));
+    assert!(query("HEAD /live", "Host: localhost").ends_with("\r\n\r\n"));
 
     let connect = |_| TcpStream::connect(node.admin).expect("it listens");
     let mut slow: Vec<TcpStream> = (0..600).map(connect).collect();
     slow[599].write_all(b"GET /live HT").expect("it is open");
-    assert!(ask("GET /live", "Host: localhost").contains("200 OK"));
+    assert!(query("GET /live", "Host: localhost").contains("200 OK"));
     let is_closed = |mut stream: &TcpStream| {
         stream.set_nonblocking(true).is_ok() && stream.read(&mut [0]).is_ok_and(|read| read == 0)
     };
@@ -52,7 +52,7 @@ fn the_port_only_reads_and_has_bounds() {
     node.shows("/metrics", &["401", "Www-Authenticate"]);
     node.shows("/ready", &["200 OK"]);
     let page = until_has(&["admin_token_file", "200 OK"], || {
-        ask("GET /node", &format!("Authorization: Bearer {TOKEN}"))
+        query("GET /node", &format!("Authorization: Bearer {TOKEN}"))
     });
     assert!(!(page + &node.log()).contains(TOKEN));
 }
@@ -81,16 +81,16 @@ fn a_port_that_was_asked_for_must_be_free_and_the_error_is_an_event() {
     let cluster = Cluster::of(1).formatted();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let mut command = quorate(&["start", "--data-dir", "node-1", "--log-format", "json"]);
-    let (code, said) = outcome(command.current_dir(cluster.folder()).env(
+    let (code, printed) = outcome(command.current_dir(cluster.folder()).env(
         "QUORATE_ADMIN",
         taken.local_addr().expect("bound").to_string(),
     ));
-    let event: Value = serde_json::from_str(&said).expect("one line of JSON");
+    let event: Value = serde_json::from_str(&printed).expect("one line of JSON");
     assert_eq!(
         (code, event["event"].as_str()),
         (Some(1), Some("node.failed"))
     );
-    assert_contains!(said, "E4001", "QUORATE_ADMIN in the environment");
+    assert_contains!(printed, "E4001", "QUORATE_ADMIN in the environment");
 }
 
 #[test]

@@ -65,14 +65,14 @@ fn every_error_names_the_value_and_where_it_came_from() {
     let cluster = Cluster::of(1).formatted();
     let base = cluster.folder();
     let wrong = BAD.iter().filter_map(|(bad, part)| {
-        let (code, said) = outcome(&mut config(
+        let (code, printed) = outcome(&mut config(
             base,
             "check",
             format!("data_dir = 'node-1'\n{bad}\n"),
         ));
         let origin = format!("node.toml, line {}", 1 + bad.lines().count());
-        (!matches!(code, Some(1 | 2)) || !said.contains(part) || !said.contains(&origin))
-            .then(|| format!("{bad}\n{said}"))
+        (!matches!(code, Some(1 | 2)) || !printed.contains(part) || !printed.contains(&origin))
+            .then(|| format!("{bad}\n{printed}"))
     });
     let wrong: String = wrong.collect();
     assert!(wrong.is_empty(), "{wrong}");
@@ -85,12 +85,13 @@ fn every_error_names_the_value_and_where_it_came_from() {
         "neither UTF-8"
     );
     for (name, value) in [("QUORATE_IO", "fast"), ("QUORATE_LOG_MAX", "1MiB")] {
-        let (code, said) = outcome(config(base, "check", "data_dir = 'node-1'").env(name, value));
+        let (code, printed) =
+            outcome(config(base, "check", "data_dir = 'node-1'").env(name, value));
         assert!(
             code == Some(2)
-                && said.contains(value)
-                && said.contains(&format!("{name} in the environment")),
-            "{said}"
+                && printed.contains(value)
+                && printed.contains(&format!("{name} in the environment")),
+            "{printed}"
         );
     }
 }
@@ -110,8 +111,8 @@ fn a_flag_counts_before_the_environment_and_that_before_the_file() {
         command
             .env("QUORATE_CLUSTER", "99")
             .env("QUORATE_LOG_MAX", variable);
-        let said = outcome(command.args(flags).current_dir(cluster.folder())).1;
-        assert_contains!(said, &format!("log_max is {expected},"));
+        let printed = outcome(command.args(flags).current_dir(cluster.folder())).1;
+        assert_contains!(printed, &format!("log_max is {expected},"));
     }
 }
 
@@ -121,13 +122,13 @@ fn an_open_gateway_overrides_the_users_of_the_file() {
     let file = "data_dir = 'n'\ntigerbeetle = '127.0.0.1:1'\ntigerbeetle_users = [0]";
     for (anywhere, has_users) in [("true", false), ("false", true)] {
         let mut show = config(base.path(), "show", file);
-        let (code, said) = outcome(show.env("QUORATE_TIGERBEETLE_ANYWHERE", anywhere));
-        let found = (code, said.contains("tigerbeetle_users"));
-        assert_eq!(found, (Some(0), has_users), "{said}");
+        let (code, printed) = outcome(show.env("QUORATE_TIGERBEETLE_ANYWHERE", anywhere));
+        let found = (code, printed.contains("tigerbeetle_users"));
+        assert_eq!(found, (Some(0), has_users), "{printed}");
     }
     let mut start = quorate(&["start", "--config", "node.toml", "--tigerbeetle-anywhere"]);
-    let said = outcome(start.current_dir(&base)).1;
-    assert_contains!(said, "holds no formatted node");
+    let printed = outcome(start.current_dir(&base)).1;
+    assert_contains!(printed, "holds no formatted node");
 }
 
 #[test]
@@ -139,8 +140,8 @@ fn keys_are_beside_the_file_unless_they_are_only_in_the_working_directory() {
     for (name, text, cause) in [("k", "", "holds no key"), ("etc/k", "x", "line 1 of")] {
         put(name, text);
         let mut check = quorate(&["config", "check", "--config", "etc/node.toml"]);
-        let said = outcome(check.current_dir(cluster.folder())).1;
-        assert_contains!(said, cause);
+        let printed = outcome(check.current_dir(cluster.folder())).1;
+        assert_contains!(printed, cause);
     }
 }
 

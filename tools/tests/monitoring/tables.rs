@@ -8,7 +8,7 @@ use admin::kinds::{Finder, KINDS};
 use super::*;
 use crate::processes::outcome;
 
-const MARK: &str = "<!-- From here on written by tools/tests/monitoring/tables.rs. -->\n";
+const MARKER: &str = "<!-- From here on written by tools/tests/monitoring/tables.rs. -->\n";
 
 fn tables() -> String {
     let (mut reloaded, mut restarted) = (Vec::new(), Vec::new());
@@ -64,9 +64,9 @@ fn tables() -> String {
 fn the_manual_lists_every_setting_trouble_event_and_metric() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
     let page = fs::read_to_string(path).expect("the page is there");
-    let (written, generated) = page.split_once(MARK).expect("the mark is there");
+    let (written, generated) = page.split_once(MARKER).expect("the mark is there");
     if std::env::var_os("QUORATE_REWRITE").is_some() {
-        return fs::write(path, [written, MARK, &tables()].concat()).expect("writable");
+        return fs::write(path, [written, MARKER, &tables()].concat()).expect("writable");
     }
     assert!(
         generated == tables(),

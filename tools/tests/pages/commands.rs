@@ -44,8 +44,8 @@ const PRELUDE: &str = "set -e
 ip link set lo up 2>/dev/null || true
 trap 'while kill $(jobs -pr) 2>/dev/null; do sleep 1; done; wait' EXIT";
 
-fn is_asked(kind: &str) -> bool {
-    std::env::var("QUORATE_PAGES").is_ok_and(|asked| asked == kind)
+fn is_selected(kind: &str) -> bool {
+    std::env::var("QUORATE_PAGES").is_ok_and(|selected| selected == kind)
 }
 
 fn has_namespaces() -> bool {
@@ -66,7 +66,7 @@ fn lacks_curl(page: &str) -> bool {
 
 fn lines(page: &Page) -> Vec<String> {
     let mut blocks = page.blocks("sh");
-    blocks.retain(|block| !block.contains("pip install") || is_asked("registry"));
+    blocks.retain(|block| !block.contains("pip install") || is_selected("registry"));
     let lines = blocks.iter().flat_map(|block| block.lines());
     lines.map(str::to_owned).collect()
 }
@@ -124,7 +124,7 @@ fn fails_in_the_checkout(line: &str) -> bool {
 fn check_in_a_folder(page: &Page, lines: &[String]) {
     let name = page.name.trim_start_matches("docs/").replace(".md", ".sh");
     let assumed = fs::read_to_string(root().join("tools/tests/pages").join(name));
-    if assumed.is_ok() && !(is_asked("registry") && has_namespaces()) {
+    if assumed.is_ok() && !(is_selected("registry") && has_namespaces()) {
         crate::skipping::skip("QUORATE_PAGES=registry", &page.name);
         return;
     }
@@ -143,7 +143,7 @@ fn check_in_a_folder(page: &Page, lines: &[String]) {
 
 #[test]
 fn every_command_runs_as_it_stands() {
-    let (measures, mut long) = (is_asked("measurements"), Vec::new());
+    let (measures, mut long) = (is_selected("measurements"), Vec::new());
     for page in pages() {
         let mut lines = lines(&page);
         lines.retain(|line| !ELSEWHERE.iter().any(|(start, _)| line.starts_with(start)));
@@ -155,7 +155,7 @@ fn every_command_runs_as_it_stands() {
             check_in_a_folder(&page, &lines);
         }
     }
-    long.retain(|line| (measures || is_asked("all")) && fails_in_the_checkout(line));
+    long.retain(|line| (measures || is_selected("all")) && fails_in_the_checkout(line));
     assert!(long.is_empty(), "failed: {long:#?}");
 }
 
@@ -221,7 +221,7 @@ impl Example {
 
 #[test]
 fn every_command_for_a_disaster_recovers_from_it() {
-    if !(is_asked("registry") && has_namespaces()) {
+    if !(is_selected("registry") && has_namespaces()) {
         return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");
     }
     let read = |path| fs::read_to_string(root().join(path)).expect(path);
@@ -239,7 +239,7 @@ fn every_command_for_a_disaster_recovers_from_it() {
 
 #[test]
 fn every_command_for_tls_leads_to_a_first_transfer() {
-    if !(is_asked("registry") && has_namespaces()) {
+    if !(is_selected("registry") && has_namespaces()) {
         return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");
     }
     let blocks: Vec<String> = pages().iter().flat_map(|page| page.blocks("sh")).collect();
@@ -263,8 +263,8 @@ fn every_command_for_tls_leads_to_a_first_transfer() {
     );
     let output = run_in_a_folder(&script);
     check(&script, &output);
-    let said = String::from_utf8_lossy(&output.stdout);
-    let (_, time) = said
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let (_, time) = printed
         .split_once("\n10\nafter ")
         .expect("the payee has its money");
     println!("a first transfer over TLS after {time}");
@@ -315,8 +315,8 @@ fn the_first_payment_of_the_readme_takes_three_commands() {
     let _ports = (!has_namespaces()).then(crate::demo::usual_ports);
     let output = run_in_a_folder(&format!("{PRELUDE}\n{block}"));
     check(block, &output);
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     for promised in [r#""status":"created""#, r#""credits_posted":"102500""#] {
-        assert_contains!(said, promised);
+        assert_contains!(printed, promised);
     }
 }

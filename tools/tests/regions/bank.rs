@@ -42,21 +42,21 @@ pub(crate) struct Plan {
     /// The number of groups of the first region. Every other cluster has one.
     pub(crate) groups: u32,
     /// The map's `patience` setting, which is the timeout of a payment between regions.
-    pub(crate) patience: &'static str,
+    pub(crate) timeout: &'static str,
 }
 
 impl Plan {
     pub(crate) const SMALL: Self = Self {
         nodes: 1,
         groups: 1,
-        patience: "2s",
+        timeout: "2s",
     };
 }
 
 pub(crate) struct Bank {
     pub(crate) regions: Vec<Region>,
     pub(crate) files: Regions,
-    patience: &'static str,
+    timeout: &'static str,
     clients: u128,
 }
 
@@ -113,7 +113,7 @@ impl Bank {
         let mut bank = Self {
             regions,
             files: files.expect("the certificates are made"),
-            patience: plan.patience,
+            timeout: plan.timeout,
             clients: 0,
         };
         bank.write(MAP, &bank.map());
@@ -140,27 +140,32 @@ impl Bank {
     }
 
     pub(crate) fn map(&self) -> String {
-        self.map_without("", self.patience)
+        self.map_without("", self.timeout)
     }
 
-    /// Returns a map with the timeout `patience`, which leaves out the cluster named `without`, if
+    /// Returns a map with the timeout `timeout`, which leaves out the cluster named `without`, if
     /// there is one.
-    pub(crate) fn map_without(&self, without: &str, patience: &str) -> String {
+    pub(crate) fn map_without(&self, without: &str, timeout: &str) -> String {
         let entry = |region: &Region| {
             let mut entry = MapEntry::of(region.name, &region.cluster);
             entry.decides = region.decides;
             if !region.decides {
                 let is_partner = |other: &&Region| !other.decides && other.name != region.name;
-                let claim =
+                let receivable =
                     |other: &Region| (other.name.to_owned(), vec![Region::accounts_for(other)[1]]);
-                entry.accounts_of = self.regions.iter().filter(is_partner).map(claim).collect();
+                entry.accounts_of = self
+                    .regions
+                    .iter()
+                    .filter(is_partner)
+                    .map(receivable)
+                    .collect();
                 entry.ledgers.push(region.ledger()..=region.ledger() + 999);
             }
             entry
         };
         let listed = self.regions.iter().filter(|region| region.name != without);
         map_text(
-            &format!("patience = \"{patience}\""),
+            &format!("patience = \"{timeout}\""),
             &Vec::from_iter(listed.map(entry)),
         )
     }
@@ -225,22 +230,27 @@ impl Bank {
     ) -> Vec<Transfer> {
         let payer = &self.regions[from];
         let mut chain = Vec::new();
-        for (place, &to) in (0..).zip(to) {
+        for (position, &to) in (0..).zip(to) {
             let payee = &self.regions[to];
             let [owes, _] = Region::accounts_for(payee);
             let [_, is_owed] = Region::accounts_for(payer);
-            chain.push(transfer(id * 16 + 2 * place, payer.ledger(), PAYER, owes));
             chain.push(transfer(
-                id * 16 + 2 * place + 1,
+                id * 16 + 2 * position,
+                payer.ledger(),
+                PAYER,
+                owes,
+            ));
+            chain.push(transfer(
+                id * 16 + 2 * position + 1,
                 payee.ledger(),
                 is_owed,
                 PAYEE,
             ));
         }
         let last = chain.len() - 1;
-        for (place, transfer) in chain.iter_mut().enumerate() {
+        for (position, transfer) in chain.iter_mut().enumerate() {
             transfer.amount = amount.into();
-            if place < last {
+            if position < last {
                 transfer.flags = TransferFlags::LINKED.0.into();
             }
         }
@@ -261,17 +271,17 @@ impl Bank {
     /// Waits until no transaction is open. Then checks that each payment is complete or absent, and
     /// that every two regions agree on their debts. Returns the number of complete payments.
     pub(crate) fn check(&mut self, payments: &[Vec<Transfer>]) -> usize {
-        let places: Vec<usize> = (0..self.regions.len())
+        let indexes: Vec<usize> = (0..self.regions.len())
             .filter(|at| !self.regions[*at].decides)
             .collect();
-        let mut clients: Vec<Caller> = places.iter().map(|&at| self.client(at)).collect();
+        let mut clients: Vec<Caller> = indexes.iter().map(|&at| self.client(at)).collect();
         // A payment may reach a region after that region was queried, so each is queried twice.
         until("no transaction is open", || {
-            let mut twice = places.iter().chain(&places);
+            let mut twice = indexes.iter().chain(&indexes);
             twice.all(|at| self.has_open_transactions(*at) == Some(false))
         });
         let mut books = Vec::new();
-        for (&at, client) in places.iter().zip(&mut clients) {
+        for (&at, client) in indexes.iter().zip(&mut clients) {
             let accounts = look_up::<Account>(client, LOOKUP_ACCOUNTS, &self.account_ids(at));
             let is_free = |one: &Account| one.debits_pending == 0 && one.credits_pending == 0;
             assert!(accounts.iter().all(is_free), "{accounts:?}");
@@ -286,8 +296,8 @@ impl Bank {
                 .find(|one| one.id.get() == id)
                 .expect("it was created")
         };
-        for &one in &places {
-            for &other in places.iter().filter(|other| **other != one) {
+        for &one in &indexes {
+            for &other in indexes.iter().filter(|other| **other != one) {
                 let [owes, _] = Region::accounts_for(&self.regions[other]);
                 let [_, is_owed] = Region::accounts_for(&self.regions[one]);
                 let owes = account(one, owes).credits_posted.get();

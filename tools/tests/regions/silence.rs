@@ -14,7 +14,7 @@ use crate::regions::bank::MAP;
 fn payments_reach_a_region_whose_first_site_is_dark() {
     let plan = Plan {
         nodes: 3,
-        patience: "4s",
+        timeout: "4s",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &[("us", 1), ("de", 49)], &[]);
@@ -39,7 +39,7 @@ fn payments_reach_a_region_whose_first_site_is_dark() {
 #[test]
 fn payments_that_wait_for_a_dead_region_hold_up_none_to_a_living_one() {
     let plan = Plan {
-        patience: "1h",
+        timeout: "1h",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &[("de", 49), ("us", 1), ("in", 91)], &[]);
@@ -79,7 +79,7 @@ fn payments_that_wait_for_a_dead_region_hold_up_none_to_a_living_one() {
 #[test]
 fn a_payee_ends_a_payment_whose_payer_died_before_the_decider_heard_of_it() {
     let plan = Plan {
-        patience: "8s",
+        timeout: "8s",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &[("de", 49), ("us", 1)], &[("north", 9001)]);

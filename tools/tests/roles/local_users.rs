@@ -10,7 +10,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::*;
 use crate::caller::Caller;
-use crate::processes::{Ends, signal, until};
+use crate::processes::{KillOnDrop, signal, until};
 use crate::skipping::skip;
 
 const ALLOWED: u32 = 40_001;
@@ -80,7 +80,7 @@ impl Gateway {
 
 /// Starts `quorate proxy` through `command`, and returns once it listens. Returns `None` if it ends
 /// before that.
-fn proxy(mut command: Command, base: &Path, listen: SocketAddr, to: &str) -> Option<Ends> {
+fn proxy(mut command: Command, base: &Path, listen: SocketAddr, to: &str) -> Option<KillOnDrop> {
     command.args(["proxy", "--tls", "tls/client-a", "--to", to]);
     command
         .args(["--listen", &listen.to_string()])
@@ -89,7 +89,7 @@ fn proxy(mut command: Command, base: &Path, listen: SocketAddr, to: &str) -> Opt
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
-    let (mut proxy, mut line) = (Ends(child.ok()?), String::new());
+    let (mut proxy, mut line) = (KillOnDrop(child.ok()?), String::new());
     let mut output = BufReader::new(proxy.0.stdout.take().expect("a pipe"));
     output.read_line(&mut line).expect("text");
     line.contains(&listen.to_string()).then_some(proxy)
@@ -165,7 +165,7 @@ fn the_proxy_follows_a_name_and_does_not_wait_for_a_slow_one() {
         return skip("namespaces", "the proxy cannot get its own /etc/hosts");
     };
     let mut client = TcpStream::connect(listen).expect("it listens");
-    client.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     let _silent = at_old.accept();
     name(new);
     assert_eq!(client.read(&mut [0]).ok(), Some(0), "the proxy closes it");

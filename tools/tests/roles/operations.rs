@@ -42,9 +42,9 @@ const FUTURE: u64 = i64::MAX as u64;
 const LEAD_NS: u64 = 1_000_000;
 
 /// A view of everything that other clients would notice.
-struct Witness(ClientConnection);
+struct Observer(ClientConnection);
 
-impl Witness {
+impl Observer {
     /// Gives the victim a session in both groups, and a pending transfer in each.
     fn of(bank: &Bank) -> Self {
         let client = bank.client("client-victim");
@@ -62,15 +62,15 @@ impl Witness {
             client: VICTIM,
             ..head(0, REGISTER)
         };
-        let verdict = victim.ask(&head, &[]).1;
+        let verdict = victim.request(&head, &[]).1;
         let session = u32::read_from_bytes(&verdict[16..20]).expect("a verdict");
         (head.group, head.number) = (1, u64::from(session) << 32 | 1);
         head.operation = engine::gateway::once::CREATE_ACCOUNTS_ONCE;
-        victim.ask(&head, &batch(&[], 128));
+        victim.request(&head, &batch(&[], 128));
         Self(bank.connect(&bank.tls("node-1")))
     }
 
-    fn ask(&mut self, head: &RequestHead, body: &[u8]) -> (ReplyHead, Bytes) {
+    fn request(&mut self, head: &RequestHead, body: &[u8]) -> (ReplyHead, Bytes) {
         send(&mut self.0, head, body);
         let reply = receive(&mut self.0).expect("an answer");
         assert_eq!(reply.0.status, Status::Ok);
@@ -80,13 +80,15 @@ impl Witness {
     /// Returns the members, and each group's term, pending transfers and session of the victim.
     /// Panics if a group's time is ahead of the clock.
     fn look(&mut self, after: &str) -> String {
-        let mut seen = format!("{:?}", self.ask(&head(CORE, NODES), &[]).1);
+        let mut seen = format!("{:?}", self.request(&head(CORE, NODES), &[]).1);
         for group in [0, 1] {
-            let (reply, audit) = self.ask(&head(group, AUDIT), &[]);
+            let (reply, audit) = self.request(&head(group, AUDIT), &[]);
             let audit = Audit::read_from_bytes(&audit).expect("an audit");
             let ahead = audit.timestamp.get().saturating_sub(SystemClock.wall());
             assert!(ahead < LEAD_NS, "{after}: the time is {ahead} ns ahead");
-            let session = self.ask(&head(group, SESSION_OF), &VICTIM.to_le_bytes()).1;
+            let session = self
+                .request(&head(group, SESSION_OF), &VICTIM.to_le_bytes())
+                .1;
             assert!(!session.is_empty(), "{after}: the session is gone");
             seen += &format!(" {} {} {session:?}", reply.term, audit.pendings_open);
         }
@@ -95,7 +97,7 @@ impl Witness {
 
     /// Returns the number of entries in the logs of both groups.
     fn entries(&mut self) -> u64 {
-        let of = |group| self.ask(&head(group, GET_LIMITS), &[]).0.index;
+        let of = |group| self.request(&head(group, GET_LIMITS), &[]).0.index;
         [0, 1].map(of).iter().sum()
     }
 }
@@ -153,13 +155,13 @@ fn requests() -> Vec<(u8, Vec<Vec<u8>>)> {
     let mut all = Vec::new();
     for row in OPERATIONS {
         all.push((row.number, bodies(row)));
-        if let (Some([once, told]), Body::Elements { bytes, .. }) =
+        if let (Some([once, reply]), Body::Elements { bytes, .. }) =
             (row.session_numbers(), row.body)
         {
             let batched = |body: &Vec<u8>| batch(body, bytes);
             let batches: Vec<Vec<u8>> = bodies(row).iter().map(batched).collect();
             let with_origin = batches.iter().map(|body| [body, &[9; 4][..]].concat());
-            all.extend([(told, with_origin.collect()), (once, batches)]);
+            all.extend([(reply, with_origin.collect()), (once, batches)]);
         }
     }
     let target = Target {
@@ -168,12 +170,12 @@ fn requests() -> Vec<(u8, Vec<Vec<u8>>)> {
         voters: vec![NodeId(1), NodeId(2)],
         ..Target::default()
     };
-    let mut order = u64::MAX.to_le_bytes().to_vec();
-    target.encode(&mut order);
+    let mut command = u64::MAX.to_le_bytes().to_vec();
+    target.encode(&mut command);
     for &number in RESERVED {
         let special = match number {
             SESSION_OF => VICTIM.to_le_bytes().to_vec(),
-            ORDER => order.clone(),
+            ORDER => command.clone(),
             ENTRIES => 1_u128.to_le_bytes().to_vec(),
             _ => vec![9; 4],
         };
@@ -214,7 +216,7 @@ fn try_everywhere(bank: &Bank, tls: &Tls, operation: u8, body: &[u8]) -> bool {
 #[test]
 fn no_operation_of_a_reader_or_a_client_changes_what_others_notice() {
     let bank = Bank::open(&HOLDERS, Security::default());
-    let mut witness = Witness::of(&bank);
+    let mut witness = Observer::of(&bank);
     let (before, requests) = (witness.look("nothing"), requests());
     for name in ["auditor-a", "client-other"] {
         let tls = bank.tls(name);
@@ -266,7 +268,7 @@ fn floods_hurt_only_the_holder_that_sends_them() {
     use engine::gateway::once::{CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
 
     let bank = Bank::open(&HOLDERS, Security::default());
-    let mut witness = Witness::of(&bank);
+    let mut witness = Observer::of(&bank);
     let before = witness.look("nothing");
     let [mut auditor, mut other] =
         ["auditor-a", "client-other"].map(|it| bank.connect(&bank.tls(it)));
@@ -289,8 +291,8 @@ fn floods_hurt_only_the_holder_that_sends_them() {
     until("registrations are limited", || {
         flood(&mut other, 500, &register) > 0
     });
-    let told = claiming(1, CREATE_ACCOUNTS_TOLD, batch(&[], 128), true);
-    flood(&mut other, 600, told);
+    let reply = claiming(1, CREATE_ACCOUNTS_TOLD, batch(&[], 128), true);
+    flood(&mut other, 600, reply);
     let once = claiming(1, CREATE_ACCOUNTS_ONCE, batch(&[], 128), false);
     flood(&mut other, 300, once);
     let close = claiming(0, CLOSE_TIME, FUTURE.to_le_bytes().to_vec(), false);
@@ -306,7 +308,9 @@ fn floods_hurt_only_the_holder_that_sends_them() {
     // A node's certificate is trusted with a second, but seconds do not add up.
     flood(&mut witness.0, 100, &close);
     for _ in 0..5 {
-        let time = witness.ask(&head(0, CLOSE_TIME), &FUTURE.to_le_bytes()).1;
+        let time = witness
+            .request(&head(0, CLOSE_TIME), &FUTURE.to_le_bytes())
+            .1;
         let time = u64::read_from_bytes(&time).expect("a timestamp");
         assert!(time < SystemClock.wall() + 1_000_000_000 + LEAD_NS);
     }
@@ -315,7 +319,7 @@ fn floods_hurt_only_the_holder_that_sends_them() {
 /// Sends bytes to a port over TLS, and returns the connection.
 fn sent_to(address: SocketAddr, tls: &Tls, protocol: Protocol, bytes: &[u8]) -> Wire<TcpStream> {
     let stream = TcpStream::connect(address).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     let mut wire = Wire::dialled(stream, tls.credentials(), protocol).expect("good certificates");
     while wire.is_greeting() {
         wire.greet().expect("the node is trusted");
@@ -352,7 +356,7 @@ fn encoded(frames: Vec<Outgoing>) -> Vec<u8> {
 #[test]
 fn no_other_frame_and_no_other_port_lets_a_role_do_more() {
     let bank = Bank::open(&HOLDERS, Security::default());
-    let mut witness = Witness::of(&bank);
+    let mut witness = Observer::of(&bank);
     let before = witness.look("nothing");
     let hello = Hello::from_client(CLUSTER, Codec::None);
     let as_peer = Hello {
@@ -386,19 +390,21 @@ fn no_other_frame_and_no_other_port_lets_a_role_do_more() {
             Topic::Digests,
         ] {
             let (mut connection, id, argument) = (bank.connect(&tls), 1, u64::MAX);
-            let asked = connection.ask(&InspectHead {
+            let requested = connection.ask(&InspectHead {
                 id,
                 topic,
                 argument,
             });
-            asked.expect("the connection is open");
+            requested.expect("the connection is open");
             let is_allowed = name != "client-other" || topic == Topic::Layout;
-            assert_eq!(connection.receive(PATIENCE).is_ok(), is_allowed, "{name}");
+            assert_eq!(connection.receive(TIMEOUT).is_ok(), is_allowed, "{name}");
         }
         let mut wire = sent_to(bank.gateway(), &tls, Protocol::TigerBeetle, &register);
         if name == "client-other" {
             wire.read_exact(&mut [0; 256]).expect("a reply");
-            let session = witness.ask(&head(0, SESSION_OF), &5_u128.to_le_bytes()).1;
+            let session = witness
+                .request(&head(0, SESSION_OF), &5_u128.to_le_bytes())
+                .1;
             assert_eq!(session[11] >> 4, 0xF, "its origin is its certificate");
         } else {
             assert_eq!(until_closed(wire), [0; 0], "{name} at the gateway");

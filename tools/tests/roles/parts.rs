@@ -53,12 +53,12 @@ fn an_auditor_cannot_write_to_another_state_machine_by_the_number_of_a_read() {
     engine::format(&dir, &FormatOptions::new(layout.clone(), 1)).expect("a new folder");
     let node = Node::builder(dir).security(Security::default().with_tls(tls("node-1")));
     let _node = node.start(|_, _| Counter(0)).expect("it starts");
-    let ask = |holder| {
+    let query = |holder| {
         let mut client = Client::new(layout.clone(), 1).with_tls(tls(holder));
-        client.set_patience(PATIENCE);
+        client.set_patience(TIMEOUT);
         client.request(GroupId(0), LOOKUP_ACCOUNTS, Vec::new()).ok()
     };
-    let counts = ["client-a", "auditor-a", "client-a"].map(ask);
+    let counts = ["client-a", "auditor-a", "client-a"].map(query);
     assert_eq!(
         counts.map(|count| Some(count?[0])),
         [Some(1), None, Some(2)]
@@ -81,13 +81,13 @@ fn a_ledger_client_with_a_certificate_is_still_told_of_a_full_table() {
     let confined = sessions.confine(sender, CREATE_ACCOUNTS_ONCE, &body);
     let (operation, payload) = confined.expect("it gets an origin");
     assert_eq!(sessions.confine(sender, operation, &payload), None);
-    let asker = Asker {
+    let requester = Asker {
         client: 1,
         number: 1 << 32 | 1,
     };
     let of_gateway = [&body, &0xF000_0007_u32.to_le_bytes()[..]].concat();
     assert_eq!(
-        sessions.admit_for(asker, operation, &of_gateway),
+        sessions.admit_for(requester, operation, &of_gateway),
         Err(Refusal::Full)
     );
     let command = Command {
@@ -96,7 +96,7 @@ fn a_ledger_client_with_a_certificate_is_still_told_of_a_full_table() {
         operation,
         payload: &payload,
     };
-    sessions.apply_for(asker, command, &mut Vec::new());
+    sessions.apply_for(requester, command, &mut Vec::new());
     assert!(sessions.inner().account(1).is_some(), "it did not wait");
 }
 
@@ -121,7 +121,7 @@ fn a_reply_has_its_own_clients_spelling_of_the_cluster_number() {
         sent_at: 0,
         session: 0,
     });
-    for (place, cluster, message, body) in [
+    for (position, cluster, message, body) in [
         (0, wide, register, &[0; 256][..]),
         (1, narrow.into(), ping, &[]),
     ] {
@@ -136,9 +136,9 @@ fn a_reply_has_its_own_clients_spelling_of_the_cluster_number() {
         reader.space()[..bytes.len()].copy_from_slice(&bytes);
         reader.filled(bytes.len());
         let frame = reader.next_frame().expect("valid").expect("complete");
-        let (turn, origin) = (place.into(), 1);
+        let (turn, origin) = (position.into(), 1);
         let connection = ClientConnectionId {
-            place,
+            place: position,
             turn,
             origin,
         };

@@ -250,7 +250,7 @@ fn no_operation_through_the_proxy_and_the_gateway_reaches_a_forbidden_ledger() {
             "--to",
             &bank.gateway().to_string(),
         ]);
-        let _proxy = crate::processes::Ends(
+        let _proxy = crate::processes::KillOnDrop(
             command
                 .args(["--listen", &listen.to_string()])
                 .current_dir(bank.base.path())
@@ -339,7 +339,7 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
                 format!("{} {filled}", method.to_uppercase()),
                 crate::http::client::JSON,
             );
-            let (status, reply) = narrow.ask(&line, json, body);
+            let (status, reply) = narrow.request(&line, json, body);
             assert!(
                 !reply.to_string().contains(&SECRET.to_string()) && status < 500,
                 "{line}: {reply}"
@@ -351,7 +351,7 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
             assert!(
                 !has_rows
                     || wide
-                        .ask(&line, json, body)
+                        .request(&line, json, body)
                         .1
                         .to_string()
                         .contains(&SECRET.to_string()),

@@ -48,8 +48,8 @@ fn value(region: usize, payment: u64, field: u64) -> u64 {
 
 /// Returns the tagged values in the bytes, whether they are binary or decimal.
 fn values_in(bytes: &[u8]) -> BTreeSet<u64> {
-    let places = memchr::memmem::find_iter(bytes, &TAG.to_le_bytes()[..2]).collect::<Vec<_>>();
-    let binary = places
+    let offsets = memchr::memmem::find_iter(bytes, &TAG.to_le_bytes()[..2]).collect::<Vec<_>>();
+    let binary = offsets
         .into_iter()
         .filter_map(|at| Some(u64::from_le_bytes(*bytes[at..].first_chunk()?)));
     let words = bytes
@@ -61,16 +61,16 @@ fn values_in(bytes: &[u8]) -> BTreeSet<u64> {
 }
 
 /// The bytes that each region has sent over each connection.
-type Heard = Arc<Mutex<Vec<(usize, Vec<u8>)>>>;
+type Received = Arc<Mutex<Vec<(usize, Vec<u8>)>>>;
 
 /// Copies both directions of one connection until either side closes it.
 fn pump(
     mut wires: [Wire<TcpStream>; 2],
     regions: [usize; 2],
-    heard: &Heard,
+    received: &Received,
 ) -> std::io::Result<()> {
     let first = {
-        let mut all = heard.lock().expect("no panic");
+        let mut all = received.lock().expect("no panic");
         all.extend(regions.map(|region| (region, Vec::new())));
         all.len() - 2
     };
@@ -87,7 +87,7 @@ fn pump(
         match wires[from].read(&mut buffer) {
             Ok(0) => break,
             Ok(count) => {
-                heard.lock().expect("no panic")[first + from]
+                received.lock().expect("no panic")[first + from]
                     .1
                     .extend(&buffer[..count]);
                 wires[1 - from].write_all(&buffer[..count])?;
@@ -101,10 +101,10 @@ fn pump(
 }
 
 /// Starts a relay for the connections of one region to another, and returns its address.
-fn relay(bank: &Bank, regions: [usize; 2], to: SocketAddr, heard: &Heard) -> SocketAddr {
+fn relay(bank: &Bank, regions: [usize; 2], to: SocketAddr, received: &Received) -> SocketAddr {
     let [caller, callee] =
         regions.map(|at| Tls::open(&bank.files.certificate(NAMES[at])).expect("good certificates"));
-    let (address, heard) = (free_address(1), Arc::clone(heard));
+    let (address, received) = (free_address(1), Arc::clone(received));
     let listener = TcpListener::bind(address).expect("a free port");
     let reception = Reception {
         credentials: Arc::clone(callee.credentials()),
@@ -118,27 +118,27 @@ fn relay(bank: &Bank, regions: [usize; 2], to: SocketAddr, heard: &Heard) -> Soc
         {
             let dialled = Wire::dialled(dialled, caller.credentials(), Protocol::Quorate)
                 .expect("good certificates");
-            let (wires, heard) = (
+            let (wires, received) = (
                 [
                     Wire::accepted(accepted, Some(&reception), Protocol::Quorate),
                     dialled,
                 ],
-                Arc::clone(&heard),
+                Arc::clone(&received),
             );
-            thread::spawn(move || pump(wires, regions, &heard));
+            thread::spawn(move || pump(wires, regions, &received));
         }
     });
     address
 }
 
 /// Restarts a region with a map that leads through relays, with a store, and with a detailed log.
-fn behind_relays(bank: &mut Bank, at: usize, heard: &Heard) {
+fn behind_relays(bank: &mut Bank, at: usize, received: &Received) {
     let mut map = bank.map();
     for other in (0..NAMES.len()).filter(|other| *other != at) {
         let port = bank[other].ports[0].peering;
         map = map.replace(
             &format!("\"{port}\""),
-            &format!("\"{}\"", relay(bank, [at, other], port, heard)),
+            &format!("\"{}\"", relay(bank, [at, other], port, received)),
         );
     }
     let name = format!("{}.toml", NAMES[at]);
@@ -191,12 +191,12 @@ fn pay(bank: &mut Bank, at: usize) -> BTreeSet<u64> {
 }
 
 /// Returns the known values of a region that it has sent, and those that the others have stored.
-fn found(bank: &Bank, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
+fn found(bank: &Bank, at: usize, received: &Received) -> [BTreeSet<u64>; 2] {
     let known = BTreeSet::from_iter(
         (0..=PAYMENTS).flat_map(|number| (0..8).map(move |field| value(at, number, field))),
     );
-    let heard = heard.lock().expect("no panic");
-    let sent = heard
+    let received = received.lock().expect("no panic");
+    let sent = received
         .iter()
         .filter(|(region, _)| *region == at)
         .flat_map(|(_, bytes)| values_in(bytes));
@@ -213,13 +213,13 @@ fn found(bank: &Bank, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
 
 #[test]
 fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
-    let heard = Heard::default();
+    let received = Received::default();
     let plan = Plan {
-        patience: "30s",
+        timeout: "30s",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &[("de", 1), ("us", 2), ("in", 3)], &[("decider", 4)]);
-    (0..NAMES.len()).for_each(|at| behind_relays(&mut bank, at, &heard));
+    (0..NAMES.len()).for_each(|at| behind_relays(&mut bank, at, &received));
     let offices = [0, 1, 2].map(|at| Office::of(&bank[at]));
     offices.iter().for_each(|office| office.put(1, RULES));
     let permitted = [0, 1, 2].map(|at| pay(&mut bank, at));
@@ -228,7 +228,7 @@ fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
     });
     for (at, permitted) in permitted.iter().enumerate() {
         assert_eq!(
-            found(&bank, at, &heard),
+            found(&bank, at, &received),
             [permitted.clone(), permitted.clone()],
             "{}",
             NAMES[at]
@@ -253,7 +253,7 @@ fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
     chain[1].user_data_64 = leak.into();
     assert_eq!(bank.client(0).create_transfers(&chain), [CREATED; 2]);
     assert_eq!(
-        found(&bank, 0, &heard).map(|all| Vec::from_iter(&all - &permitted[0])),
+        found(&bank, 0, &received).map(|all| Vec::from_iter(&all - &permitted[0])),
         [[leak]; 2]
     );
 }

@@ -51,16 +51,16 @@ fn standbys_restores_and_exports_obey_the_residency() {
             "keep the data at Pune",
         ),
     ] {
-        let (code, told) = office.local(&line);
+        let (code, reply) = office.local(&line);
         assert!(
-            code == 1 && told.contains("E4114") && told.contains(words),
-            "{line}: {told}"
+            code == 1 && reply.contains("E4114") && reply.contains(words),
+            "{line}: {reply}"
         );
     }
     assert!(!has_bytes(cluster.folder(), &[secret]));
     office.expect("export --to lake --location Pune", 0, "not encrypted");
-    let (code, told) = office.local(&format!("{restore} plain {keys}"));
-    assert_eq!(code, 0, "{told}");
+    let (code, reply) = office.local(&format!("{restore} plain {keys}"));
+    assert_eq!(code, 0, "{reply}");
 }
 
 #[test]

@@ -33,14 +33,14 @@ fn a_daily_list_of_owners_covers_their_present_and_future_accounts_in_all_groups
             format!("owner,name\r\n{rows}"),
         )
         .expect("it is writable");
-        let told = office.json(&format!(
+        let reply = office.json(&format!(
             "rules mark sanctioned --owner --list list.csv --ignore name{more}"
         ));
-        let difference = &told["difference"][0];
+        let difference = &reply["difference"][0];
         json!([
             difference["to_mark"],
             difference["to_unmark"],
-            told["totals"][0]["created"]
+            reply["totals"][0]["created"]
         ])
     };
     assert_eq!(load(1..20_001, ""), json!([20_000, 0, 20_000]));
@@ -109,7 +109,7 @@ fn look_up_the_marked(office: &Office, http: &mut Http) {
         after = page["cursor"].as_str().map(str::to_owned);
     }
     assert_eq!((ids.len(), listed.lines().count()), (19_994, 19_995));
-    assert_eq!(http.ask("GET /v1/marks/Sanctioned", "", "").0, 404);
+    assert_eq!(http.request("GET /v1/marks/Sanctioned", "", "").0, 404);
     office.expect("rules marked Sanctioned", 2, "same capitals");
     office.put(2, "");
     office.expect("rules mark sanctioned 1 --ledger 1", 0, "has no effect now");

@@ -11,9 +11,9 @@ use crate::cluster::Cluster;
 use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan};
 
 /// The ledgers of the region with the rules, which lie in two groups, and that of the other region.
-const HOME: u32 = 1000;
+const LOCAL: u32 = 1000;
 const OTHER_GROUP: u32 = 1001;
-const ABROAD: u32 = 2000;
+const REMOTE: u32 = 2000;
 /// The code of the transfers that no rule matches.
 const FREE: u16 = 100;
 
@@ -54,8 +54,8 @@ enum Way {
     InChain,
     InChainOverGroups,
     PostedInChainOverGroups,
-    BesidePaymentAbroad,
-    PendingBesidePaymentAbroad,
+    BesideRemotePayment,
+    PendingBesideRemotePayment,
     Outgoing,
     Incoming,
 }
@@ -69,8 +69,8 @@ const WAYS: [Way; 12] = [
     Way::InChain,
     Way::InChainOverGroups,
     Way::PostedInChainOverGroups,
-    Way::BesidePaymentAbroad,
-    Way::PendingBesidePaymentAbroad,
+    Way::BesideRemotePayment,
+    Way::PendingBesideRemotePayment,
     Way::Outgoing,
     Way::Incoming,
 ];
@@ -96,8 +96,8 @@ fn rules() -> String {
 
 struct Payers<'a> {
     bank: &'a Bank,
-    home: Caller,
-    abroad: Caller,
+    local: Caller,
+    remote: Caller,
     last_id: u128,
 }
 
@@ -115,13 +115,13 @@ impl Payers<'_> {
     fn new_payer(&mut self) -> u128 {
         let (payer, id) = (self.id(), self.id());
         assert_eq!(
-            self.home.create_accounts(&[Account::new(payer, HOME, 1)]),
+            self.local.create_accounts(&[Account::new(payer, LOCAL, 1)]),
             [CREATED]
         );
-        let funds = Transfer::new(id, HOME, FREE)
+        let funds = Transfer::new(id, LOCAL, FREE)
             .between(PAYER, payer)
             .with_amount(1_000);
-        assert_eq!(self.home.create_transfers(&[funds]), [CREATED]);
+        assert_eq!(self.local.create_transfers(&[funds]), [CREATED]);
         payer
     }
 
@@ -138,12 +138,12 @@ impl Payers<'_> {
     /// Sends a transfer in one way, and returns whether it has moved money.
     fn moves(&mut self, way: Way, transfer: Transfer) -> bool {
         let (pending, amount) = (transfer.pending(0), transfer.amount.get());
-        let post = Transfer::new(self.id(), HOME, 0)
+        let post = Transfer::new(self.id(), LOCAL, 0)
             .posting(transfer.id.get())
             .with_amount(amount);
         let mut free =
             |ledger, (debit, credit)| Transfer::new(self.id(), ledger, FREE).between(debit, credit);
-        let (same_group, other_group) = (free(HOME, (PAYER, PAYEE)), free(OTHER_GROUP, (21, 22)));
+        let (same_group, other_group) = (free(LOCAL, (PAYER, PAYEE)), free(OTHER_GROUP, (21, 22)));
         let [paying, paid] = self.payment(usize::from(way == Way::Incoming));
         let foreign = Transfer {
             debit_account_id: paid.debit_account_id,
@@ -174,8 +174,8 @@ impl Payers<'_> {
             Way::InChain => vec![vec![linked(same_group), transfer]],
             Way::InChainOverGroups => vec![vec![linked(other_group), transfer]],
             Way::PostedInChainOverGroups => vec![vec![pending], vec![linked(other_group), post]],
-            Way::BesidePaymentAbroad => vec![vec![linked(transfer), paid]],
-            Way::PendingBesidePaymentAbroad => vec![vec![linked(pending), paid]],
+            Way::BesideRemotePayment => vec![vec![linked(transfer), paid]],
+            Way::PendingBesideRemotePayment => vec![vec![linked(pending), paid]],
             Way::Outgoing => vec![vec![
                 Transfer {
                     debit_account_id: transfer.debit_account_id,
@@ -187,12 +187,12 @@ impl Payers<'_> {
         };
         assert_eq!(
             paid.ledger,
-            if way == Way::Incoming { HOME } else { ABROAD }
+            if way == Way::Incoming { LOCAL } else { REMOTE }
         );
         let caller = if way == Way::Incoming {
-            &mut self.abroad
+            &mut self.remote
         } else {
-            &mut self.home
+            &mut self.local
         };
         let is_created = |events: &Vec<Transfer>| {
             caller
@@ -217,7 +217,7 @@ impl Payers<'_> {
                 let transfer = Transfer {
                     user_data_64: user_data_64.into(),
                     user_data_32: user_data_32.into(),
-                    ..Transfer::new(self.id(), HOME, code)
+                    ..Transfer::new(self.id(), LOCAL, code)
                         .between(payer, PAYEE)
                         .with_amount(amount)
                 };
@@ -248,7 +248,7 @@ fn reported(office: &Office) -> usize {
 fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
     let plan = Plan {
         groups: 2,
-        patience: "30s",
+        timeout: "30s",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &[("de", 1), ("us", 2)], &[]);
@@ -262,15 +262,15 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
     let office = Office::of(&bank[0]);
     office.put(1, &rules());
     assert_eq!(office.json("upgrade")["level_before"], 5);
-    let (mut home, abroad) = (bank.client(0), bank.client(1));
+    let (mut local, remote) = (bank.client(0), bank.client(1));
     assert_eq!(
-        home.create_accounts(&[21, 22].map(|id| Account::new(id, OTHER_GROUP, 1))),
+        local.create_accounts(&[21, 22].map(|id| Account::new(id, OTHER_GROUP, 1))),
         [CREATED; 2]
     );
     let mut payers = Payers {
         bank: &bank,
-        home,
-        abroad,
+        local,
+        remote,
         last_id: 1_000_000,
     };
     payers.try_every_demand(&WAYS);
@@ -284,11 +284,11 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
         .restore(&store, None, &[])
         .expect("it is restored");
     successor.start(0, "");
-    payers.home = successor.caller(0, 9);
-    let at_home = WAYS.partition_point(|way| *way < Way::BesidePaymentAbroad);
-    payers.try_every_demand(&WAYS[..at_home]);
+    payers.local = successor.caller(0, 9);
+    let local_count = WAYS.partition_point(|way| *way < Way::BesideRemotePayment);
+    payers.try_every_demand(&WAYS[..local_count]);
     let restored = Office::of(&successor);
-    assert_eq!(reported(&restored), WAYS.len() - 1 + at_home);
+    assert_eq!(reported(&restored), WAYS.len() - 1 + local_count);
     restored.expect(
         "rules log --count 1000",
         0,

@@ -11,7 +11,7 @@ use super::Office;
 use super::border::has_bytes;
 use crate::cluster::Cluster;
 use crate::processes::{
-    CLUSTER, PATIENCE, create_accounts, create_transfers, files_below, large_transfers, transfers,
+    CLUSTER, TIMEOUT, create_accounts, create_transfers, files_below, large_transfers, transfers,
     until,
 };
 
@@ -82,16 +82,16 @@ fn a_node_at_a_forbidden_site_gets_no_entry_however_it_came_there() {
     office.expect("status --until healthy", 0, "");
 
     let (folder, address) = (cluster.path("node-4"), cluster.add().expect("free ports"));
-    let (code, told) = office.local(&format!(
+    let (code, reply) = office.local(&format!(
         "format --data-dir node-4 --cluster {CLUSTER} --node 4 --join {} --address {address}",
         cluster.address(0)
     ));
-    assert_eq!(code, 0, "{told}");
+    assert_eq!(code, 0, "{reply}");
     cluster.start(3, "--location Virginia");
-    let (code, told) = office
+    let (code, reply) = office
         .shell
         .run(&format!("members --add 4={address} --timeout 5s"));
-    assert!(code != Some(0) && !has_bytes(&folder, &secrets), "{told}");
+    assert!(code != Some(0) && !has_bytes(&folder, &secrets), "{reply}");
 }
 
 #[test]
@@ -115,23 +115,23 @@ fn a_store_that_is_not_listed_gets_no_object() {
     let mut cluster = Cluster::of(1)
         .flags("--location Pune --cold-every 100ms")
         .formatted();
-    let [home, abroad] = ["home", "abroad"].map(|name| cluster.path(name));
-    for store in [&home, &abroad] {
+    let [local, remote] = ["home", "abroad"].map(|name| cluster.path(name));
+    for store in [&local, &remote] {
         std::fs::create_dir(store).expect("it is writable");
     }
     cluster.start(0, "--cold @home");
     create_accounts(&mut cluster.client(1));
     let office = Office::of(&cluster);
     let listing = |store: &Path| format!("[residency]\nstores = ['file://{}']\n", store.display());
-    office.prepare(1, &listing(&abroad));
+    office.prepare(1, &listing(&remote));
     office.expect("rules put r.toml", 1, "which `stores` does not list");
-    office.put(1, &listing(&home));
+    office.put(1, &listing(&local));
     cluster.start(0, "--cold @abroad");
     pay_secretly(&cluster, 10);
     office.await_trouble("do not list this node's object store");
-    assert_eq!(files_below(&abroad), [] as [std::path::PathBuf; 0]);
-    office.put(2, &listing(&abroad));
-    until("it uploads", || !files_below(&abroad).is_empty());
+    assert_eq!(files_below(&remote), [] as [std::path::PathBuf; 0]);
+    office.put(2, &listing(&remote));
+    until("it uploads", || !files_below(&remote).is_empty());
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
                 .is_err()
         );
     }
-    payer.set_patience(PATIENCE);
+    payer.set_patience(TIMEOUT);
     create_transfers(&mut payer, &transfers(12, 1));
     office.await_trouble("demands copies at 3 sites and 2 are alive");
     cluster.start(2, "--location Hyderabad");

@@ -50,8 +50,10 @@ fn written(span: Span) -> String {
 }
 
 fn is_test(attributes: &[Attribute]) -> bool {
-    let is_mark = |text: String| text == "#[test]" || text == "#[cfg(test)]";
-    attributes.iter().any(|it| is_mark(written(it.span())))
+    let is_test_attribute = |text: String| text == "#[test]" || text == "#[cfg(test)]";
+    attributes
+        .iter()
+        .any(|it| is_test_attribute(written(it.span())))
 }
 
 impl Visit<'_> for Reads {

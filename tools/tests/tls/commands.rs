@@ -8,21 +8,23 @@ use super::*;
 const NEW: &str = "cert new --domain bank.example --cluster 5 --nodes 1";
 
 /// Runs a command line, and returns everything that it printed and its exit code.
-fn said(base: &Path, line: &str) -> (String, Option<i32>) {
+fn run_command(base: &Path, line: &str) -> (String, Option<i32>) {
     let (code, text) = Shell::new(base).run(&format!("{line} --output json"));
     (text, code)
 }
 
 #[track_caller]
 fn assert_fails(base: &Path, line: &str, cause: &str) {
-    let (text, code) = said(base, line);
+    let (text, code) = run_command(base, line);
     assert!(code != Some(0) && text.contains(cause), "{line}: {text}");
 }
 
 /// Runs the command lines at the same time, and returns how many succeeded.
 fn at_once(base: &Path, lines: &[String]) -> usize {
     std::thread::scope(|scope| {
-        let threads = lines.iter().map(|line| scope.spawn(|| said(base, line).1));
+        let threads = lines
+            .iter()
+            .map(|line| scope.spawn(|| run_command(base, line).1));
         let codes = threads
             .collect::<Vec<_>>()
             .into_iter()

@@ -18,7 +18,7 @@ use net::tls::stream::Wire;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 
 use super::*;
-use crate::processes::PATIENCE;
+use crate::processes::TIMEOUT;
 
 type Root = CertifiedIssuer<'static, KeyPair>;
 
@@ -67,7 +67,7 @@ fn secret(dir: &Path, holder: &str, issuer: &Root, seconds: u64, trusted: &[&Roo
 
 fn at_core(address: SocketAddr, tls: &Tls) -> Result<ClientConnection, ClientError> {
     let options = ClientOptions {
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         ..ClientOptions::new(CLUSTER)
     };
     ClientConnection::connect_secured(address, options, tls.credentials())
@@ -80,7 +80,7 @@ fn at_gateway(address: SocketAddr, tls: &Tls, client: u128) -> Wire<TcpStream> {
     let request = caller.bytes_of(0, REGISTER, &[0; 256]);
     caller
         .stream
-        .set_read_timeout(Some(PATIENCE))
+        .set_read_timeout(Some(TIMEOUT))
         .expect("a socket");
     let wire = Wire::dialled(caller.stream, tls.credentials(), Protocol::TigerBeetle);
     let mut wire = wire.expect("a handshake");
@@ -98,12 +98,12 @@ fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, line: &str) 
 }
 
 /// Starts a proxy with the certificate in `folder`, and registers a client through it.
-fn through_proxy(base: &Path, folder: &str, gateway: SocketAddr) -> (Ends, TcpStream) {
+fn through_proxy(base: &Path, folder: &str, gateway: SocketAddr) -> (KillOnDrop, TcpStream) {
     let listen = free_address(1);
     let line = format!("proxy --to {gateway} --listen {listen} --tls {folder}");
     let proxy = Shell::new(base).spawn(&line);
     let stream = caller_at(listen, CLUSTER, 9).stream;
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     (proxy, stream)
 }
 
@@ -167,20 +167,20 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
     assert_eq!(proxied.read(&mut [0]).expect("the proxy closes"), 0);
     for ((mut at_port, wire, tls), cause) in doomed.into_iter().zip(["has ended", "does not trust"])
     {
-        let end = at_port.receive(PATIENCE).map(drop);
+        let end = at_port.receive(TIMEOUT).map(drop);
         assert!(matches!(end, Err(ClientError::Closed)), "{end:?}");
         assert_answered_and_closed(wire, true);
         let again = at_core(core, &tls).map(drop).expect_err("it is refused");
         assert!(again.to_string().contains(cause), "{again}");
     }
     let topic = net::inspect::Topic::Layout;
-    let question = net::inspect::InspectHead {
+    let request = net::inspect::InspectHead {
         id: 1,
         topic,
         argument: 0,
     };
-    open.ask(&question).expect("it is open");
-    open.receive(PATIENCE).expect("other connections go on");
+    open.ask(&request).expect("it is open");
+    open.receive(TIMEOUT).expect("other connections go on");
 
     fs::remove_file(volume.join("tls.key")).expect("it is ours");
     fs::copy(base.join("tls/operator-a/tls.key"), volume.join("tls.key")).expect("room");

@@ -18,14 +18,14 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
     let plan = Plan {
         nodes: 3,
         groups: 2,
-        patience: "20s",
+        timeout: "20s",
     };
     let mut bank = Bank::open(
         plan,
         &[("de", 49), ("us", 1), ("jp", 81)],
         &[("north", 9001)],
     );
-    bank.write("live.toml", &bank.map_without("jp", plan.patience));
+    bank.write("live.toml", &bank.map_without("jp", plan.timeout));
     // The decision cluster must not know the new region's account from an earlier start.
     bank[NORTH].kill(0);
     bank[NORTH].format(0);
@@ -50,7 +50,7 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
             })
         };
         let loads = Vec::from_iter(clients.into_iter().enumerate().map(load));
-        bank.write("live.toml", &bank.map_without("", plan.patience));
+        bank.write("live.toml", &bank.map_without("", plan.timeout));
         until("all nodes have the new map", || {
             let view = bank.document(JP, "status --bank");
             view["same_map"] == true
@@ -138,7 +138,7 @@ fn harmful_changes(map: &str, own_port: &str) -> [(String, &'static str); 7] {
 #[test]
 fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differs() {
     let plan = Plan {
-        patience: "10m",
+        timeout: "10m",
         ..Plan::SMALL
     };
     let mut bank = Bank::open(plan, &[("de", 49), ("us", 1)], &[("north", 9001)]);

@@ -16,7 +16,7 @@ use transaction::routes::{Route, Routes};
 use transaction::sequence::Sequence;
 use transaction::{Ask, address, numbers};
 
-use crate::processes::{PATIENCE, until};
+use crate::processes::{TIMEOUT, until};
 use crate::regions::bank::{Bank, MAP, Plan};
 use crate::whole_bank::{DE, US, until_healthy};
 
@@ -24,36 +24,36 @@ const NORTH: u64 = address::of(9001, 0);
 
 /// The connections of a coordinator in the region `de`.
 struct Coordinator {
-    home: Client,
+    local: Client,
     ports: BTreeMap<u32, ClientConnection>,
     id: u64,
 }
 
 impl Coordinator {
-    fn send(&mut self, ask: &Ask) -> u64 {
+    fn send(&mut self, request: &Ask) -> u64 {
         self.id += 1;
         let head = RequestHead {
             id: self.id,
-            operation: ask.operation,
+            operation: request.operation,
             ..RequestHead::default()
         };
-        if let Some(port) = self.ports.get_mut(&address::cluster(ask.group)) {
-            let body = Bytes::from(ask.body.clone());
+        if let Some(port) = self.ports.get_mut(&address::cluster(request.group)) {
+            let body = Bytes::from(request.body.clone());
             port.send(&head, std::slice::from_ref(&body), crc(&body))
                 .expect("the port is open");
         }
         self.id
     }
 
-    fn answer(&mut self, ask: &Ask, id: u64) -> Bytes {
-        let Some(port) = self.ports.get_mut(&address::cluster(ask.group)) else {
+    fn answer(&mut self, request: &Ask, id: u64) -> Bytes {
+        let Some(port) = self.ports.get_mut(&address::cluster(request.group)) else {
             return (self
-                .home
-                .request(GroupId(0), ask.operation, ask.body.clone()))
+                .local
+                .request(GroupId(0), request.operation, request.body.clone()))
             .expect("an answer");
         };
         loop {
-            let frame = port.receive(PATIENCE).expect("an answer");
+            let frame = port.receive(TIMEOUT).expect("an answer");
             let head = ReplyHead::decode(&frame.head).expect("a reply");
             if head.id == id {
                 assert_eq!(head.status, Status::Ok);
@@ -82,20 +82,28 @@ impl Coordinator {
             0,
         );
         loop {
-            let asks = sequence.asks();
+            let requests = sequence.asks();
             sequence
                 .take_news()
                 .iter()
                 .for_each(|news| _ = self.send(news));
-            if asks.is_empty() {
+            if requests.is_empty() {
                 assert!(sequence.results()[0].iter().all(|one| one.is_created()));
                 return trips;
             }
-            let ids = Vec::from_iter(asks.iter().map(|ask| self.send(ask)));
-            let answers =
-                Vec::from_iter(asks.iter().zip(ids).map(|(ask, id)| self.answer(ask, id)));
+            let ids = Vec::from_iter(requests.iter().map(|request| self.send(request)));
+            let answers = Vec::from_iter(
+                requests
+                    .iter()
+                    .zip(ids)
+                    .map(|(request, id)| self.answer(request, id)),
+            );
             sequence.answered(&answers).expect("they fit");
-            trips += usize::from(asks.iter().any(|ask| address::cluster(ask.group) != 49));
+            trips += usize::from(
+                requests
+                    .iter()
+                    .any(|request| address::cluster(request.group) != 49),
+            );
         }
     }
 }
@@ -126,9 +134,9 @@ fn the_payee_votes_at_the_decision_cluster_also_after_that_has_restarted() {
             ports.is_some()
         });
         let layout = bank[DE].layout();
-        let home = Client::new(layout, u128::from(id) + 1);
+        let local = Client::new(layout, u128::from(id) + 1);
         let mut coordinator = Coordinator {
-            home,
+            local,
             ports: ports.expect("just seen"),
             id,
         };

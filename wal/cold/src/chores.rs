@@ -81,14 +81,14 @@ pub struct ChoreCounts {
 }
 
 /// The part of [`Chores`] that a run borrows for the length of each poll.
-struct ChoreState {
+struct MaintenanceState {
     plan: Plan,
     /// The highest index that may expire, for each group that has such a limit.
     expiry_limits: BTreeMap<u64, u64>,
     counts: ChoreCounts,
 }
 
-impl ChoreState {
+impl MaintenanceState {
     const fn new(plan: Plan) -> Self {
         Self {
             plan,
@@ -111,16 +111,16 @@ impl ChoreState {
 }
 
 /// The workflow of one group, and the slot through which it borrows the state.
-type Run = (Workflow<Result<(), JobError>>, Shared<ChoreState>);
+type MaintenanceRun = (Workflow<Result<(), JobError>>, Shared<MaintenanceState>);
 
 /// The scheduler of store maintenance for all groups. There is one per store.
 pub struct Chores {
-    state: ChoreState,
+    state: MaintenanceState,
     waiting: VecDeque<u64>,
     /// The second at which each group was last queued. When the map is full, the groups that are
     /// due again are removed.
     last: BTreeMap<u64, u64>,
-    running: Option<Run>,
+    running: Option<MaintenanceRun>,
     paced_max: usize,
 }
 
@@ -129,7 +129,7 @@ impl Chores {
     #[must_use]
     pub const fn new(plan: Plan) -> Self {
         Self {
-            state: ChoreState::new(plan),
+            state: MaintenanceState::new(plan),
             waiting: VecDeque::new(),
             last: BTreeMap::new(),
             running: None,
@@ -183,12 +183,12 @@ impl Chores {
         }
     }
 
-    fn start_next(&mut self) -> Option<Run> {
+    fn start_next(&mut self) -> Option<MaintenanceRun> {
         let group = self.waiting.pop_front()?;
-        let shared = Shared::new(ChoreState::new(Plan::usual()));
+        let shared = Shared::new(MaintenanceState::new(Plan::usual()));
         let state = shared.clone();
         let workflow = Workflow::new(|scope| {
-            GroupChores {
+            GroupMaintenance {
                 scope,
                 state,
                 group,
@@ -219,13 +219,13 @@ impl Chores {
 }
 
 /// The workflow of one run of a group's store maintenance.
-struct GroupChores {
+struct GroupMaintenance {
     scope: Scope,
-    state: Shared<ChoreState>,
+    state: Shared<MaintenanceState>,
     group: u64,
 }
 
-impl GroupChores {
+impl GroupMaintenance {
     async fn run(self) -> Result<(), JobError> {
         let merge_bytes = self.state.lock().plan.merge_bytes;
         let grace = self.state.lock().plan.grace;
@@ -379,16 +379,16 @@ mod tests {
     /// Calls `tend` for every group in every second, always in the same order. Returns the seconds
     /// at which each group was queued.
     fn taken(groups: u64, paced_max: usize, seconds: u64) -> BTreeMap<u64, Vec<u64>> {
-        let mut chores = Chores::new(Plan {
+        let mut maintenance = Chores::new(Plan {
             every: 100,
             ..Plan::usual()
         });
-        chores.paced_max = paced_max;
+        maintenance.paced_max = paced_max;
         let mut taken: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for second in 1_000..1_000 + seconds {
-            (0..groups).for_each(|group| chores.tend(group, second));
-            assert!(chores.waiting.len() <= CHORES_MAX);
-            for group in chores.waiting.drain(..) {
+            (0..groups).for_each(|group| maintenance.tend(group, second));
+            assert!(maintenance.waiting.len() <= CHORES_MAX);
+            for group in maintenance.waiting.drain(..) {
                 taken.entry(group).or_default().push(second);
             }
         }

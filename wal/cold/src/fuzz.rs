@@ -100,10 +100,10 @@ pub fn object(bytes: &[u8], piece: usize, key: Option<&DataKey>) {
 pub fn keys(bytes: &[u8]) {
     let parsed = text_of(bytes.to_vec()).and_then(|text| FileKeeper::parse(&text).ok());
     let usual = || FileKeeper::parse(&format!("k {:064}", 7)).expect("a key");
-    let (mut keeper, original) = (parsed.unwrap_or_else(usual), WrappedKey(bytes.to_vec()));
+    let (mut provider, original) = (parsed.unwrap_or_else(usual), WrappedKey(bytes.to_vec()));
     let _ = (
-        keeper.open(&original),
-        rewrap::open(bytes, &original, &mut keeper),
+        provider.open(&original),
+        rewrap::open(bytes, &original, &mut provider),
     );
     let _ = command::key_of(bytes.to_vec());
     let parent = derived::parent_of(&original);
@@ -116,15 +116,15 @@ pub fn keys(bytes: &[u8]) {
     if let Some(line) = command::line_of(bytes.to_vec()) {
         assert_eq!(command::line_of(line.0.clone()), Some(line));
     }
-    let (key, under) = (DataKey([9; 32]), keeper.generate().expect("random bytes"));
+    let (key, under) = (DataKey([9; 32]), provider.generate().expect("random bytes"));
     let stored = rewrap::encode(&key, &original, &under);
-    assert_eq!(rewrap::open(&stored, &original, &mut keeper), Ok(key));
+    assert_eq!(rewrap::open(&stored, &original, &mut provider), Ok(key));
     let mut changed = stored.clone();
     for [at, bits] in bytes.as_chunks().0 {
         changed[usize::from(*at) % stored.len()] ^= bits;
     }
     assert_eq!(
-        rewrap::open(&changed, &original, &mut keeper).is_ok(),
+        rewrap::open(&changed, &original, &mut provider).is_ok(),
         changed == stored
     );
 }

@@ -268,14 +268,14 @@ mod tests {
 
     #[test]
     fn a_damaged_wrapped_key_is_told() {
-        let mut keeper = FileKeeper::parse(&line("k", '1')).expect("a key");
-        let (_, wrapped) = keeper.generate().expect("random");
+        let mut provider = FileKeeper::parse(&line("k", '1')).expect("a key");
+        let (_, wrapped) = provider.generate().expect("random");
         for nth in 0..wrapped.0.len() {
             let mut damaged = wrapped.clone();
             damaged.0[nth] ^= 1;
-            assert!(keeper.open(&damaged).is_err(), "byte {nth}");
+            assert!(provider.open(&damaged).is_err(), "byte {nth}");
             damaged.0.truncate(nth);
-            assert!(keeper.open(&damaged).is_err(), "cut at {nth}");
+            assert!(provider.open(&damaged).is_err(), "cut at {nth}");
         }
     }
 
@@ -316,9 +316,9 @@ mod tests {
     /// Panic messages use the `Debug` form, so that form must not contain keys.
     #[test]
     fn debug_output_has_no_key() {
-        let mut keeper = FileKeeper::parse(&line("one", 'a')).expect("a key");
-        let (key, _) = keeper.generate().expect("a key");
-        let all = format!("{keeper:?} {key:?}");
+        let mut provider = FileKeeper::parse(&line("one", 'a')).expect("a key");
+        let (key, _) = provider.generate().expect("a key");
+        let all = format!("{provider:?} {key:?}");
         assert!(all.len() < 40, "too short for 32 bytes: {all}");
     }
 }

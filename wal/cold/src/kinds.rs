@@ -196,8 +196,8 @@ impl Kind {
                     rest.strip_prefix(after).filter(|_| is_group)?
                 }
             };
-            let place = &name[..name.len() - rest.len()];
-            (rest.is_empty() == row.rest.is_empty()).then_some((row.kind, place))
+            let directory = &name[..name.len() - rest.len()];
+            (rest.is_empty() == row.rest.is_empty()).then_some((row.kind, directory))
         })
     }
 
@@ -205,10 +205,10 @@ impl Kind {
     /// kind that belongs to the whole store.
     #[must_use]
     pub fn prefix(self, group: u64) -> String {
-        let place = self.row().place;
-        match place.split_once(GROUP) {
+        let directory = self.row().place;
+        match directory.split_once(GROUP) {
             Some((before, after)) => format!("{before}{group:016x}{after}"),
-            None => place.to_owned(),
+            None => directory.to_owned(),
         }
     }
 }
@@ -244,7 +244,7 @@ impl<S> Enforced<S> {
     }
 
     /// Returns the reason why the table forbids a task, if it does.
-    fn objection(&self, task: &Task) -> Option<String> {
+    fn refusal_reason(&self, task: &Task) -> Option<String> {
         let (Task::Create { name, .. }
         | Task::Begin { name }
         | Task::Part { name, .. }
@@ -281,10 +281,10 @@ fn has_key(pieces: &[Bytes]) -> bool {
 
 impl<S: ObjectStore> ObjectStore for Enforced<S> {
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
-        let Some(objection) = self.objection(&task) else {
+        let Some(refusal_reason) = self.refusal_reason(&task) else {
             return self.objects.submit(token, task);
         };
-        let result = Err(StoreError::Denied(objection));
+        let result = Err(StoreError::Denied(refusal_reason));
         self.refused.push(Ended { token, result });
         Ok(())
     }

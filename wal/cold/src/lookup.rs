@@ -91,12 +91,12 @@ impl Lookups {
     ///
     /// # Errors
     /// Returns the request if the maximum number of lookups is in progress.
-    pub fn ask(&mut self, question: Question) -> Result<(), Question> {
+    pub fn ask(&mut self, request: Question) -> Result<(), Question> {
         if self.running.len() + self.answered.len() >= LOOKUPS_MAX {
-            return Err(question);
+            return Err(request);
         }
-        let workflow = Workflow::new(|scope| look_up(scope, self.downloads.clone(), question));
-        self.running.push((question.token, workflow));
+        let workflow = Workflow::new(|scope| look_up(scope, self.downloads.clone(), request));
+        self.running.push((request.token, workflow));
         Ok(())
     }
 
@@ -154,9 +154,9 @@ impl Lookups {
 async fn look_up(
     scope: Scope,
     downloads: Shared<Downloads>,
-    question: Question,
+    request: Question,
 ) -> Result<Answer, JobError> {
-    let (Question { group, index, .. }, mut reads) = (question, 0);
+    let (Question { group, index, .. }, mut reads) = (request, 0);
     let holder = |manifest: &Manifest| Some(manifest.holding(index)?.segment);
     loop {
         let cached = scope.lock().known.manifests.get(&group).and_then(holder);

@@ -28,7 +28,7 @@ use crate::name::{self, ContentHash, Segment};
 use crate::store::{ObjectStore, StoreError};
 use crate::tier::{Tier, stored};
 use crate::unfinished::Unfinished;
-use crate::workflow::{Context, Knowledge, Scope, Workflow};
+use crate::workflow::{Context, Scope, StoreState, Workflow};
 
 /// The number of races with other writers that an upload may lose before it fails.
 const RACES_MAX: u32 = 8;
@@ -106,7 +106,7 @@ pub struct Offloads<S> {
     policy: Policy,
     grace: u64,
     running: Vec<RunningOffload>,
-    known: Knowledge,
+    known: StoreState,
     /// For each group, the index up to which the stored log is known to be the caller's own.
     trusted: BTreeMap<u64, u64>,
     ended: VecDeque<Ending>,
@@ -124,7 +124,7 @@ impl<S: ObjectStore> Offloads<S> {
             policy,
             grace: GRACE,
             running: Vec::new(),
-            known: Knowledge::default(),
+            known: StoreState::default(),
             trusted: BTreeMap::new(),
             ended: VecDeque::new(),
             others: VecDeque::new(),
@@ -208,9 +208,15 @@ impl<S: ObjectStore> Offloads<S> {
 
     /// Advances all uploads and the tier (see [`Tier::turn`]). `second` is the Unix time. A new
     /// file is hashed in one step, regardless of `budget`.
-    pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
+    pub fn turn(
+        &mut self,
+        now_ns: u64,
+        second: u64,
+        budget: usize,
+        random: &mut dyn FnMut() -> u64,
+    ) {
         self.advance(second);
-        self.tier.turn(now_ns, budget, dice);
+        self.tier.turn(now_ns, budget, random);
         while let Some(ending) = self.tier.next_finished() {
             if !self.known.unfinished.ended(ending.0, &ending.1, second) {
                 let mut running = self.running.iter();

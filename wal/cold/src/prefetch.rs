@@ -24,17 +24,17 @@ const HABITS_MAX: usize = 4_096;
 /// prefetched for that hour.
 const HABIT_WEEKS: u32 = 2;
 /// The number of bytes that are prefetched before waste can pause prefetching.
-const TRIAL_BYTES: u64 = 256 << 20;
+const WARM_UP_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct SequentialRead {
     last: u64,
     ahead: u32,
     read: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Habit {
+struct WeeklyReads {
     /// For each hour of the week, a bitmap of the last eight weeks in which the segment was read.
     /// Bit 0 is the newest week.
     weeks: Box<[u8; HOURS]>,
@@ -56,8 +56,8 @@ pub struct Guessed {
 /// The predictor that chooses segments to prefetch.
 #[derive(Debug, Default)]
 pub struct Prefetch {
-    runs: BTreeMap<u64, Run>,
-    habits: BTreeMap<Segment, Habit>,
+    runs: BTreeMap<u64, SequentialRead>,
+    habits: BTreeMap<Segment, WeeklyReads>,
     guessed: Guessed,
     /// The counters for the recent past, which are halved whenever they grow large.
     recent: Guessed,
@@ -76,7 +76,7 @@ impl Prefetch {
     pub fn read(&mut self, manifest: &Manifest, segment: &Segment, hour: u64) -> Vec<Segment> {
         self.reads += 1;
         self.remember(segment, hour);
-        let run = self.runs.entry(segment.group).or_insert(Run {
+        let run = self.runs.entry(segment.group).or_insert(SequentialRead {
             last: 0,
             ahead: 0,
             read: 0,
@@ -110,7 +110,7 @@ impl Prefetch {
 
     fn remember(&mut self, segment: &Segment, hour: u64) {
         let (week, nth) = (hour / HOURS as u64, hour as usize % HOURS);
-        let habit = self.habits.entry(*segment).or_insert_with(|| Habit {
+        let habit = self.habits.entry(*segment).or_insert_with(|| WeeklyReads {
             weeks: Box::new([0; HOURS]),
             week,
             read: 0,
@@ -128,7 +128,7 @@ impl Prefetch {
             return Vec::new();
         }
         let (week, nth) = (hour / HOURS as u64, hour as usize % HOURS);
-        let is_due = |habit: &mut Habit| {
+        let is_due = |habit: &mut WeeklyReads| {
             habit.age(week);
             habit.weeks[nth].count_ones() >= HABIT_WEEKS
         };
@@ -142,13 +142,13 @@ impl Prefetch {
     /// Returns whether prefetching is allowed, which requires that little was wasted recently.
     #[must_use]
     pub const fn may_guess(&self) -> bool {
-        self.recent.fetched < TRIAL_BYTES || self.recent.wasted * 10 <= self.recent.fetched
+        self.recent.fetched < WARM_UP_BYTES || self.recent.wasted * 10 <= self.recent.fetched
     }
 
     fn count(&mut self, add: impl Fn(&mut Guessed)) {
         add(&mut self.guessed);
         add(&mut self.recent);
-        if self.recent.fetched > 8 * TRIAL_BYTES {
+        if self.recent.fetched > 8 * WARM_UP_BYTES {
             let Guessed {
                 fetched,
                 used,
@@ -191,7 +191,7 @@ impl Prefetch {
     }
 }
 
-impl Habit {
+impl WeeklyReads {
     /// Shifts the bitmaps, so that bit 0 stands for `week`.
     fn age(&mut self, week: u64) {
         let passed = week.saturating_sub(self.week).min(8) as u32;
@@ -288,9 +288,9 @@ mod tests {
     #[test]
     fn who_wastes_a_tenth_guesses_no_more_until_it_would_have_helped() {
         let (manifest, mut prefetch) = (manifest(9), Prefetch::new());
-        prefetch.fetched(TRIAL_BYTES);
-        prefetch.used(TRIAL_BYTES / 2);
-        prefetch.wasted(TRIAL_BYTES / 8);
+        prefetch.fetched(WARM_UP_BYTES);
+        prefetch.used(WARM_UP_BYTES / 2);
+        prefetch.wasted(WARM_UP_BYTES / 8);
         prefetch.read(&manifest, &segment(0), 0);
         assert_eq!(prefetch.read(&manifest, &segment(1), 0), []);
         for _ in 0..20 {

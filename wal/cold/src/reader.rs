@@ -41,9 +41,9 @@ struct Held {
 }
 
 #[derive(Clone)]
-struct Weigh;
+struct FileWeighter;
 
-impl Weighter<Segment, Held> for Weigh {
+impl Weighter<Segment, Held> for FileWeighter {
     fn weight(&self, _: &Segment, held: &Held) -> u64 {
         held.file.len().max(1) as u64
     }
@@ -73,7 +73,7 @@ pub struct ReaderCounts {
 
 /// The cache of downloaded segments, with its downloads in progress.
 pub struct Reader {
-    cache: Cache<Segment, Held, Weigh, FxBuildHasher, CountWasted>,
+    cache: Cache<Segment, Held, FileWeighter, FxBuildHasher, CountWasted>,
     coming: BTreeMap<JobId, (Segment, bool)>,
     prefetch: Prefetch,
     counts: ReaderCounts,
@@ -89,7 +89,7 @@ impl Reader {
             .unwrap_or(usize::MAX)
             .max(16);
         Self {
-            cache: Cache::with(items, cache_bytes, Weigh, FxBuildHasher, CountWasted),
+            cache: Cache::with(items, cache_bytes, FileWeighter, FxBuildHasher, CountWasted),
             coming: BTreeMap::new(),
             prefetch: Prefetch::new(),
             counts: ReaderCounts::default(),

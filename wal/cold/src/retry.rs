@@ -8,14 +8,14 @@ const LONGEST: u64 = 30_000_000_000;
 /// The number of attempts of a task after which its error is passed to the job.
 pub const ATTEMPTS_MAX: u32 = 10;
 
-/// Returns the delay in nanoseconds after `failures` consecutive failures. The random number `dice`
+/// Returns the delay in nanoseconds after `failures` consecutive failures. The random number `random`
 /// picks it between half and all of a span that doubles with each failure.
 #[must_use]
-pub fn wait(failures: u32, dice: u64) -> u64 {
+pub fn wait(failures: u32, random: u64) -> u64 {
     let span = FIRST
         .saturating_mul(1 << failures.saturating_sub(1).min(20))
         .min(LONGEST);
-    span / 2 + dice % (span / 2 + 1)
+    span / 2 + random % (span / 2 + 1)
 }
 
 #[cfg(test)]
@@ -29,8 +29,8 @@ mod tests {
             (100_000_000, wait(1, u64::MAX - 5))
         );
         for failures in 1..40 {
-            for dice in [0, 1, u64::MAX / 2, u64::MAX] {
-                let wait = wait(failures, dice);
+            for random in [0, 1, u64::MAX / 2, u64::MAX] {
+                let wait = wait(failures, random);
                 let span = (200_000_000_u64 << (failures - 1).min(20)).min(30_000_000_000);
                 assert!((span / 2..=span).contains(&wait), "{failures}: {wait}");
             }

@@ -38,8 +38,8 @@ pub type Perform<'a> = &'a mut dyn FnMut(Task) -> Result<Outcome, StoreError>;
 #[doc(hidden)]
 #[must_use]
 pub fn prefix(original: &WrappedKey) -> String {
-    let place = Kind::RewrappedKey.row().place;
-    format!("{place}{}/", ContentHash::of(&original.0))
+    let directory = Kind::RewrappedKey.row().place;
+    format!("{directory}{}/", ContentHash::of(&original.0))
 }
 
 /// Encrypts an object's data key with the key `under`, and returns the rewrapped key as it is
@@ -69,14 +69,14 @@ pub(crate) fn encode(
 pub fn open(
     bytes: &[u8],
     original: &WrappedKey,
-    keeper: &mut dyn KeyKeeper,
+    provider: &mut dyn KeyKeeper,
 ) -> Result<DataKey, KeyError> {
     let rest = bytes.strip_prefix(MAGIC).ok_or(KeyError::Damaged)?;
     let (nonce, rest) = rest.split_first_chunk().ok_or(KeyError::Damaged)?;
     let (secret, wrapped) = rest
         .split_at_checked(SECRET_BYTES)
         .ok_or(KeyError::Damaged)?;
-    let under = keeper.open(&WrappedKey(wrapped.to_vec()))?;
+    let under = provider.open(&WrappedKey(wrapped.to_vec()))?;
     let (nonce, mut secret) = (Nonce::assume_unique_for_key(*nonce), secret.to_vec());
     let key = cipher(&under.0).open_in_place(nonce, Aad::from(&original.0), &mut secret);
     let key = key.ok().and_then(|key| key.try_into().ok());
@@ -163,7 +163,7 @@ pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
 /// millions of them, so its rest is skipped.
 fn continuation(last: &str) -> String {
     let plain = Kind::split(last).filter(|(kind, _)| kind.row().content == Content::Plain);
-    match plain.and_then(|(_, place)| place.strip_suffix('/')) {
+    match plain.and_then(|(_, kind_prefix)| kind_prefix.strip_suffix('/')) {
         // This character follows the slash.
         Some(directory) => format!("{directory}0"),
         None => last.to_owned(),

@@ -34,7 +34,7 @@ pub struct SchedulerCounts {
 pub struct Scheduler<S> {
     offloads: Offloads<S>,
     lookups: Lookups,
-    chores: Chores,
+    maintenance: Chores,
 }
 
 impl<S: ObjectStore> Scheduler<S> {
@@ -45,7 +45,7 @@ impl<S: ObjectStore> Scheduler<S> {
         Self {
             offloads: offloads.with_grace(plan.grace),
             lookups: Lookups::new(cache_bytes),
-            chores: Chores::new(plan),
+            maintenance: Chores::new(plan),
         }
     }
 
@@ -64,33 +64,39 @@ impl<S: ObjectStore> Scheduler<S> {
     ///
     /// # Errors
     /// Returns the request if too many lookups are in progress.
-    pub fn ask(&mut self, question: Question) -> Result<(), Question> {
-        self.lookups.ask(question)
+    pub fn ask(&mut self, request: Question) -> Result<(), Question> {
+        self.lookups.ask(request)
     }
 
     /// Queues a group's store maintenance if it is due. See [`Chores::tend`].
     pub fn tend(&mut self, group: u64, second: u64) {
-        self.chores.tend(group, second);
+        self.maintenance.tend(group, second);
     }
 
     /// Limits the expiry of a group's segments. See [`Chores::limit_expiry`].
     pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
-        self.chores.limit_expiry(group, upto);
+        self.maintenance.limit_expiry(group, upto);
     }
 
     /// Advances all uploads, lookups and maintenance. The arguments are as for [`Offloads::turn`].
-    pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
+    pub fn turn(
+        &mut self,
+        now_ns: u64,
+        second: u64,
+        budget: usize,
+        random: &mut dyn FnMut() -> u64,
+    ) {
         self.lookups.advance(&mut self.offloads, second);
-        self.chores.advance(&mut self.offloads, second);
-        self.offloads.turn(now_ns, second, budget, dice);
+        self.maintenance.advance(&mut self.offloads, second);
+        self.offloads.turn(now_ns, second, budget, random);
         while let Some(ending) = self.offloads.next_other() {
             // A job that nobody waits for belongs to an operation that has failed in the meantime.
             if let Some(ending) = self.lookups.deliver(ending) {
-                self.chores.deliver(ending);
+                self.maintenance.deliver(ending);
             }
         }
         self.lookups.advance(&mut self.offloads, second);
-        self.chores.advance(&mut self.offloads, second);
+        self.maintenance.advance(&mut self.offloads, second);
     }
 
     /// Returns the token and the result of the next finished upload.
@@ -111,7 +117,7 @@ impl<S: ObjectStore> Scheduler<S> {
     /// Returns whether nothing is in progress and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.offloads.is_idle() && self.lookups.is_idle() && self.chores.is_idle()
+        self.offloads.is_idle() && self.lookups.is_idle() && self.maintenance.is_idle()
     }
 
     /// Returns all counters.
@@ -122,7 +128,7 @@ impl<S: ObjectStore> Scheduler<S> {
             reader,
             guessed,
             cached_bytes,
-            chores: self.chores.counts(),
+            chores: self.maintenance.counts(),
             uploads_given_up: self.offloads.uploads_given_up(),
         }
     }

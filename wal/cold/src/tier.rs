@@ -263,14 +263,14 @@ impl<S: ObjectStore> Tier<S> {
     }
 
     /// Advances all jobs: collects results from the store, lets the jobs process about `budget`
-    /// bytes in total, and submits their tasks. `dice` returns random numbers for the retry delays.
-    pub fn turn(&mut self, now_ns: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
+    /// bytes in total, and submits their tasks. `random` returns random numbers for the retry delays.
+    pub fn turn(&mut self, now_ns: u64, budget: usize, random: &mut dyn FnMut() -> u64) {
         let mut ended = Vec::new();
         self.store.poll(&mut ended);
         for Ended { token, result } in ended {
             match (&self.shared, token.checked_sub(SHARED_TOKENS)) {
                 (Some(port), Some(token)) => port.answer(token, result),
-                _ => self.jobs.answer(JobId(token), result, dice),
+                _ => self.jobs.answer(JobId(token), result, random),
             }
         }
         self.jobs.advance(&mut self.store, now_ns, budget);

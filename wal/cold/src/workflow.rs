@@ -25,14 +25,14 @@ const KNOWN_MAX: usize = 1_024;
 
 /// The state that all workflows of a store share.
 #[derive(Default)]
-pub(crate) struct Knowledge {
+pub(crate) struct StoreState {
     /// The cached manifests, by group.
     pub(crate) manifests: BTreeMap<u64, Manifest>,
     /// The multipart uploads that are in progress or that an earlier process left unfinished.
     pub(crate) unfinished: Unfinished,
 }
 
-impl Knowledge {
+impl StoreState {
     /// Returns a copy of the group's cached manifest, or else the empty one.
     pub(crate) fn manifest(&self, group: u64) -> Manifest {
         let cached = self.manifests.get(&group).cloned();
@@ -71,7 +71,7 @@ impl<T> Workflow<T> {
     }
 
     /// Runs the workflow until it waits or ends. `second` is the Unix time.
-    pub(crate) fn poll(&self, jobs: &mut JobTable, known: &mut Knowledge, second: u64) -> Poll<T> {
+    pub(crate) fn poll(&self, jobs: &mut JobTable, known: &mut StoreState, second: u64) -> Poll<T> {
         let mut exchange = || {
             let mut context = self.scope.lock();
             swap(&mut context.jobs, jobs);
@@ -103,7 +103,7 @@ pub(crate) struct Scope(Shared<Context>);
 #[derive(Default)]
 pub(crate) struct Context {
     pub(crate) jobs: JobTable,
-    pub(crate) known: Knowledge,
+    pub(crate) known: StoreState,
     /// The Unix time.
     pub(crate) second: u64,
     /// The running job, and then its result.

@@ -9,7 +9,7 @@ use crate::server::Server;
 /// Opens a store with dummy credentials. The proxy keeps every request on this machine.
 fn open(server: &Server, bucket: &str, more: &[(&str, &str)]) -> Real {
     let url = server.url();
-    let place: Location = format!("{bucket}?endpoint={url}")
+    let location: Location = format!("{bucket}?endpoint={url}")
         .parse()
         .expect("an address");
     let variables = [
@@ -22,7 +22,7 @@ fn open(server: &Server, bucket: &str, more: &[(&str, &str)]) -> Real {
     ];
     let variables = variables.iter().chain(more);
     let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Real::open_with(&place, variables.collect())
+    Real::open_with(&location, variables.collect())
 }
 
 /// Checks conditional creation, ordered listings with a start, and deletion.
@@ -60,7 +60,7 @@ fn a_bucket_of_google_keeps_small_and_large_objects() {
     assert_eq!(real.fetch(segment).map(|file| file.len()), Ok(17 << 20));
     let name = segment.object();
     assert_eq!(
-        real.ask(Task::LockOf { name }),
+        real.perform(Task::LockOf { name }),
         Err(StoreError::Unsupported)
     );
     assert!(server.bucket().keys().contains(&"eu/west/v2/a/z"));
@@ -109,6 +109,6 @@ fn no_variable_sends_objects_to_another_place_than_the_address() {
             ("AZURE_CONTAINER_NAME", "other"),
         ];
         assert_eq!(open(&server, bucket, &variables).create("a", ""), Ok(()));
-        assert!(server.bucket().keys().contains(&"x/a") && other.bucket().asked.is_empty());
+        assert!(server.bucket().keys().contains(&"x/a") && other.bucket().requests.is_empty());
     }
 }

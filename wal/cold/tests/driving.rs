@@ -18,7 +18,7 @@ use rand_core::{RngCore, SeedableRng};
 pub(crate) const GROUP: u64 = 7;
 
 /// Returns a generator of random numbers with this seed.
-pub(crate) fn dice(seed: u64) -> Box<dyn FnMut() -> u64 + Send> {
+pub(crate) fn seeded_random(seed: u64) -> Box<dyn FnMut() -> u64 + Send> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     Box::new(move || random.next_u64())
 }
@@ -68,7 +68,7 @@ pub(crate) fn perform(store: &mut impl ObjectStore, task: Task) -> Result<Outcom
 pub(crate) struct Driven<S> {
     pub(crate) tier: Tier<S>,
     pub(crate) now: u64,
-    pub(crate) dice: Box<dyn FnMut() -> u64 + Send>,
+    pub(crate) random: Box<dyn FnMut() -> u64 + Send>,
     /// The wake-ups of a real store, or `None` for a store in memory.
     pub(crate) woken: Option<Receiver<()>>,
 }
@@ -78,7 +78,7 @@ impl<S: ObjectStore> Driven<S> {
         Self {
             tier: Tier::new(store, is_secret, 64 << 20),
             now: 0,
-            dice: dice(seed),
+            random: seeded_random(seed),
             woken: None,
         }
     }
@@ -90,7 +90,7 @@ impl<S: ObjectStore> Driven<S> {
             None => (50_000_000, 128 << 10),
         };
         self.now += step_ns;
-        self.tier.turn(self.now, budget, &mut self.dice);
+        self.tier.turn(self.now, budget, &mut self.random);
     }
 
     /// Waits for a real store's result, but only briefly, because a job may just need another turn.

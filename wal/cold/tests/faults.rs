@@ -9,7 +9,7 @@ use cold::store::memory::{Faults, Memory};
 use cold::store::{Outcome, StoreError};
 use cold::tier::TierBusy;
 
-use crate::driving::{Driven, dice, file, key_provider, perform, segment_of};
+use crate::driving::{Driven, file, key_provider, perform, seeded_random, segment_of};
 
 const EVERYTHING: Faults = Faults {
     unavailable: 40,
@@ -27,7 +27,8 @@ fn what_is_offloaded_under_faults_comes_back() {
     let (mut offloaded, mut injected, mut given_up) = (0, 0, 0);
     for seed in 0..150 {
         let is_secret = seed % 2 == 0;
-        let store = Memory::with_faults(EVERYTHING, dice(seed)).with_keeper(key_provider(&[1]));
+        let store =
+            Memory::with_faults(EVERYTHING, seeded_random(seed)).with_keeper(key_provider(&[1]));
         let mut driven = Driven::new(store, is_secret, seed + 1);
         let mut done = Vec::new();
         for nth in 0..6 {

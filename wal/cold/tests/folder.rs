@@ -9,15 +9,15 @@ use cold::store::remote::{OpenError, Remote, Wake};
 use cold::store::{ObjectStore, Outcome, StoreError, Task};
 use cold::tier::{Finished, Tier};
 
-use crate::driving::{Driven, GROUP, dice, file, key_provider};
+use crate::driving::{Driven, GROUP, file, key_provider, seeded_random};
 
 /// A tier on a real store, which runs a turn whenever the store reports a result.
 pub(crate) type Real = Driven<Remote>;
 
 impl Real {
     pub(crate) fn open(location: &Location, is_secret: bool) -> Result<Self, OpenError> {
-        let keeper = is_secret.then(|| key_provider(&[1]));
-        Self::over(is_secret, |wake| Remote::open(location, keeper, wake))
+        let provider = is_secret.then(|| key_provider(&[1]));
+        Self::over(is_secret, |wake| Remote::open(location, provider, wake))
     }
 
     /// Opens the store with these variables and ignores the environment.
@@ -41,12 +41,12 @@ impl Real {
             tier: Tier::new(open(wake)?, is_secret, 256 << 20),
             woken: Some(woken),
             now: 0,
-            dice: dice(1),
+            random: seeded_random(1),
         })
     }
 
     /// Performs one task directly on the store, without the tier.
-    pub(crate) fn ask(&mut self, task: Task) -> Result<Outcome, StoreError> {
+    pub(crate) fn perform(&mut self, task: Task) -> Result<Outcome, StoreError> {
         let store = self.tier.store();
         store.submit(u64::MAX, task).expect("idle");
         let mut ended = Vec::new();
@@ -59,12 +59,12 @@ impl Real {
 
     pub(crate) fn create(&mut self, name: &str, content: &str) -> Result<(), StoreError> {
         let (name, pieces) = (name.to_owned(), vec![content.to_owned().into()]);
-        self.ask(Task::Create { name, pieces }).map(drop)
+        self.perform(Task::Create { name, pieces }).map(drop)
     }
 
     pub(crate) fn read(&mut self, name: &str) -> Result<String, StoreError> {
         let (name, range) = (name.to_owned(), 0..256 << 20);
-        match self.ask(Task::Get { name, range })? {
+        match self.perform(Task::Get { name, range })? {
             Outcome::Bytes(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             other => panic!("{other:?}"),
         }
@@ -72,13 +72,13 @@ impl Real {
 
     pub(crate) fn delete(&mut self, name: &str) -> Result<(), StoreError> {
         let name = name.to_owned();
-        self.ask(Task::Delete { name }).map(drop)
+        self.perform(Task::Delete { name }).map(drop)
     }
 
     /// Returns the names in one listing.
     pub(crate) fn names(&mut self, prefix: &str, after: &str) -> Result<Vec<String>, StoreError> {
         let (prefix, after) = (prefix.to_owned(), after.to_owned());
-        match self.ask(Task::List { prefix, after })? {
+        match self.perform(Task::List { prefix, after })? {
             Outcome::Listed(listed, _) => Ok(listed.into_iter().map(|one| one.name).collect()),
             other => panic!("{other:?}"),
         }
@@ -112,7 +112,7 @@ fn a_folder_keeps_segments_over_processes() {
 /// error.
 pub(crate) fn nothing_is_behind_the_end(real: &mut Real) {
     let segment = real.offload(77, 1_000);
-    let head = real.ask(Task::Head {
+    let head = real.perform(Task::Head {
         name: segment.object(),
     });
     let Ok(Outcome::Length(bytes, _)) = head else {
@@ -123,7 +123,7 @@ pub(crate) fn nothing_is_behind_the_end(real: &mut Real) {
         (bytes..bytes + 9, 0),
         (bytes + 5..bytes + 9, 0),
     ] {
-        let got = real.ask(Task::Get {
+        let got = real.perform(Task::Get {
             name: segment.object(),
             range: range.clone(),
         });
@@ -132,7 +132,7 @@ pub(crate) fn nothing_is_behind_the_end(real: &mut Real) {
             other => panic!("{range:?}: {other:?}"),
         }
     }
-    let missing = real.ask(Task::Get {
+    let missing = real.perform(Task::Get {
         name: file(99, 5).0.object(),
         range: 0..9,
     });

@@ -9,7 +9,7 @@ use crate::server::Server;
 
 const CHAPTERS: &str = "v2/0000000000000001/chapters/";
 const CHAPTER: &str = "v2/0000000000000001/chapters/0/1-0-0";
-const MOMENTS: &str = "v2/moments/";
+const RESTORE_POINTS: &str = "v2/moments/";
 
 /// Returns a bucket with locks, a node's client of it, and that of a restore.
 fn bucket() -> (Server, Real, Real) {
@@ -26,12 +26,13 @@ fn bucket() -> (Server, Real, Real) {
 fn store_locked(node: &mut Real, name: &str, until: u64) {
     node.create(name, name).expect("it is stored");
     let name = name.to_owned();
-    node.ask(Task::Lock { name, until }).expect("it is locked");
+    node.perform(Task::Lock { name, until })
+        .expect("it is locked");
 }
 
 /// Checks that a restore finds every locked object after a deletion, and a node its old history.
 pub(crate) fn outlives_its_deletion(mut node: Real, mut reader: Real, until: u64) {
-    let [hidden, unlocked, present] = ["1", "2", "3"].map(|name| format!("{MOMENTS}{name}"));
+    let [hidden, unlocked, present] = ["1", "2", "3"].map(|name| format!("{RESTORE_POINTS}{name}"));
     node.create("owner", "").expect("it is stored");
     node.create(&unlocked, "").expect("it is stored");
     for name in [CHAPTER, &hidden, &present] {
@@ -41,26 +42,29 @@ pub(crate) fn outlives_its_deletion(mut node: Real, mut reader: Real, until: u64
         node.delete(name).expect("the bucket accepts it");
     }
     assert_eq!(
-        reader.names(MOMENTS, ""),
+        reader.names(RESTORE_POINTS, ""),
         Ok(vec![hidden.clone(), present.clone()])
     );
-    assert_eq!(reader.names(MOMENTS, &hidden), Ok(vec![present.clone()]));
+    assert_eq!(
+        reader.names(RESTORE_POINTS, &hidden),
+        Ok(vec![present.clone()])
+    );
     assert_eq!(reader.names("v1/", ""), Ok(Vec::new()));
     assert_eq!(reader.read(&hidden), Ok(hidden.clone()));
     assert_eq!(reader.read(&unlocked), Err(StoreError::NotFound));
 
-    assert_eq!(node.names(MOMENTS, ""), Ok(vec![present]));
+    assert_eq!(node.names(RESTORE_POINTS, ""), Ok(vec![present]));
     assert_eq!(node.names(CHAPTERS, ""), Ok(vec![CHAPTER.to_owned()]));
     assert_eq!(node.read(CHAPTER).as_deref(), Ok(CHAPTER));
     let (name, until) = (|| CHAPTER.to_owned(), until + 60);
-    let head = node.ask(Task::Head { name: name() });
+    let head = node.perform(Task::Head { name: name() });
     assert!(matches!(head, Ok(Outcome::Length(36, _))), "{head:?}");
     let name_locked = name();
-    let renewed = node.ask(Task::Lock {
+    let renewed = node.perform(Task::Lock {
         name: name_locked,
         until,
     });
-    let lock = renewed.and_then(|_| node.ask(Task::LockOf { name: name() }));
+    let lock = renewed.and_then(|_| node.perform(Task::LockOf { name: name() }));
     assert_eq!(lock, Ok(Outcome::LockedUntil(until)));
 }
 
@@ -73,22 +77,22 @@ fn a_locked_object_outlives_its_deletion() {
 #[test]
 fn what_was_deleted_after_its_lock_stays_gone_and_costs_few_requests() {
     let (server, mut node, mut reader) = bucket();
-    let names = Vec::from_iter((100..300).map(|nth| format!("{MOMENTS}{nth}")));
+    let names = Vec::from_iter((100..300).map(|nth| format!("{RESTORE_POINTS}{nth}")));
     let (expired, kept) = names.split_at(100);
     for (some, until) in [(expired, 1_000_100), (kept, 1_000_900)] {
         (some.iter()).for_each(|name| store_locked(&mut node, name, until));
     }
     server.bucket().now += 200;
     (expired.iter()).for_each(|name| node.delete(name).expect("it is deleted"));
-    server.bucket().asked.clear();
-    assert_eq!(reader.names(MOMENTS, "").expect("a listing"), kept);
-    assert!(server.bucket().asked.len() < 20);
+    server.bucket().requests.clear();
+    assert_eq!(reader.names(RESTORE_POINTS, "").expect("a listing"), kept);
+    assert!(server.bucket().requests.len() < 20);
     assert_eq!(reader.read(&expired[7]), Err(StoreError::NotFound));
     server.bucket().now += 200;
     (kept.iter()).for_each(|name| node.delete(name).expect("it is hidden"));
     // The end of the lock does not take the object away.
     server.bucket().now += 9_000;
-    assert_eq!(reader.names(MOMENTS, "").expect("a listing"), kept);
+    assert_eq!(reader.names(RESTORE_POINTS, "").expect("a listing"), kept);
 }
 
 #[test]
@@ -109,8 +113,8 @@ fn a_busy_bucket_makes_no_hidden_object_look_lost() {
     let (server, mut node, mut reader) = bucket();
     store_locked(&mut node, CHAPTER, 2_000_000);
     node.delete(CHAPTER).expect("it is hidden");
-    for (real, question) in [(&mut node, "versions"), (&mut reader, "object-lock")] {
-        server.answers(move |it| (it.query.contains_key(question)).then_some((503, "SlowDown")));
+    for (real, query) in [(&mut node, "versions"), (&mut reader, "object-lock")] {
+        server.answers(move |it| (it.query.contains_key(query)).then_some((503, "SlowDown")));
         assert!(real.read(CHAPTER).is_err_and(|busy| busy.is_passing()));
         server.answers(|_| None);
         assert_eq!(real.read(CHAPTER).as_deref(), Ok(CHAPTER));
@@ -134,12 +138,15 @@ fn without_the_right_to_list_versions_the_cause_and_the_way_back_are_named() {
     for name in ["owner", "v2/moments/1"] {
         store_locked(&mut node, name, 2_000_000);
     }
-    assert_eq!(reader.names(MOMENTS, "").expect("a listing").len(), 1);
+    assert_eq!(
+        reader.names(RESTORE_POINTS, "").expect("a listing").len(),
+        1
+    );
     for name in ["owner", "v2/moments/1", "created-once"] {
         node.delete(name).expect("it is hidden");
     }
     let why = reader
-        .names(MOMENTS, "")
+        .names(RESTORE_POINTS, "")
         .expect_err("it is hidden")
         .to_string();
     assert!(why.contains("delete markers") && why.contains("s3:ListBucketVersions"));

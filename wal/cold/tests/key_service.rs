@@ -45,7 +45,7 @@ impl KeyKeeper for Service {
     }
 
     fn open(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeyError> {
-        self.call(|keeper| keeper.open(wrapped))
+        self.call(|provider| provider.open(wrapped))
     }
 
     fn is_service(&self) -> bool {
@@ -53,9 +53,9 @@ impl KeyKeeper for Service {
     }
 }
 
-fn open(folder: &Path, keeper: impl KeyKeeper + 'static) -> Real {
-    let (location, keeper) = (Location::Folder(folder.into()), Box::new(keeper));
-    Real::over(true, |wake| Remote::open(&location, Some(keeper), wake)).expect("it opens")
+fn open(folder: &Path, provider: impl KeyKeeper + 'static) -> Real {
+    let (location, provider) = (Location::Folder(folder.into()), Box::new(provider));
+    Real::over(true, |wake| Remote::open(&location, Some(provider), wake)).expect("it opens")
 }
 
 fn upgraded(folder: &Path, service: &Service) -> Real {
@@ -65,7 +65,7 @@ fn upgraded(folder: &Path, service: &Service) -> Real {
 }
 
 fn new_key(node: &mut Real) -> (DataKey, WrappedKey) {
-    match node.ask(Task::NewKey) {
+    match node.perform(Task::NewKey) {
         Ok(Outcome::Key(key, wrapped)) => (key, wrapped),
         other => panic!("{other:?}"),
     }
@@ -106,14 +106,14 @@ fn a_rotation_covers_what_a_running_node_stores_later_with_its_old_key() {
     let mut segments = Vec::from_iter((0..5).map(|nth| node.offload(nth, 100)));
     let unreadable = || {
         let mut checker = open(folder.path(), Service::new(&[2]));
-        let objects = check(&mut |task| checker.ask(task)).expect("it answers");
+        let objects = check(&mut |task| checker.perform(task)).expect("it answers");
         objects.unreadable.len()
     };
     assert_eq!(unreadable(), 5);
     service.has(&[1, 2]);
     service.take_calls();
     let mut rotator = open(folder.path(), service.clone());
-    let rotated = rewrap(&mut |task| rotator.ask(task), 0).expect("it answers");
+    let rotated = rewrap(&mut |task| rotator.perform(task), 0).expect("it answers");
     assert_eq!((rotated.opened, service.take_calls()), (5, 2));
     assert_eq!(rotator.names("keys/", "").expect("a listing").len(), 1);
     service.has(&[2]);
@@ -131,7 +131,7 @@ fn after_a_rotation_objects_with_wrapped_keys_of_their_own_need_one_call() {
     let mut older = open(folder.path(), key_file(&[1]));
     let segments = Vec::from_iter((0..5).map(|nth| older.offload(nth, 100)));
     let mut rotator = upgraded(folder.path(), &service);
-    rewrap(&mut |task| rotator.ask(task), 0).expect("it answers");
+    rewrap(&mut |task| rotator.perform(task), 0).expect("it answers");
     service.take_calls();
     assert!(are_readable(folder.path(), service.clone(), &segments));
     assert_eq!(service.take_calls(), 1);

@@ -40,10 +40,10 @@ fn the_manual_has_the_same_table() {
     let lines = lines.skip(2).take_while(|line| !line.is_empty());
     let written = Vec::from_iter(lines.map(|line| line.replace(' ', "")));
     let rows = TABLE.iter().map(|row| {
-        let (kind, place, rest) = (row.kind, row.place, row.rest);
+        let (kind, directory, rest) = (row.kind, row.place, row.rest);
         let treatment = format!("{:?}|{:?}|{:?}", row.content, row.lock, row.deleter);
         let (check, moves) = (row.check, row.moves);
-        format!("|{kind:?}|`{place}{rest}`|{treatment}|{check:?}|{moves:?}|").to_lowercase()
+        format!("|{kind:?}|`{directory}{rest}`|{treatment}|{check:?}|{moves:?}|").to_lowercase()
     });
     assert_eq!(written, Vec::from_iter(rows));
 }

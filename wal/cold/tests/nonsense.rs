@@ -61,7 +61,7 @@ fn change(bytes: &mut [u8], changes: &[(u32, u8)]) {
     }
 }
 
-fn ask(bytes: &[u8]) {
+fn parse_all(bytes: &[u8]) {
     for number in [0, 3, 4, u64::MAX] {
         fuzz::manifest(bytes, GROUP, number);
     }
@@ -74,11 +74,11 @@ proptest! {
 
     #[test]
     fn bytes_of_any_kind_are_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..4_000)) {
-        ask(&bytes);
+        parse_all(&bytes);
         fuzz::reseal_object(&mut bytes);
-        ask(&bytes);
+        parse_all(&bytes);
         fuzz::reseal_text(&mut bytes);
-        ask(&bytes);
+        parse_all(&bytes);
     }
 
     #[test]
@@ -86,20 +86,20 @@ proptest! {
         secret in any::<bool>(), bytes in 0_usize..140_000, changes in changes(),
     ) {
         let mut object = object(1, bytes, secret);
-        ask(&object);
+        parse_all(&object);
         change(&mut object, &changes);
-        ask(&object);
+        parse_all(&object);
         fuzz::reseal_object(&mut object);
-        ask(&object);
+        parse_all(&object);
     }
 
     #[test]
     fn sound_manifests_changed_anywhere(count in 0_u64..9, nth in 0_usize..2, changes in changes()) {
         let mut text = texts(count)[nth].clone();
-        ask(&text);
+        parse_all(&text);
         change(&mut text, &changes);
-        ask(&text);
+        parse_all(&text);
         fuzz::reseal_text(&mut text);
-        ask(&text);
+        parse_all(&text);
     }
 }

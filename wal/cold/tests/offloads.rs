@@ -9,14 +9,14 @@ use cold::store::Task;
 use cold::store::memory::{Faults, Memory};
 use cold::tier::Tier;
 
-use crate::driving::{Driven, dice, perform};
+use crate::driving::{Driven, perform, seeded_random};
 use crate::schedulers::{file, upload};
-use crate::sharing::{Shared, newest};
+use crate::sharing::{SharedStore, newest};
 
 /// Offers the entries `first..=last` and runs at most `turns` turns. Returns the receipt if the
 /// upload succeeded by then.
 fn offer(
-    offloads: &mut Offloads<Shared>,
+    offloads: &mut Offloads<SharedStore>,
     first: u64,
     last: u64,
     turns: u64,
@@ -35,7 +35,7 @@ fn offer(
 
 #[test]
 fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_again() {
-    let (mut told_in_all, mut cut_in_all) = (0, 0);
+    let (mut acknowledged_in_all, mut cut_in_all) = (0, 0);
     for seed in 0..60_u64 {
         let faults = Faults {
             unavailable: 10,
@@ -45,8 +45,8 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
             slow: 3,
             ..Faults::default()
         };
-        let store = Shared::new(Memory::with_faults(faults, dice(seed)));
-        let mut random = dice(seed + 500);
+        let store = SharedStore::new(Memory::with_faults(faults, seeded_random(seed)));
+        let mut random = seeded_random(seed + 500);
         let begin = || Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Keep);
         // Each leader seals its own ranges. `stored` stands for the receipts in the group's log,
         // from which the next leader continues.
@@ -71,7 +71,7 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
                     "seed {seed}: {receipt:?} for {first}"
                 );
                 cut_in_all += u64::from((from, to) != (first, last));
-                told_in_all += 1;
+                acknowledged_in_all += 1;
                 stored = to;
             }
             store.store.borrow_mut().abandon();
@@ -89,16 +89,16 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
         assert!(next > stored, "seed {seed}");
     }
     assert!(
-        told_in_all > 500 && cut_in_all > 5,
-        "{told_in_all}, {cut_in_all}"
+        acknowledged_in_all > 500 && cut_in_all > 5,
+        "{acknowledged_in_all}, {cut_in_all}"
     );
 }
 
 #[test]
 fn what_another_stored_in_part_is_told_and_read_back() {
-    let store = Shared::new(Memory::new());
+    let store = SharedStore::new(Memory::new());
     let mut offloads = Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Lock(60));
-    let mut random = dice(1);
+    let mut random = seeded_random(1);
     offer(&mut offloads, 5, 9, 99, &mut random).expect("no faults");
     let receipt = offer(&mut offloads, 7, 12, 99, &mut random).expect("no faults");
     assert_eq!((receipt.segment.first, receipt.segment.last), (5, 9));
@@ -114,7 +114,7 @@ fn what_another_stored_in_part_is_told_and_read_back() {
 }
 
 /// Returns the end of the store's lock for each segment in the manifest.
-fn locks(store: &Shared) -> Vec<u64> {
+fn locks(store: &SharedStore) -> Vec<u64> {
     let segments = newest(&store.store);
     let mut driven = Driven::new(store.clone(), false, 1);
     let mut lock_of = |segment| driven.lock_of(segment).expect("no faults");
@@ -132,22 +132,22 @@ fn a_locked_stay_is_the_stores_too_where_it_has_locks() {
                 lost_task: 20,
                 ..Faults::default()
             };
-            let mut memory = Memory::with_faults(faults, dice(seed));
+            let mut memory = Memory::with_faults(faults, seeded_random(seed));
             memory.has_locks = has_locks;
-            let store = Shared::new(memory);
-            let mut random = dice(seed + 100);
+            let store = SharedStore::new(memory);
+            let mut random = seeded_random(seed + 100);
             let mut offloads =
                 Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Lock(60));
-            let told = offer(&mut offloads, 1, 9, 2_000, &mut random);
+            let acknowledged = offer(&mut offloads, 1, 9, 2_000, &mut random);
             store.store.borrow_mut().abandon();
             let named = newest(&store.store);
             let stays: Vec<Retention> = named.segments().iter().map(|one| one.retention).collect();
-            assert!(told.is_none() || stays.len() == 1, "seed {seed}");
+            assert!(acknowledged.is_none() || stays.len() == 1, "seed {seed}");
             for (stay, lock) in stays.iter().zip(locks(&store)) {
                 assert_eq!(*stay, Retention::Locked(1_060));
                 assert_eq!(lock, if has_locks { 1_060 } else { 0 }, "seed {seed}");
             }
-            if let Some(receipt) = told.filter(|_| has_locks) {
+            if let Some(receipt) = acknowledged.filter(|_| has_locks) {
                 let name = receipt.segment.object();
                 let mut objects = store.store.borrow_mut();
                 for (now, is_there) in [(1_059, true), (1_060, false)] {

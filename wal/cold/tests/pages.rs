@@ -17,7 +17,7 @@ use cold::store::{Busy, Ended, ObjectStore, Outcome, Task};
 use cold::tier::{Finished, JobId, Tier, TierBusy};
 use proptest::prelude::*;
 
-use crate::driving::{GROUP, dice, segment_of};
+use crate::driving::{GROUP, seeded_random, segment_of};
 use crate::schedulers::{World, upload};
 
 const SMALL: PageSizes = PageSizes::new(4, 3);
@@ -154,14 +154,14 @@ pub(crate) fn offload(node: &mut Scheduler<Counted>, index: u64, second: u64) ->
     receipt.expect("the store has no faults")
 }
 
-pub(crate) fn ask(node: &mut Scheduler<Counted>, index: u64) -> Result<Answer, JobError> {
+pub(crate) fn look_up(node: &mut Scheduler<Counted>, index: u64) -> Result<Answer, JobError> {
     let (token, group) = (index, GROUP);
-    let question = Question {
+    let request = Question {
         token,
         group,
         index,
     };
-    assert_eq!(node.ask(question), Ok(()));
+    assert_eq!(node.ask(request), Ok(()));
     until(node, 0, Scheduler::next_answered).1
 }
 
@@ -236,7 +236,7 @@ fn random_change(model: &mut Model, step: u64, random: &mut dyn FnMut() -> u64) 
 fn a_paged_manifest_equals_its_model_whatever_happens_to_its_pages() {
     let mut rebuilt = 0;
     for seed in 0..6 {
-        let (mut random, mut model) = (dice(seed), Model::new());
+        let (mut random, mut model) = (seeded_random(seed), Model::new());
         let mut tier = Tier::new(Counted::default(), false, 1 << 20);
         let sizes = PageSizes::new(2 + seed as usize, 2 + seed as usize % 3);
         tier.allow_pages(GROUP, sizes);
@@ -324,7 +324,10 @@ fn a_page_that_is_lost_with_its_edit_stops_a_sweep_and_no_upload() {
     assert_eq!(tier.store().names("/segments/").len(), 130);
     let mut node = node(tier.into_store(), Policy::Keep, SMALL);
     assert_eq!(offload(&mut node, 131, 0).since, 1);
-    assert!(matches!(ask(&mut node, 2), Err(JobError::Manifest { .. })));
+    assert!(matches!(
+        look_up(&mut node, 2),
+        Err(JobError::Manifest { .. })
+    ));
 }
 
 #[test]
@@ -373,7 +376,7 @@ fn receipts_and_lookups_see_the_gaps_inside_pages() {
         } else {
             Answer::Nowhere((index..=210).find(is_stored))
         };
-        assert_eq!(ask(&mut node, index), Ok(expected));
+        assert_eq!(look_up(&mut node, index), Ok(expected));
     }
 }
 
@@ -471,10 +474,13 @@ fn racing_writers_share_one_tree_and_lose_nothing() {
         ..Faults::default()
     };
     for seed in 0..3 {
-        let (mut world, mut random) = (World::new(faults, seed, Policy::Keep), dice(seed + 50));
+        let (mut world, mut random) = (
+            World::new(faults, seed, Policy::Keep),
+            seeded_random(seed + 50),
+        );
         let mut nodes: Vec<_> = (0..3).map(|_| (world.scheduler(), false)).collect();
-        let (mut told, mut next) = (BTreeSet::new(), 1);
-        while told.len() < 250 {
+        let (mut acknowledged, mut next) = (BTreeSet::new(), 1);
+        while acknowledged.len() < 250 {
             let (node, is_busy) = &mut nodes[random() as usize % 3];
             if random().is_multiple_of(900) {
                 (*node, *is_busy) = (world.scheduler(), false);
@@ -489,13 +495,17 @@ fn racing_writers_share_one_tree_and_lose_nothing() {
             }
             world.turn(node, &mut random);
             if let Some((index, receipt)) = node.next_ended() {
-                told.extend(receipt.is_ok().then_some(index));
+                acknowledged.extend(receipt.is_ok().then_some(index));
                 *is_busy = false;
             }
             world.pass(u64::from(random().is_multiple_of(4)));
         }
         let manifest = world.check(&format!("seed {seed}"));
-        assert!(told.iter().all(|index| manifest.holding(*index).is_some()));
+        assert!(
+            acknowledged
+                .iter()
+                .all(|index| manifest.holding(*index).is_some())
+        );
         assert!(manifest.damaged_pages().is_empty(), "seed {seed}");
         let store = world.store.borrow();
         assert!(store.objects().any(|(name, _)| name.contains("/pages/")));

@@ -6,7 +6,7 @@ use cold::name::Segment;
 use cold::reader::{Reader, Want};
 use cold::store::memory::{Faults, Memory};
 
-use crate::driving::{Driven, dice, file};
+use crate::driving::{Driven, file, seeded_random};
 
 const BYTES: usize = 50_000;
 const HERE: usize = 60;
@@ -14,7 +14,7 @@ const HERE: usize = 60;
 /// Returns a store with `count` segments, and the manifest that references them.
 fn stored(count: u64, seed: u64) -> (Driven<Memory>, Manifest) {
     let mut driven = Driven::new(
-        Memory::with_faults(Faults::default(), dice(seed)),
+        Memory::with_faults(Faults::default(), seeded_random(seed)),
         false,
         seed,
     );

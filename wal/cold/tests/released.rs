@@ -17,7 +17,7 @@ use cold::scheduler::Scheduler;
 use cold::tier::Tier;
 
 use crate::driving::{GROUP, perform};
-use crate::pages::{Counted, ask, line, node, offload, put, read, run, tend};
+use crate::pages::{Counted, line, look_up, node, offload, put, read, run, tend};
 
 fn signed(text: String) -> Vec<u8> {
     let hash = ContentHash::of(text.as_bytes());
@@ -201,13 +201,16 @@ fn a_full_manifest_grows_on_at_a_bounded_cost() {
 
     // The old segments are empty objects, so the lookup ends at the download of the right one.
     let lookup = cost(&mut leader, |leader| {
-        let Err(JobError::Object { name, .. }) = ask(leader, 777) else {
+        let Err(JobError::Object { name, .. }) = look_up(leader, 777) else {
             panic!("the object is empty");
         };
         assert_eq!(name, line(777, 777).segment.object());
     });
     assert!(lookup.0 < 10 && lookup.1 < 40_000, "{lookup:?}");
-    assert!(matches!(ask(&mut leader, FULL + 9), Ok(Answer::Here(..))));
+    assert!(matches!(
+        look_up(&mut leader, FULL + 9),
+        Ok(Answer::Here(..))
+    ));
     sweeps_list_a_part_and_reach_everything(leader, last);
 }
 

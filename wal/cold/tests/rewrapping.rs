@@ -115,8 +115,8 @@ fn a_key_program_that_hangs_is_given_up() {
         .current_dir(&folder)
         .status();
     assert!(made.expect("a shell").success());
-    let asked = KeyCommand::new(folder.path().join("kms"), Duration::from_millis(50)).generate();
-    assert!(matches!(asked, Err(CommandError::Silent(_))), "{asked:?}");
+    let result = KeyCommand::new(folder.path().join("kms"), Duration::from_millis(50)).generate();
+    assert!(matches!(result, Err(CommandError::Silent(_))), "{result:?}");
 }
 
 proptest! {

@@ -81,7 +81,7 @@ fn an_upload_that_is_given_up_is_gone() {
         let mut real = Real::open(&with_own_prefix(&location, "abort"), false).expect("it opens");
         let (segment, content) = file(5, 6 << 20);
         let name = segment.object();
-        let begun = real.ask(Task::Begin { name: name.clone() });
+        let begun = real.perform(Task::Begin { name: name.clone() });
         let Ok(Outcome::Begun(upload)) = begun else {
             panic!("{begun:?}");
         };
@@ -91,14 +91,14 @@ fn an_upload_that_is_given_up_is_gone() {
             part: 0,
             pieces: vec![content.to_vec().into()],
         };
-        let first = real.ask(part(&upload));
+        let first = real.perform(part(&upload));
         assert!(matches!(first, Ok(Outcome::Part(_))), "{first:?}");
         for time in 0..2 {
             let id = real.tier.abort(segment, upload.clone()).expect("idle");
             let ended = real.finish(id);
             assert!(matches!(ended, Ok(Finished::Aborted)), "{time}: {ended:?}");
         }
-        let late = real.ask(part(&upload));
+        let late = real.perform(part(&upload));
         assert!(late.is_err(), "no part is taken any more: {late:?}");
     }
 }
@@ -235,7 +235,10 @@ fn a_container_that_does_not_exist_is_no_missing_object() {
         }
         let mut real = Real::open(&location, false).expect("it opens");
         let name = "a".to_owned();
-        for result in [real.ask(Task::Head { name }).map(drop), real.delete("a")] {
+        for result in [
+            real.perform(Task::Head { name }).map(drop),
+            real.delete("a"),
+        ] {
             let why = result.expect_err("there is none").to_string();
             assert!(why.contains("container does not exist"), "{why}");
         }

@@ -17,8 +17,8 @@ use cold::scheduler::{Scheduler, SchedulerCounts};
 use cold::store::memory::{Faults, Memory};
 use cold::tier::Tier;
 
-use crate::driving::{Driven, GROUP, dice};
-use crate::sharing::{Shared, newest};
+use crate::driving::{Driven, GROUP, seeded_random};
+use crate::sharing::{SharedStore, newest};
 
 pub(crate) const GRACE: u64 = 400;
 const ENTRY: usize = 160;
@@ -34,7 +34,7 @@ type Resumes = BTreeMap<Segment, Resume>;
 
 pub(crate) struct World {
     pub(crate) store: Rc<RefCell<Memory>>,
-    handle: Shared,
+    handle: SharedStore,
     lives: u64,
     pub(crate) second: u64,
     policy: Policy,
@@ -42,9 +42,9 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(faults: Faults, seed: u64, policy: Policy) -> Self {
-        let mut store = Memory::with_faults(faults, dice(seed));
+        let mut store = Memory::with_faults(faults, seeded_random(seed));
         store.now = 1_000_000;
-        let handle = Shared::new(store);
+        let handle = SharedStore::new(store);
         Self {
             store: Rc::clone(&handle.store),
             handle,
@@ -54,12 +54,12 @@ impl World {
         }
     }
 
-    pub(crate) fn shared(&mut self) -> Shared {
+    pub(crate) fn shared(&mut self) -> SharedStore {
         self.lives += 1;
         self.handle.for_writer(self.lives)
     }
 
-    pub(crate) fn scheduler(&mut self) -> Scheduler<Shared> {
+    pub(crate) fn scheduler(&mut self) -> Scheduler<SharedStore> {
         let tier = Tier::new(self.shared(), false, 1 << 30);
         let plan = Plan {
             grace: GRACE,
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// Returns a scheduler that continues the multipart uploads of an earlier process.
-    pub(crate) fn resumed(&mut self, resumes: Resumes, plan: Plan) -> Scheduler<Shared> {
+    pub(crate) fn resumed(&mut self, resumes: Resumes, plan: Plan) -> Scheduler<SharedStore> {
         let tier = Tier::new(self.shared(), false, 1 << 30);
         let offloads = Offloads::new(tier, self.policy).with_resumes(resumes);
         Scheduler::new(offloads, 1 << 20, plan)
@@ -82,14 +82,18 @@ impl World {
         self.store.borrow_mut().now = self.second;
     }
 
-    pub(crate) fn turn(&self, scheduler: &mut Scheduler<Shared>, random: &mut dyn FnMut() -> u64) {
+    pub(crate) fn turn(
+        &self,
+        scheduler: &mut Scheduler<SharedStore>,
+        random: &mut dyn FnMut() -> u64,
+    ) {
         scheduler.turn(self.second * 1_000_000_000, self.second, 1 << 20, random);
     }
 
     /// Uploads these entries and returns the stored segment.
     pub(crate) fn offload(
         &self,
-        scheduler: &mut Scheduler<Shared>,
+        scheduler: &mut Scheduler<SharedStore>,
         first: u64,
         last: u64,
     ) -> Segment {
@@ -98,8 +102,8 @@ impl World {
     }
 
     /// Runs turns until an upload has ended, and returns the stored segment.
-    pub(crate) fn finish(&self, scheduler: &mut Scheduler<Shared>) -> Segment {
-        let mut random = dice(3);
+    pub(crate) fn finish(&self, scheduler: &mut Scheduler<SharedStore>) -> Segment {
+        let mut random = seeded_random(3);
         for _ in 0..10_000 {
             self.turn(scheduler, &mut random);
             if let Some((_, ended)) = scheduler.next_ended() {
@@ -110,7 +114,11 @@ impl World {
     }
 
     /// Lets the grace period pass, and runs store maintenance to its end.
-    fn maintain(&mut self, scheduler: &mut Scheduler<Shared>, random: &mut dyn FnMut() -> u64) {
+    fn maintain(
+        &mut self,
+        scheduler: &mut Scheduler<SharedStore>,
+        random: &mut dyn FnMut() -> u64,
+    ) {
         self.pass(GRACE + 1);
         scheduler.tend(GROUP, self.second);
         while !scheduler.is_idle() {
@@ -134,16 +142,16 @@ impl World {
     /// Looks up an entry, and runs turns until the result is there.
     fn lookup(
         &mut self,
-        scheduler: &mut Scheduler<Shared>,
+        scheduler: &mut Scheduler<SharedStore>,
         index: u64,
         random: &mut dyn FnMut() -> u64,
     ) -> Result<Answer, cold::jobs::JobError> {
-        let question = Question {
+        let request = Question {
             token: index,
             group: GROUP,
             index,
         };
-        assert_eq!(scheduler.ask(question), Ok(()), "there is room");
+        assert_eq!(scheduler.ask(request), Ok(()), "there is room");
         for _ in 0..100_000 {
             self.turn(scheduler, random);
             if let Some((token, answer)) = scheduler.next_answered() {
@@ -171,14 +179,14 @@ fn parts(resumes: &Resumes) -> usize {
     resumes.values().map(|one| one.parts.len()).sum()
 }
 
-fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
+fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<SharedStore>) {
     let one = scheduler.counts().chores;
-    let chores = &mut sum.chores;
-    chores.done += one.done;
-    chores.failed += one.failed;
-    chores.expired += one.expired;
-    chores.joined += one.joined;
-    chores.swept.deleted += one.swept.deleted;
+    let maintenance = &mut sum.chores;
+    maintenance.done += one.done;
+    maintenance.failed += one.failed;
+    maintenance.expired += one.expired;
+    maintenance.joined += one.joined;
+    maintenance.swept.deleted += one.swept.deleted;
 }
 
 /// Two nodes alternate as leader, are killed at random, and both run maintenance. Every entry that
@@ -202,9 +210,11 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
             _ => Policy::Lock(900),
         };
         let mut world = World::new(faults, seed, policy);
-        let mut random = dice(seed + 900);
-        let mut schedulers: Vec<Scheduler<Shared>> = (0..2).map(|_| world.scheduler()).collect();
-        let (mut told, mut busy): (BTreeMap<u64, u64>, [bool; 2]) = (BTreeMap::new(), [false; 2]);
+        let mut random = seeded_random(seed + 900);
+        let mut schedulers: Vec<Scheduler<SharedStore>> =
+            (0..2).map(|_| world.scheduler()).collect();
+        let (mut acknowledged, mut busy): (BTreeMap<u64, u64>, [bool; 2]) =
+            (BTreeMap::new(), [false; 2]);
         let (mut next, mut offered) = (1, BTreeMap::new());
         for _ in 0..2_500 {
             let which = random() as usize % 2;
@@ -227,7 +237,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
                 if let Ok(receipt) = result {
                     let segment = receipt.segment;
                     for index in segment.first..=segment.last {
-                        told.entry(index).or_insert(offered[&segment.first]);
+                        acknowledged.entry(index).or_insert(offered[&segment.first]);
                     }
                     next = next.max(segment.last + 1);
                 }
@@ -238,7 +248,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
             .iter_mut()
             .for_each(|scheduler| add(&mut sum, scheduler));
         let manifest = world.check(&format!("seed {seed}"));
-        for (&index, &at) in &told {
+        for (&index, &at) in &acknowledged {
             let may_be_gone = policy != Policy::Keep && world.second > at + 900;
             assert!(
                 may_be_gone || manifest.holding(index).is_some(),
@@ -246,14 +256,18 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
                 world.second - at
             );
         }
-        assert!(told.len() > 30, "seed {seed}: {}", told.len());
+        assert!(
+            acknowledged.len() > 30,
+            "seed {seed}: {}",
+            acknowledged.len()
+        );
     }
-    let chores = sum.chores;
+    let maintenance = sum.chores;
     assert!(
-        chores.done > 300 && chores.expired > 200 && chores.joined > 400,
-        "{chores:?}"
+        maintenance.done > 300 && maintenance.expired > 200 && maintenance.joined > 400,
+        "{maintenance:?}"
     );
-    assert!(chores.swept.deleted > 400, "{chores:?}");
+    assert!(maintenance.swept.deleted > 400, "{maintenance:?}");
 }
 
 /// Maintenance must reach the same result if it is interrupted after any step and started again.
@@ -261,7 +275,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
 fn chores_cut_short_after_any_number_of_turns_end_the_same() {
     let run = |cut: Option<u64>| {
         let mut world = World::new(Faults::default(), 1, Policy::Expire(5_000));
-        let mut random = dice(7);
+        let mut random = seeded_random(7);
         let mut scheduler = world.scheduler();
         for nth in 0..20 {
             let first = nth * 5 + 1;
@@ -297,7 +311,7 @@ fn chores_cut_short_after_any_number_of_turns_end_the_same() {
 #[test]
 fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
     let mut world = World::new(Faults::default(), 3, Policy::Expire(5_000));
-    let mut random = dice(3);
+    let mut random = seeded_random(3);
     let mut scheduler = world.scheduler();
     for (first, last) in [(1, 5), (6, 10), (20, 29)] {
         world.offload(&mut scheduler, first, last);
@@ -336,7 +350,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
 #[test]
 fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     let mut world = World::new(Faults::default(), 3, Policy::Keep);
-    let mut random = dice(3);
+    let mut random = seeded_random(3);
     let mut scheduler = world.scheduler();
     for nth in 0..8 {
         world.offload(&mut scheduler, nth * 5 + 1, nth * 5 + 5);
@@ -361,7 +375,7 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
 #[test]
 fn an_upload_that_nobody_goes_on_with_is_given_up() {
     let mut world = World::new(Faults::default(), 11, Policy::Keep);
-    let mut random = dice(9);
+    let mut random = seeded_random(9);
     let large = |first: u64| SegmentUpload {
         file: Arc::new(vec![first as u8; 40 << 20]),
         ..upload(first, first + 4)
@@ -385,7 +399,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     known.extend(begun(&mut world, 11));
     assert_eq!((known.len(), world.store.borrow().uploads_open()), (2, 2));
 
-    let mut random = dice(19);
+    let mut random = seeded_random(19);
     let plan = Plan {
         grace: GRACE,
         ..Plan::usual()
@@ -439,7 +453,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
 #[test]
 fn a_join_in_parts_goes_on_after_a_restart() {
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
-    let mut random = dice(9);
+    let mut random = seeded_random(9);
     let part = |nth: u64| SegmentUpload {
         file: Arc::new(vec![nth as u8; 5 << 20]),
         ..upload(nth * 10 + 1, nth * 10 + 10)
@@ -494,7 +508,7 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
         ..upload(1, 5)
     };
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
-    let mut random = dice(9);
+    let mut random = seeded_random(9);
     let mut resumes = BTreeMap::new();
     let mut lives = 0;
     let ended = 'lives: loop {

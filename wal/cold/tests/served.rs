@@ -84,8 +84,8 @@ fn a_final_answer_is_told_at_once() {
         server.answers(move |request| (request.method == "PUT").then_some((status, code)));
         let why = refusal(open(&server, "x").upload(1, 100));
         assert!(why.contains(code) && why.contains("creating v1/"), "{why}");
-        let asked = server.bucket().asked.len();
-        assert!(asked <= 2, "{status} {code} is asked {asked} times");
+        let requests = server.bucket().requests.len();
+        assert!(requests <= 2, "{status} {code} is asked {requests} times");
     }
 }
 
@@ -136,7 +136,7 @@ fn without_the_right_to_list_it_is_said_what_is_missing() {
         why.contains("s3:ListBucket") && why.contains("listing"),
         "{why}"
     );
-    assert_eq!(server.bucket().asked.len(), 2, "nothing is repeated");
+    assert_eq!(server.bucket().requests.len(), 2, "nothing is repeated");
 }
 
 /// Checks that small and large files are stored although the server refuses the requests that
@@ -244,7 +244,7 @@ fn variables_of_the_client_have_their_effect_and_the_address_comes_first() {
         with(&[("AWS_ENDPOINT_URL_S3", &elsewhere)]),
     );
     real.offload(1, 100);
-    assert_eq!(other.bucket().asked.len(), 0);
+    assert_eq!(other.bucket().requests.len(), 0);
     let bare: Location = "s3://bucket/x".parse().expect("an address");
     let url = server.url();
     let named = with(&[("AWS_ENDPOINT_URL", &url), ("AWS_ALLOW_HTTP", "true")]);
@@ -277,8 +277,11 @@ fn a_role_that_is_not_there_is_no_missing_object_and_a_busy_agent_is_no_refusal(
     let mut real = Real::open_with(&server.location("x"), variables.to_vec());
     let why = refusal(real.publish(Change::Read));
     assert!(why.contains("no credentials"), "{why}");
-    let asked = std::mem::take(&mut server.bucket().asked);
-    assert!(asked.iter().all(|(_, key)| key == "role"), "{asked:?}");
+    let requests = std::mem::take(&mut server.bucket().requests);
+    assert!(
+        requests.iter().all(|(_, key)| key == "role"),
+        "{requests:?}"
+    );
     server.answers(|_| Some((503, "")));
     assert!(real.read("a").is_err_and(|busy| busy.is_passing()));
 }
@@ -305,7 +308,7 @@ fn a_private_authority_is_trusted_where_the_environment_names_it() {
         stranger.publish(Change::Read).is_err(),
         "nobody knows the authority"
     );
-    assert_eq!(server.bucket().asked.len(), 0);
+    assert_eq!(server.bucket().requests.len(), 0);
 
     let bundle = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/authority.pem");
     let mut variables = server.variables();
@@ -316,7 +319,7 @@ fn a_private_authority_is_trusted_where_the_environment_names_it() {
     // Locks use a separate client.
     let name = segment.object();
     assert_eq!(
-        real.ask(Task::LockOf { name }),
+        real.perform(Task::LockOf { name }),
         Err(StoreError::Unsupported),
         "as the server says"
     );
@@ -329,7 +332,7 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
     let mut real = open(&server, "x");
     let (segment, _) = file(1, 5);
     let name = segment.object();
-    let Ok(Outcome::Begun(upload)) = real.ask(Task::Begin { name: name.clone() }) else {
+    let Ok(Outcome::Begun(upload)) = real.perform(Task::Begin { name: name.clone() }) else {
         panic!("it begins");
     };
     let part = Task::Part {
@@ -338,7 +341,7 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
         part: 0,
         pieces: vec![b"bytes".to_vec().into()],
     };
-    let Ok(Outcome::Part(part)) = real.ask(part) else {
+    let Ok(Outcome::Part(part)) = real.perform(part) else {
         panic!("it is taken");
     };
     server.bucket().now += 200_000;
@@ -347,9 +350,9 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
         upload,
         parts: vec![part],
     };
-    assert_eq!(real.ask(complete), Ok(Outcome::Done));
+    assert_eq!(real.perform(complete), Ok(Outcome::Done));
     assert_eq!(
-        real.ask(Task::Head { name }),
+        real.perform(Task::Head { name }),
         Ok(Outcome::Length(5, 1_000_000))
     );
 }
@@ -382,11 +385,11 @@ fn a_passing_error_is_not_taken_for_a_bucket_without_locks() {
         real.create("a", "content").expect("it is stored");
         server.answers(at_first(1, status, code, |_| true));
         let (name, until) = ("a".to_owned(), 2_000_000);
-        let error = real.ask(Task::Lock { name, until }).expect_err(code);
+        let error = real.perform(Task::Lock { name, until }).expect_err(code);
         let is_lasting = matches!(error, StoreError::Unsupported | StoreError::NotFound);
         assert!(!is_lasting, "{status} {code}");
         let name = "a".to_owned();
-        assert_eq!(real.ask(Task::Lock { name, until }), Ok(Outcome::Done));
+        assert_eq!(real.perform(Task::Lock { name, until }), Ok(Outcome::Done));
     }
 }
 

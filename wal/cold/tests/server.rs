@@ -72,9 +72,9 @@ pub(crate) struct Bucket {
     pub(crate) now: u64,
     /// True if the credentials have the permission `s3:ListBucket`.
     pub(crate) may_list: bool,
-    habit: Habit,
+    rule: Habit,
     /// The method and key of each request received.
-    pub(crate) asked: Vec<(String, String)>,
+    pub(crate) requests: Vec<(String, String)>,
 }
 
 impl Bucket {
@@ -121,8 +121,8 @@ impl Server {
             begun: 0,
             now: 1_000_000,
             may_list: true,
-            habit: Box::new(|_| None),
-            asked: Vec::new(),
+            rule: Box::new(|_| None),
+            requests: Vec::new(),
         }));
         let scheme = if tls.is_some() { "https" } else { "http" };
         let shared = Arc::clone(&bucket);
@@ -149,9 +149,9 @@ impl Server {
     /// Installs a rule that injects errors into later requests.
     pub(crate) fn answers(
         &self,
-        habit: impl FnMut(&Request) -> Option<(u16, &'static str)> + Send + 'static,
+        rule: impl FnMut(&Request) -> Option<(u16, &'static str)> + Send + 'static,
     ) {
-        self.bucket().habit = Box::new(habit);
+        self.bucket().rule = Box::new(rule);
     }
 
     pub(crate) fn bucket(&self) -> MutexGuard<'_, Bucket> {
@@ -265,7 +265,7 @@ fn refused(status: u16, code: &str) -> Reply {
     (status, Vec::new(), body.into_bytes())
 }
 
-fn said(body: String) -> Reply {
+fn xml_reply(body: String) -> Reply {
     (200, Vec::new(), body.into_bytes())
 }
 
@@ -275,16 +275,16 @@ fn tagged() -> Reply {
 
 impl Bucket {
     fn answer(&mut self, request: &Request) -> Reply {
-        self.asked
+        self.requests
             .push((request.method.clone(), request.key.clone()));
-        if let Some((status, code)) = (self.habit)(request) {
+        if let Some((status, code)) = (self.rule)(request) {
             return refused(status, code);
         }
         let has = |name: &str| request.query.contains_key(name);
         match (request.method.as_str(), request.key.as_str()) {
             ("GET", "") if has("list-type") => self.list(request),
             ("GET", "") if has("versions") => self.list_versions(request),
-            ("GET", "") if self.has_locks => said(
+            ("GET", "") if self.has_locks => xml_reply(
                 "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>".to_owned(),
             ),
             ("GET", "") => refused(404, "ObjectLockConfigurationNotFoundError"),
@@ -339,7 +339,7 @@ impl Bucket {
             parts: BTreeMap::new(),
         };
         self.uploads.insert(upload, in_parts);
-        said(body)
+        xml_reply(body)
     }
 
     fn part(&mut self, request: &Request) -> Reply {
@@ -363,7 +363,7 @@ impl Bucket {
             locked_until: None,
         };
         self.objects.insert(key, object);
-        said(
+        xml_reply(
             "<CompleteMultipartUploadResult><ETag>tag</ETag></CompleteMultipartUploadResult>"
                 .to_owned(),
         )
@@ -388,7 +388,7 @@ impl Bucket {
     }
 
     fn list_versions(&self, request: &Request) -> Reply {
-        let asked = |name: &str| request.query.get(name).map_or("", String::as_str);
+        let parameter = |name: &str| request.query.get(name).map_or("", String::as_str);
         let entry = |tag: &str, key: &str, is_latest: bool, second: u64, bytes: usize| {
             let date = humantime::format_rfc3339_millis(time(second));
             format!(
@@ -404,11 +404,13 @@ impl Bucket {
             let version = entry("Version", key, false, it.written, it.bytes.len());
             all.insert(key, entry("DeleteMarker", key, true, *hidden, 0) + &version);
         }
-        all.retain(|key, _| key.starts_with(asked("prefix")) && key.as_str() > asked("key-marker"));
+        all.retain(|key, _| {
+            key.starts_with(parameter("prefix")) && key.as_str() > parameter("key-marker")
+        });
         let (more, page) = (all.len() > 100, Vec::from_iter(all.into_iter().take(100)));
         let last = page.last().map_or("", |(key, _)| key);
         let entries = String::from_iter(page.iter().map(|(_, entry)| entry.as_str()));
-        said(format!(
+        xml_reply(format!(
             "<ListVersionsResult><IsTruncated>{more}</IsTruncated><NextKeyMarker>{last}</NextKeyMarker>\
              {entries}</ListVersionsResult>"
         ))
@@ -456,12 +458,12 @@ impl Bucket {
         if !self.may_list {
             return refused(403, "AccessDenied");
         }
-        let asked = |name: &str| request.query.get(name).map_or("", String::as_str);
-        let after = asked("continuation-token").max(asked("start-after"));
+        let parameter = |name: &str| request.query.get(name).map_or("", String::as_str);
+        let after = parameter("continuation-token").max(parameter("start-after"));
         let mut found = self
             .objects
             .iter()
-            .filter(|one| one.0.starts_with(asked("prefix")) && one.0.as_str() > after);
+            .filter(|one| one.0.starts_with(parameter("prefix")) && one.0.as_str() > after);
         let mut body = "<ListBucketResult>".to_owned();
         let mut last = "";
         for (key, object) in found.by_ref().take(PAGE) {
@@ -477,6 +479,6 @@ impl Bucket {
             let token = last.replace('&', "&amp;");
             body += &format!("<NextContinuationToken>{token}</NextContinuationToken>");
         }
-        said(body + "</ListBucketResult>")
+        xml_reply(body + "</ListBucketResult>")
     }
 }

@@ -42,7 +42,7 @@ fn is_refused(real: &mut Real, cause: &str) {
     let name = OBJECT.to_owned();
     for result in [
         real.read(OBJECT).map(drop),
-        real.ask(Task::Head { name }).map(drop),
+        real.perform(Task::Head { name }).map(drop),
         real.names("v2/", "").map(drop),
         real.create("v1/a/b", ""),
         real.create("owner", &owner(7)),

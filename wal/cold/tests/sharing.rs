@@ -13,20 +13,20 @@ use crate::driving::Driven;
 
 /// One writer's handle to the shared store. It receives only the results of its own tasks.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct SharedStore {
     pub(crate) who: u64,
     pub(crate) store: Rc<RefCell<Memory>>,
-    pub(crate) heard: Rc<RefCell<BTreeMap<u64, Vec<Ended>>>>,
+    pub(crate) received: Rc<RefCell<BTreeMap<u64, Vec<Ended>>>>,
 }
 
 const WHO: u32 = 48;
 
-impl Shared {
+impl SharedStore {
     pub(crate) fn new(store: Memory) -> Self {
         Self {
             who: 0,
             store: Rc::new(RefCell::new(store)),
-            heard: Rc::default(),
+            received: Rc::default(),
         }
     }
 
@@ -39,7 +39,7 @@ impl Shared {
     }
 }
 
-impl ObjectStore for Shared {
+impl ObjectStore for SharedStore {
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
         self.store
             .borrow_mut()
@@ -49,23 +49,23 @@ impl ObjectStore for Shared {
     fn poll(&mut self, ended: &mut Vec<Ended>) {
         let mut all = Vec::new();
         self.store.borrow_mut().poll(&mut all);
-        let mut heard = self.heard.borrow_mut();
+        let mut received = self.received.borrow_mut();
         for mut one in all {
             let who = one.token >> WHO;
             one.token &= (1 << WHO) - 1;
-            heard.entry(who).or_default().push(one);
+            received.entry(who).or_default().push(one);
         }
-        ended.append(heard.entry(self.who).or_default());
+        ended.append(received.entry(self.who).or_default());
     }
 }
 
 /// Turns off the store's faults and returns the newest manifest.
 pub(crate) fn newest(store: &Rc<RefCell<Memory>>) -> Manifest {
     store.borrow_mut().set_faults(Faults::default());
-    let shared = Shared {
+    let shared = SharedStore {
         who: 99,
         store: Rc::clone(store),
-        heard: Rc::default(),
+        received: Rc::default(),
     };
     let mut driven = Driven::new(shared, false, 1);
     driven.publish(Change::Read).expect("the manifest reads")

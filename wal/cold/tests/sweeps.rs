@@ -15,19 +15,19 @@ use cold::offload::{Policy, SegmentUpload};
 use cold::store::memory::{Faults, Memory};
 use cold::tier::{Finished, JobId};
 
-use crate::driving::{Driven, GROUP, dice, segment_of};
+use crate::driving::{Driven, GROUP, seeded_random, segment_of};
 use crate::schedulers::{GRACE, World, file, upload};
-use crate::sharing::Shared;
+use crate::sharing::SharedStore;
 
 /// A Unix time so far in the future that every object looks old.
 const FAR: u64 = 1 << 40;
 
 /// Begins a sweep whose clock is far ahead.
-fn sweep(driven: &mut Driven<Shared>) -> JobId {
+fn sweep(driven: &mut Driven<SharedStore>) -> JobId {
     driven.tier.sweep(GROUP, FAR, GRACE).expect("idle")
 }
 
-fn swept(driven: &mut Driven<Shared>, id: JobId) -> Swept {
+fn swept(driven: &mut Driven<SharedStore>, id: JobId) -> Swept {
     match driven.finish(id) {
         Ok(Finished::Swept(swept)) => swept,
         other => panic!("it sweeps: {other:?}"),
@@ -60,7 +60,7 @@ fn what_is_named_while_a_sweep_stands_still_is_never_deleted() {
     for lead in 0..24 {
         for still in 0..24 {
             let mut world = begun();
-            let mut random = dice(5);
+            let mut random = seeded_random(5);
             let mut writer = world.scheduler();
             assert!(writer.offer(upload(6, 9)).is_ok());
             (0..lead).for_each(|_| world.turn(&mut writer, &mut random));
@@ -113,7 +113,7 @@ fn a_name_that_a_slow_sweep_knows_is_not_used_again() {
 #[test]
 fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     let mut world = begun();
-    let mut random = dice(9);
+    let mut random = seeded_random(9);
     let content = Arc::new(vec![7_u8; 17 << 20]);
     let large = || SegmentUpload {
         file: Arc::clone(&content) as File,
@@ -161,20 +161,23 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
         let objects = driven.tier.store().objects();
         objects.filter(|one| one.0.contains("/segments/")).count()
     };
-    let mut told = 0;
+    let mut reported = 0;
     for lost in 1..=12 {
         let mut driven = fill();
         driven.tier.store().lose(&name::edit(GROUP, lost));
         if let Err(JobError::Manifest { name, error }) = driven.sweep(FAR, 0) {
             let missing = (name::edit(GROUP, lost), ManifestError::Missing);
             assert_eq!((name, error), missing);
-            told += 1;
+            reported += 1;
         }
         // If only the newest edit is lost, nothing shows that it existed.
         let left = if lost == 12 { 11 } else { 12 };
         assert_eq!(segments(&mut driven), left, "{lost}");
     }
-    assert!(told > 0, "a gap behind the newest that is found is told");
+    assert!(
+        reported > 0,
+        "a gap behind the newest that is found is told"
+    );
     let mut driven = fill();
     for number in 1..=12 {
         driven.tier.store().lose(&name::edit(GROUP, number));

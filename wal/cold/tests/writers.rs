@@ -7,16 +7,16 @@ use cold::name::Segment;
 use cold::store::memory::{Faults, Memory};
 use cold::tier::{Finished, Tier, stored};
 
-use crate::driving::{Driven, GROUP, dice, file};
-use crate::sharing::{Shared, newest};
+use crate::driving::{Driven, GROUP, file, seeded_random};
+use crate::sharing::{SharedStore, newest};
 
 /// A writer that stores one segment after another, and is killed and restarted at random.
 struct Writer {
-    tier: Tier<Shared>,
+    tier: Tier<SharedStore>,
     next: u64,
     uploaded: Option<Segment>,
     is_busy: bool,
-    told: Vec<Segment>,
+    acknowledged: Vec<Segment>,
 }
 
 impl Writer {
@@ -42,7 +42,7 @@ impl Writer {
                 Ok(Finished::Published(manifest)) => {
                     let segment = self.uploaded.take().expect("it was uploaded");
                     assert!(manifest.names(&segment), "what is told is named");
-                    self.told.push(segment);
+                    self.acknowledged.push(segment);
                     self.next += 8;
                 }
                 Ok(other) => panic!("not asked for: {other:?}"),
@@ -52,7 +52,7 @@ impl Writer {
         }
     }
 
-    fn kill(&mut self, shared: Shared) {
+    fn kill(&mut self, shared: SharedStore) {
         self.tier = Tier::new(shared, false, 1 << 30);
         self.uploaded = None;
         self.is_busy = false;
@@ -61,7 +61,7 @@ impl Writer {
 
 #[test]
 fn no_writer_loses_what_another_or_itself_was_told() {
-    let mut told_in_all = 0;
+    let mut acknowledged_in_all = 0;
     for seed in 0..60 {
         let faults = Faults {
             unavailable: 10,
@@ -70,8 +70,8 @@ fn no_writer_loses_what_another_or_itself_was_told() {
             slow: 4,
             ..Faults::default()
         };
-        let handle = Shared::new(Memory::with_faults(faults, dice(seed)));
-        let mut random = dice(seed + 1_000);
+        let handle = SharedStore::new(Memory::with_faults(faults, seeded_random(seed)));
+        let mut random = seeded_random(seed + 1_000);
         let mut lives = 0;
         let mut shared = || {
             lives += 1;
@@ -83,7 +83,7 @@ fn no_writer_loses_what_another_or_itself_was_told() {
                 next: nth,
                 uploaded: None,
                 is_busy: false,
-                told: Vec::new(),
+                acknowledged: Vec::new(),
             })
             .collect();
         for step in 1..2_500_u64 {
@@ -95,8 +95,8 @@ fn no_writer_loses_what_another_or_itself_was_told() {
         }
         let manifest = newest(&handle.store);
         for writer in &writers {
-            told_in_all += writer.told.len();
-            for segment in &writer.told {
+            acknowledged_in_all += writer.acknowledged.len();
+            for segment in &writer.acknowledged {
                 assert!(
                     manifest.names(segment),
                     "seed {seed}: {segment:?} was told and is lost"
@@ -111,13 +111,16 @@ fn no_writer_loses_what_another_or_itself_was_told() {
             );
         }
     }
-    println!("{told_in_all} segments told");
-    assert!(told_in_all > 600, "writers get on: {told_in_all}");
+    println!("{acknowledged_in_all} segments told");
+    assert!(
+        acknowledged_in_all > 600,
+        "writers get on: {acknowledged_in_all}"
+    );
 }
 
 #[test]
 fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest() {
-    let handle = Shared::new(Memory::new());
+    let handle = SharedStore::new(Memory::new());
     let mut quick = Driven::new(handle.for_writer(1), false, 1);
     let mut slow = Driven::new(handle.for_writer(2), false, 2);
     quick.offload(0, 100);

@@ -96,7 +96,7 @@ fn blocks_of_another_place_or_segment_are_named() {
         segment_file(&spec, &new, 1 << 20),
     );
     let segment = SegmentReader::open(&sound[..]).expect("sound");
-    let place = |block: u32| {
+    let range_of = |block: u32| {
         let bytes = segment.block_bytes(block).expect("a block");
         let at = bytes.as_ptr() as usize - sound.as_ptr() as usize;
         at..at + bytes.len()
@@ -106,10 +106,10 @@ fn blocks_of_another_place_or_segment_are_named() {
     let blocks = 1..segment.blocks() - 1;
     let number = blocks
         .into_iter()
-        .find(|block| sound[place(*block)] != stale[place(*block)]);
+        .find(|block| sound[range_of(*block)] != stale[range_of(*block)]);
     let number = number.expect("the times differ");
     let mut mixed = sound.clone();
-    mixed[place(number)].copy_from_slice(&stale[place(number)]);
+    mixed[range_of(number)].copy_from_slice(&stale[range_of(number)]);
     let first = check(&mixed, &new)[0];
     assert_eq!(
         (first.part, first.kind),
@@ -117,8 +117,8 @@ fn blocks_of_another_place_or_segment_are_named() {
     );
     let mut mixed = sound.clone();
     mixed.copy_within(
-        place(number + 1).start..place(number + 1).start + 60,
-        place(number).start,
+        range_of(number + 1).start..range_of(number + 1).start + 60,
+        range_of(number).start,
     );
     assert_eq!(check(&mixed, &new)[0].part, Part::Block(number));
 }

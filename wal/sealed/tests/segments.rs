@@ -9,7 +9,7 @@ use sealed::{
     SegmentSpec, SegmentWriter, Taken,
 };
 
-use crate::support::{Dice, entries, segment_file, segment_spec, transfers};
+use crate::support::{Random, entries, segment_file, segment_spec, transfers};
 
 const CODECS: [Codec; 3] = [Codec::Plain, Codec::Lz4, Codec::Zstd(1)];
 
@@ -136,9 +136,9 @@ fn an_entry_may_end_and_begin_anywhere_in_a_block() {
 
 #[test]
 fn the_largest_entries_are_taken_in_pieces() {
-    let mut dice = Dice::new(4);
+    let mut random = Random::new(4);
     let batches: Vec<_> = (1..4)
-        .map(|index| with_payload(index, transfers(&mut dice, index * 10_000, 8_190)))
+        .map(|index| with_payload(index, transfers(&mut random, index * 10_000, 8_190)))
         .collect();
     let spec = segment_spec(Codec::Zstd(1), true, 64 << 10);
     let file = segment_file(&spec, &batches, 10_000);

@@ -4,9 +4,9 @@ use foundation::split_mix::SplitMix64;
 use sealed::{Codec, OwnedEntry, SegmentSpec, SegmentWriter, Taken};
 
 /// A seeded generator of random numbers, whose sequence must never change.
-pub(crate) struct Dice(SplitMix64);
+pub(crate) struct Random(SplitMix64);
 
-impl Dice {
+impl Random {
     pub(crate) const fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
@@ -32,14 +32,14 @@ pub(crate) fn segment_spec(codec: Codec, columns: bool, block_bytes: u32) -> Seg
 
 /// Returns an array of 128-byte records as a ledger's clients send them, with increasing ids, few
 /// accounts and small amounts.
-pub(crate) fn transfers(dice: &mut Dice, nth: u64, count: u64) -> Vec<u8> {
+pub(crate) fn transfers(random: &mut Random, nth: u64, count: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     for transfer in nth..nth + count {
         let id = u128::from(1_700_000_000_000 + transfer / 100) << 80 | u128::from(transfer) << 16;
         bytes.extend_from_slice(&id.to_le_bytes());
-        bytes.extend_from_slice(&u128::from(dice.below(10_000)).to_le_bytes());
-        bytes.extend_from_slice(&u128::from(dice.below(10_000)).to_le_bytes());
-        bytes.extend_from_slice(&u128::from(dice.below(1_000_000)).to_le_bytes());
+        bytes.extend_from_slice(&u128::from(random.below(10_000)).to_le_bytes());
+        bytes.extend_from_slice(&u128::from(random.below(10_000)).to_le_bytes());
+        bytes.extend_from_slice(&u128::from(random.below(1_000_000)).to_le_bytes());
         bytes.extend_from_slice(&[0; 48]);
         bytes.extend_from_slice(&[1, 0, 0, 0, 7, 0, 0, 0]);
         bytes.extend_from_slice(&[0; 8]);
@@ -50,24 +50,26 @@ pub(crate) fn transfers(dice: &mut Dice, nth: u64, count: u64) -> Vec<u8> {
 /// Returns `count` entries of varied content and size from index `first` on. Their term rises
 /// occasionally.
 pub(crate) fn entries(seed: u64, first: u64, count: u64) -> Vec<OwnedEntry> {
-    let mut dice = Dice::new(seed);
+    let mut random = Random::new(seed);
     let mut term = 3;
     let entries = (first..first + count).map(|index| {
-        term += u64::from(dice.below(10) == 0);
-        let payload = match dice.below(6) {
+        term += u64::from(random.below(10) == 0);
+        let payload = match random.below(6) {
             0 => Vec::new(),
-            1 => (0..dice.below(4_000)).map(|_| dice.roll() as u8).collect(),
-            2 => vec![7; dice.below(9_000) as usize],
-            3 => (0..1_280).map(|_| dice.roll() as u8).collect(),
+            1 => (0..random.below(4_000))
+                .map(|_| random.roll() as u8)
+                .collect(),
+            2 => vec![7; random.below(9_000) as usize],
+            3 => (0..1_280).map(|_| random.roll() as u8).collect(),
             _ => {
-                let count = dice.below(60);
-                transfers(&mut dice, index * 1_000, count)
+                let count = random.below(60);
+                transfers(&mut random, index * 1_000, count)
             }
         };
         OwnedEntry {
             index,
             term,
-            time: 1_000_000 + index * 10 + dice.below(30),
+            time: 1_000_000 + index * 10 + random.below(30),
             head: (0..48).map(|byte| (byte + index) as u8).collect(),
             payload_crc: crc32fast::hash(&payload),
             payload,

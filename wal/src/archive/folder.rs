@@ -36,7 +36,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
 use self::idle::Idle;
-use self::making::{Order, Piece};
+use self::making::{Piece, ProducerCommand};
 use crate::archive::leaving::Departures;
 use crate::archive::retired;
 use crate::archive::unchanged::Unchanged;
@@ -89,7 +89,7 @@ fn fault(error: &io::Error) -> ArchiveError {
 pub struct ArchiveThread(Arc<ThreadHandle>);
 
 struct ThreadHandle {
-    orders: Option<Sender<Order>>,
+    producer_commands: Option<Sender<ProducerCommand>>,
     jobs: Option<Sender<Job>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -116,9 +116,9 @@ impl ArchiveThread {
     /// Fails if a thread cannot be created.
     pub fn of_core(core: u16, first: fn()) -> io::Result<Self> {
         let (jobs, commands) = channel();
-        let (orders, ordered) = channel();
+        let (producer_commands, ordered) = channel();
         let mut handle = ThreadHandle {
-            orders: Some(orders),
+            producer_commands: Some(producer_commands),
             jobs: Some(jobs.clone()),
             threads: Vec::new(),
         };
@@ -140,7 +140,7 @@ impl ArchiveThread {
 
 impl Drop for ThreadHandle {
     fn drop(&mut self) {
-        drop((self.orders.take(), self.jobs.take()));
+        drop((self.producer_commands.take(), self.jobs.take()));
         for thread in self.threads.drain(..) {
             // If the thread panicked, the panic has been printed, and there is nothing to undo.
             let _ = thread.join();
@@ -215,7 +215,7 @@ impl FolderState {
     }
 
     /// Sends the completion, if there is one, to the core and wakes it.
-    fn tell(&self, answer: Option<Completion>) {
+    fn notify_core(&self, answer: Option<Completion>) {
         if let Some(answer) = answer {
             // The send fails only if the core has ended.
             let _ = self.answers.send(answer);
@@ -227,7 +227,7 @@ impl FolderState {
 
     /// Returns a temporary name for a file that is being removed. The next start removes files with
     /// such names.
-    fn way_out(&self, name: Name) -> PathBuf {
+    fn removal_path(&self, name: Name) -> PathBuf {
         let number = self.gone.fetch_add(1, Ordering::Relaxed);
         self.path.join(format!("{name}-{number}.{UNFINISHED}"))
     }
@@ -375,9 +375,9 @@ impl FolderArchive {
         has_room
     }
 
-    fn order(&self, order: Order) {
-        let orders = self.archive_thread.0.orders.as_ref();
-        let sent = orders.expect("the thread stands").send(order);
+    fn send_to_producer(&self, command: ProducerCommand) {
+        let producer_commands = self.archive_thread.0.producer_commands.as_ref();
+        let sent = producer_commands.expect("the thread stands").send(command);
         sent.expect("the thread ends only when nobody can ask it any more");
     }
 
@@ -482,10 +482,10 @@ impl Archive for FolderArchive {
         _now_ns: u64,
         name: Name,
         piece: Vec<u8>,
-        place: Place,
+        position: Place,
     ) -> Result<(), Vec<u8>> {
         let piece = self.state.admit(piece, QUEUE_BYTES_MAX)?;
-        self.command(Command::Write(name, piece, place));
+        self.command(Command::Write(name, piece, position));
         Ok(())
     }
 
@@ -494,19 +494,19 @@ impl Archive for FolderArchive {
         now_ns: u64,
         name: Name,
         piece: Vec<u8>,
-        place: Place,
+        position: Place,
     ) -> Result<(), Vec<u8>> {
         // A last piece, which is all of a small file, is not worth passing to the idle worker.
-        if self.state.hurries() || place.is_last {
-            return self.write(now_ns, name, piece, place);
+        if self.state.hurries() || position.is_last {
+            return self.write(now_ns, name, piece, position);
         }
         let piece = self.state.admit(piece, LEISURE_BYTES_MAX)?;
-        self.command(Command::WriteAtLeisure(name, piece, place));
+        self.command(Command::WriteAtLeisure(name, piece, position));
         Ok(())
     }
 
     fn make(&mut self, _now_ns: u64, name: Name, maker: Maker) {
-        self.order(Order::Make(Arc::clone(&self.state), name, maker));
+        self.send_to_producer(ProducerCommand::Make(Arc::clone(&self.state), name, maker));
     }
 
     fn hurry(&mut self, hurries: bool) {
@@ -515,7 +515,7 @@ impl Archive for FolderArchive {
 
     fn abandon(&mut self, _now_ns: u64, name: Name) {
         self.command(Command::Abandon(name));
-        self.order(Order::Abandon(Arc::clone(&self.state), name));
+        self.send_to_producer(ProducerCommand::Abandon(Arc::clone(&self.state), name));
     }
 
     fn remove(&mut self, _now_ns: u64, name: Name) {
@@ -623,11 +623,11 @@ fn work(commands: &Receiver<Job>, idle: &mut Idle) {
             }
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let is_asked_for = !matches!(command, Command::Made(..) | Command::AbandonMade(_));
+        let is_requested = !matches!(command, Command::Made(..) | Command::AbandonMade(_));
         let answer = perform(&state, &mut partials, &mut leaving, idle, command);
         leaving.cut();
-        if is_asked_for || answer.is_some() {
-            state.tell(answer);
+        if is_requested || answer.is_some() {
+            state.notify_core(answer);
         }
     }
 }
@@ -638,18 +638,18 @@ fn written(
     partials: &mut Partials,
     leaving: &mut Departures,
     name: Name,
-    place: Place,
+    position: Place,
     is_made: bool,
     append: impl FnOnce(Partial) -> io::Result<Partial>,
 ) -> Option<Completion> {
     let key = (Arc::as_ptr(state) as usize, name);
-    let partial = match (place.is_first, partials.remove(&key)) {
+    let partial = match (position.is_first, partials.remove(&key)) {
         (true, _) => begin(state, name, is_made),
         // If the entry is missing, the file was abandoned or its failure was already reported.
         (false, partial) => Ok(partial?),
     };
     let finished = match partial.and_then(append) {
-        Ok(partial) if !place.is_last => {
+        Ok(partial) if !position.is_last => {
             partials.insert(key, partial);
             return None;
         }
@@ -673,28 +673,28 @@ fn perform(
 ) -> Option<Completion> {
     let key = |name| (Arc::as_ptr(state) as usize, name);
     match command {
-        Command::Write(name, piece, place) => {
-            let append = |partial: Partial| partial.append(&piece, place.is_last);
-            let answer = written(state, partials, leaving, name, place, false, append);
+        Command::Write(name, piece, position) => {
+            let append = |partial: Partial| partial.append(&piece, position.is_last);
+            let answer = written(state, partials, leaving, name, position, false, append);
             state.waiting.fetch_sub(piece.len(), Ordering::AcqRel);
             answer
         }
-        Command::WriteAtLeisure(name, piece, place) => {
+        Command::WriteAtLeisure(name, piece, position) => {
             let bytes = piece.len();
             let append = |partial: Partial| {
-                let step = move || partial.append(&piece, place.is_last);
+                let step = move || partial.append(&piece, position.is_last);
                 idle.run(|| state.hurries(), step)
             };
-            let answer = written(state, partials, leaving, name, place, false, append);
+            let answer = written(state, partials, leaving, name, position, false, append);
             state.waiting.fetch_sub(bytes, Ordering::AcqRel);
             answer
         }
-        Command::Made(name, piece, place) => {
+        Command::Made(name, piece, position) => {
             let append = |partial: Partial| {
-                let step = move || partial.append(&piece.bytes, place.is_last);
+                let step = move || partial.append(&piece.bytes, position.is_last);
                 idle.run(|| state.hurries(), step)
             };
-            written(state, partials, leaving, name, place, true, append)
+            written(state, partials, leaving, name, position, true, append)
         }
         Command::Abandon(name) | Command::AbandonMade(name) => {
             let is_made = matches!(command, Command::AbandonMade(_));
@@ -791,7 +791,7 @@ fn finish(
     let is_replacing = path.try_exists()?;
     // A hard link keeps the replaced file, so that it can be truncated in small steps. Without the
     // link, the rename frees it at once.
-    let out = state.way_out(name);
+    let out = state.removal_path(name);
     let has_second_name = fs::hard_link(&path, &out).is_ok();
     let named = rename(state, name, &map).and_then(|held| folder.sync_all().map(|()| held));
     let held = named.inspect_err(|_| {
@@ -871,7 +871,7 @@ fn give_up(state: &FolderState, name: Name) {
 }
 
 fn remove(state: &FolderState, leaving: &mut Departures, name: Name) -> Result<(), ArchiveError> {
-    let out = state.way_out(name);
+    let out = state.removal_path(name);
     let mut readers = state.readers();
     let renamed = fs::rename(state.path_of(name), &out);
     if renamed.is_ok() {
@@ -956,9 +956,9 @@ mod tests {
 
     impl Bench {
         fn write(&mut self, piece: &[u8], is_first: bool, is_last: bool) {
-            let place = Place { is_first, is_last };
+            let position = Place { is_first, is_last };
             self.archive
-                .write(0, NAME, piece.to_vec(), place)
+                .write(0, NAME, piece.to_vec(), position)
                 .expect("room");
         }
 
@@ -1029,8 +1029,8 @@ mod tests {
         for (nth, piece) in whole.chunks(64 << 10).enumerate() {
             let (is_first, is_last, hurries) = (nth == 0, nth == 39, nth >= 30);
             bench.archive.hurry(hurries);
-            let (mut piece, place) = (piece.to_vec(), Place { is_first, is_last });
-            while let Err(refused) = bench.archive.write_at_leisure(0, NAME, piece, place) {
+            let (mut piece, position) = (piece.to_vec(), Place { is_first, is_last });
+            while let Err(refused) = bench.archive.write_at_leisure(0, NAME, piece, position) {
                 piece = refused;
                 thread::yield_now();
             }
@@ -1068,11 +1068,11 @@ mod tests {
             ..NAME
         };
         for name in [NAME, chapter] {
-            let place = Place {
+            let position = Place {
                 is_first: true,
                 is_last: true,
             };
-            let written = bench.archive.write(0, name, vec![7; 256 << 10], place);
+            let written = bench.archive.write(0, name, vec![7; 256 << 10], position);
             written.expect("room");
         }
         bench.ends(2);
@@ -1190,7 +1190,7 @@ mod tests {
     fn what_waits_is_bounded() {
         let mut bench = bench();
         let mut taken = 0;
-        let place = |is_first| Place {
+        let position = |is_first| Place {
             is_first,
             is_last: false,
         };
@@ -1200,7 +1200,7 @@ mod tests {
             taken += usize::from(
                 bench
                     .archive
-                    .write(0, NAME, piece, place(taken == 0))
+                    .write(0, NAME, piece, position(taken == 0))
                     .is_ok(),
             );
             let waiting = bench.archive.state.waiting.load(Ordering::Acquire);

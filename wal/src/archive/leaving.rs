@@ -21,7 +21,7 @@ const CUT_BYTES: u64 = 256 << 10;
 
 /// A file that has its temporary name and is being deleted.
 #[derive(Debug)]
-struct Leaving {
+struct DeletedFile {
     path: PathBuf,
     /// The file, opened for writing, or `None` if it could not be opened.
     file: Option<File>,
@@ -34,7 +34,7 @@ struct Leaving {
 /// at once.
 #[derive(Debug, Default)]
 pub(crate) struct Departures {
-    queue: VecDeque<Leaving>,
+    queue: VecDeque<DeletedFile>,
 }
 
 impl Departures {
@@ -42,7 +42,7 @@ impl Departures {
     pub(crate) fn take(&mut self, path: PathBuf, readers: Weak<Mapping>) {
         let file = File::options().write(true).open(&path).ok();
         let length = file.as_ref().and_then(|file| file.metadata().ok());
-        self.queue.push_back(Leaving {
+        self.queue.push_back(DeletedFile {
             path,
             length: length.map_or(0, |metadata| metadata.len()),
             file,
@@ -77,7 +77,7 @@ impl Departures {
     }
 }
 
-impl Leaving {
+impl DeletedFile {
     /// Truncates the file by one slice. Returns false if the rest should be removed in one step.
     fn shorten(&mut self) -> bool {
         let Some(file) = self.file.as_ref().filter(|_| self.length > CUT_BYTES) else {

@@ -34,7 +34,7 @@ enum Pending {
 impl Pending {
     fn copy(&self) -> Self {
         match self {
-            Self::Piece(name, piece, place) => Self::Piece(*name, piece.clone(), *place),
+            Self::Piece(name, piece, position) => Self::Piece(*name, piece.clone(), *position),
             Self::Remove(name) => Self::Remove(*name),
             &Self::Read(name, offset, bytes, token, may_end) => {
                 Self::Read(name, offset, bytes, token, may_end)
@@ -323,17 +323,21 @@ impl Inner {
             .remove(&step)
             .then_some(ArchiveError::Io(Errno(EIO)));
         match pending {
-            Pending::Piece(name, piece, place) => {
+            Pending::Piece(name, piece, position) => {
                 let full = self.full.then_some(ArchiveError::Full);
                 let begun = self.partials.remove(&name);
-                let mut pieces = if place.is_first { Vec::new() } else { begun? };
-                let refused = place.is_last.then(|| self.open().err()).flatten();
+                let mut pieces = if position.is_first {
+                    Vec::new()
+                } else {
+                    begun?
+                };
+                let refused = position.is_last.then(|| self.open().err()).flatten();
                 if let Some(error) = failed.or(full).or(refused) {
                     return Some(Completion::Failed(name, error));
                 }
                 self.written_bytes += piece.len() as u64;
                 pieces.push(piece);
-                if !place.is_last {
+                if !position.is_last {
                     self.partials.insert(name, pieces);
                     return None;
                 }
@@ -444,7 +448,7 @@ impl Archive for MemoryArchive {
         now_ns: u64,
         name: Name,
         piece: Vec<u8>,
-        place: Place,
+        position: Place,
     ) -> Result<(), Vec<u8>> {
         assert!(piece.len() <= PIECE_BYTES_MAX, "a piece is bounded");
         let Some(mut inner) = self.alive() else {
@@ -454,7 +458,7 @@ impl Archive for MemoryArchive {
         if waiting > 0 && waiting + piece.len() > QUEUE_BYTES_MAX {
             return Err(piece);
         }
-        inner.queue(now_ns, Pending::Piece(name, piece, place));
+        inner.queue(now_ns, Pending::Piece(name, piece, position));
         Ok(())
     }
 
@@ -463,9 +467,9 @@ impl Archive for MemoryArchive {
         while !is_last {
             let mut piece = Vec::new();
             is_last = maker(&mut piece);
-            let place = Place { is_first, is_last };
+            let position = Place { is_first, is_last };
             if let Some(mut inner) = self.alive() {
-                inner.queue(now_ns, Pending::Piece(name, piece, place));
+                inner.queue(now_ns, Pending::Piece(name, piece, position));
             }
             is_first = false;
         }
@@ -551,8 +555,10 @@ mod tests {
     };
 
     fn write(archive: &mut MemoryArchive, piece: &[u8], is_first: bool, is_last: bool) {
-        let place = Place { is_first, is_last };
-        archive.write(0, NAME, piece.to_vec(), place).expect("room");
+        let position = Place { is_first, is_last };
+        archive
+            .write(0, NAME, piece.to_vec(), position)
+            .expect("room");
     }
 
     fn poll(archive: &mut MemoryArchive, now_ns: u64) -> Vec<Completion> {

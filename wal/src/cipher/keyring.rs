@@ -58,8 +58,8 @@ impl std::fmt::Debug for Keyring {
 }
 
 fn cipher(newest: &[u8; KEY_BYTES], (cluster, node): (u64, u32)) -> LessSafeKey {
-    let place: [&[u8]; 3] = [b"keyring", &cluster.to_le_bytes(), &node.to_le_bytes()];
-    derive(&DataKeys::new(newest, &[]).0[0].1, &place)
+    let context: [&[u8]; 3] = [b"keyring", &cluster.to_le_bytes(), &node.to_le_bytes()];
+    derive(&DataKeys::new(newest, &[]).0[0].1, &context)
 }
 
 impl Keyring {

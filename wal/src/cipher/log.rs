@@ -101,7 +101,7 @@ impl SegmentKey {
     /// Derives the keys of a segment. Returns `None` if the data key is missing.
     fn new(keys: &DataKeys, life: &Life, segment: u64, derivation: Derivation) -> Option<Self> {
         let key = keys.find(&derivation)?;
-        let mut place: [&[u8]; 7] = [
+        let mut context: [&[u8]; 7] = [
             b"log",
             &derivation.salt,
             &life.identity.cluster.to_le_bytes(),
@@ -110,13 +110,13 @@ impl SegmentKey {
             &life.birth.to_le_bytes(),
             &segment.to_le_bytes(),
         ];
-        let cipher = derive(key, &place);
-        place[0] = b"nonce";
+        let cipher = derive(key, &context);
+        context[0] = b"nonce";
         Some(Self {
             segment,
             derivation,
             cipher,
-            nonces: expand(key, &place, hmac::HMAC_SHA256).into(),
+            nonces: expand(key, &context, hmac::HMAC_SHA256).into(),
         })
     }
 
@@ -217,8 +217,8 @@ impl LogCipher {
         self.writing.as_deref()
     }
 
-    fn derivation_at(&self, place: (u64, u32)) -> Option<Derivation> {
-        let found = self.openings.iter().rfind(|(from, _)| *from <= place);
+    fn derivation_at(&self, position: (u64, u32)) -> Option<Derivation> {
+        let found = self.openings.iter().rfind(|(from, _)| *from <= position);
         found.map(|(_, derivation)| *derivation)
     }
 
@@ -269,9 +269,9 @@ impl LogCipher {
         let nonce = Nonce::assume_unique_for_key(trailer.nonce);
         let clear = cipher.open_in_place(nonce, Aad::from(associated), &mut self.payload);
         let (payload, crc) = clear.ok()?.split_last_chunk::<CRC_BYTES>()?;
-        let place = (segment, found.offset);
-        if (self.openings.last()).is_none_or(|last| last.0 < place && last.1 != derivation) {
-            self.openings.push((place, derivation));
+        let position = (segment, found.offset);
+        if (self.openings.last()).is_none_or(|last| last.0 < position && last.1 != derivation) {
+            self.openings.push((position, derivation));
         }
         let payload_crc = u32::from_le_bytes(*crc);
         // The original checksum also detects corruption that happened between the client and the

@@ -36,13 +36,13 @@ struct Queues {
 }
 
 #[derive(Default)]
-struct Shared {
+struct PoolState {
     queues: Mutex<Queues>,
     arrived: Condvar,
     completed: Condvar,
 }
 
-impl Shared {
+impl PoolState {
     fn lock(&self) -> MutexGuard<'_, Queues> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -51,7 +51,7 @@ impl Shared {
 /// A folder of segment files that a pool of worker threads reads and writes.
 pub struct FileDevice {
     folder: Folder,
-    shared: Arc<Shared>,
+    shared: Arc<PoolState>,
     threads: Vec<JoinHandle<()>>,
     filler: Filler,
     taken: usize,
@@ -129,7 +129,7 @@ impl FileDevice {
 }
 
 /// Runs one worker, which performs jobs until the device is dropped.
-fn work(shared: &Shared, waker: Option<&Waker>) {
+fn work(shared: &PoolState, waker: Option<&Waker>) {
     loop {
         let job = {
             let mut queues = shared.lock();
@@ -219,7 +219,7 @@ impl Device for FileDevice {
     }
 
     fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
-        self.folder.marks()
+        self.folder.watermarks()
     }
 
     fn create_now(&mut self, slot: u32) -> Result<(), DeviceError> {
@@ -247,7 +247,7 @@ impl Device for FileDevice {
     }
 
     fn create(&mut self, _now_ns: u64, slot: u32) {
-        self.filler.order(slot);
+        self.filler.request(slot);
     }
 
     fn write(&mut self, _now_ns: u64, operation: Operation) -> Result<(), Operation> {

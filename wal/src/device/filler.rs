@@ -14,7 +14,7 @@ pub type Waker = Arc<dyn Fn() + Send + Sync>;
 /// A thread that creates one file at a time. It ends when this handle is dropped.
 #[derive(Debug)]
 pub(crate) struct Filler {
-    orders: Option<Sender<u32>>,
+    requests: Option<Sender<u32>>,
     made: Receiver<(u32, Result<(), DeviceError>)>,
     thread: Option<JoinHandle<()>>,
 }
@@ -22,7 +22,7 @@ pub(crate) struct Filler {
 impl Filler {
     /// Starts the thread, which then waits for requests.
     pub(crate) fn start(maker: Maker, waker: Option<Waker>) -> std::io::Result<Self> {
-        let (orders, ordered) = mpsc::channel::<u32>();
+        let (requests, ordered) = mpsc::channel::<u32>();
         let (report, made) = mpsc::channel();
         let thread = thread::Builder::new()
             .name("log-filler".into())
@@ -37,16 +37,16 @@ impl Filler {
                 }
             })?;
         Ok(Self {
-            orders: Some(orders),
+            requests: Some(requests),
             made,
             thread: Some(thread),
         })
     }
 
     /// Requests the creation of the file for `slot`.
-    pub(crate) fn order(&self, slot: u32) {
-        let orders = self.orders.as_ref().expect("taken only by drop");
-        orders
+    pub(crate) fn request(&self, slot: u32) {
+        let requests = self.requests.as_ref().expect("taken only by drop");
+        requests
             .send(slot)
             .expect("the thread lives as long as its orders can be sent");
     }
@@ -59,7 +59,7 @@ impl Filler {
 
 impl Drop for Filler {
     fn drop(&mut self) {
-        drop(self.orders.take());
+        drop(self.requests.take());
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, the panic has been printed, and there is nothing to undo.
             let _ = thread.join();

@@ -16,7 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use crate::block::buffer::Buffer;
 use crate::device::lock::Lock;
 #[cfg(target_os = "linux")]
-use crate::device::watermarks::FolderMarks;
+use crate::device::watermarks::FolderWatermarks;
 use crate::device::{Action, DeviceError, UNREADABLE};
 use crate::marks::MarkStore;
 use crate::shortage::Shortage;
@@ -53,7 +53,7 @@ pub(crate) struct Folder {
     files: Vec<Option<Arc<File>>>,
     pub(crate) lock: Lock,
     /// The storage for the watermarks, until the log takes it.
-    marks: Option<Box<dyn MarkStore>>,
+    watermarks: Option<Box<dyn MarkStore>>,
 }
 
 impl std::fmt::Debug for Folder {
@@ -80,14 +80,14 @@ impl Folder {
             direct,
             files: Vec::new(),
             lock,
-            marks: None,
+            watermarks: None,
         };
         let slots = folder.list()?;
         folder.restore_sizes(&slots)?;
         for slot in slots {
             folder.open_slot(slot)?;
         }
-        folder.marks = match open_marks(path) {
+        folder.watermarks = match open_watermarks(path) {
             // A log can work without its watermarks, but a temporary shortage must not make it lose
             // them.
             Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
@@ -179,8 +179,8 @@ impl Folder {
 
     /// Takes the storage for the log's watermarks. Returns `None` if the watermark file could not
     /// be opened.
-    pub(crate) fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
-        self.marks.take()
+    pub(crate) fn watermarks(&mut self) -> Option<Box<dyn MarkStore>> {
+        self.watermarks.take()
     }
 
     /// Returns a value with which another thread can create segment files in this folder.
@@ -194,12 +194,12 @@ impl Folder {
 }
 
 #[cfg(target_os = "linux")]
-fn open_marks(path: &Path) -> io::Result<Box<dyn MarkStore>> {
-    Ok(Box::new(FolderMarks::open(path)?))
+fn open_watermarks(path: &Path) -> io::Result<Box<dyn MarkStore>> {
+    Ok(Box::new(FolderWatermarks::open(path)?))
 }
 
 #[cfg(not(target_os = "linux"))]
-fn open_marks(_path: &Path) -> io::Result<Box<dyn MarkStore>> {
+fn open_watermarks(_path: &Path) -> io::Result<Box<dyn MarkStore>> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

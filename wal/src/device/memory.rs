@@ -147,12 +147,12 @@ struct Inner {
     writes_max: usize,
     /// The slot, offset and data of each write, while recording is on.
     recording: Option<Vec<(u32, u64, Vec<u8>)>>,
-    marks: Marks,
+    watermarks: WatermarkFile,
 }
 
 /// The simulated watermark file: its content in the page cache (`seen`) and on the disk.
 #[derive(Debug, Clone, Default)]
-struct Marks {
+struct WatermarkFile {
     seen: Vec<u8>,
     on_disk: Vec<u8>,
     /// The number of log writes that were durable when the watermarks were last settled, for the
@@ -290,16 +290,16 @@ impl MemoryDisk {
     /// Simulates a power failure for the watermarks: only those that were written back remain. Call
     /// it together with [`MemoryDisk::crash`].
     pub fn lose_power(&self) {
-        let marks = &mut self.lock().marks;
-        marks.power_losses += 1;
-        marks.seen = marks.on_disk.clone();
-        marks.seen_upto = marks.on_disk_upto;
+        let watermarks = &mut self.lock().watermarks;
+        watermarks.power_losses += 1;
+        watermarks.seen = watermarks.on_disk.clone();
+        watermarks.seen_upto = watermarks.on_disk_upto;
     }
 
     /// Returns the content of the watermark file as the process sees it.
     #[must_use]
     pub fn marks(&self) -> Vec<u8> {
-        self.lock().marks.seen.clone()
+        self.lock().watermarks.seen.clone()
     }
 
     /// Returns a copy of this disk as a crash would leave it. This disk is not affected.
@@ -310,7 +310,7 @@ impl MemoryDisk {
         leave(&mut slots, &inner.pending, rule);
         let disk = Self::new(inner.segment_bytes, 0);
         let mut other = disk.lock();
-        (other.slots, other.marks) = (slots, inner.marks.clone());
+        (other.slots, other.watermarks) = (slots, inner.watermarks.clone());
         drop(other);
         disk
     }
@@ -444,8 +444,8 @@ impl MemoryDisk {
         let nth = latest
             .find(|one| (one.slot, one.offset) == (slot, offset))
             .map_or(0, |one| one.nth);
-        let marks = &inner.marks;
-        (nth <= marks.seen_upto, nth <= marks.on_disk_upto)
+        let watermarks = &inner.watermarks;
+        (nth <= watermarks.seen_upto, nth <= watermarks.on_disk_upto)
     }
 
     /// Restores files to an earlier content, and leaves all other files as they are. `begun` is the
@@ -506,14 +506,14 @@ impl MemoryDisk {
         self.exchange_all(slots, Vec::new());
     }
 
-    /// Replaces all slots like `exchange`, and installs `marks` as a copy of another disk's
+    /// Replaces all slots like `exchange`, and installs `watermarks` as a copy of another disk's
     /// watermarks.
-    pub fn exchange_all(&self, slots: BTreeMap<u32, Vec<u8>>, marks: Vec<u8>) {
+    pub fn exchange_all(&self, slots: BTreeMap<u32, Vec<u8>>, watermarks: Vec<u8>) {
         let mut inner = self.lock();
         inner.slots = sparse(&slots);
         inner.written.clear();
-        inner.marks.is_copy = !marks.is_empty();
-        (inner.marks.seen, inner.marks.on_disk) = (marks.clone(), marks);
+        inner.watermarks.is_copy = !watermarks.is_empty();
+        (inner.watermarks.seen, inner.watermarks.on_disk) = (watermarks.clone(), watermarks);
     }
 
     /// Replaces all slots and watermarks by those of `earlier`, a result of
@@ -521,8 +521,8 @@ impl MemoryDisk {
     /// copy.
     pub fn revert_to(&self, earlier: &Self) {
         self.exchange_all(earlier.image(), earlier.marks());
-        let is_copy = earlier.lock().marks.is_copy;
-        self.lock().marks.is_copy = is_copy;
+        let is_copy = earlier.lock().watermarks.is_copy;
+        self.lock().watermarks.is_copy = is_copy;
     }
 
     /// Starts to record the data of each write. See [`MemoryDisk::recorded`].
@@ -791,54 +791,56 @@ impl MemoryDevice {
 }
 
 /// The access of one `MemoryDevice` to the simulated watermark file.
-struct MemoryMarks {
+struct MemoryWatermarks {
     disk: MemoryDisk,
     life: u64,
 }
 
-impl MemoryMarks {
+impl MemoryWatermarks {
     /// Applies a change to the watermarks, unless a crash or a newer device has ended this device.
-    fn change(&self, change: impl FnOnce(&mut Marks)) {
+    fn change(&self, change: impl FnOnce(&mut WatermarkFile)) {
         let mut inner = self.disk.lock();
         if inner.life == self.life {
-            change(&mut inner.marks);
+            change(&mut inner.watermarks);
         }
     }
 }
 
-impl MarkStore for MemoryMarks {
+impl MarkStore for MemoryWatermarks {
     fn load(&mut self) -> Vec<u8> {
         self.disk.marks()
     }
 
     fn reserve(&mut self, bytes: usize) -> bool {
-        self.change(|marks| {
-            let bytes = bytes.max(marks.seen.len());
-            marks.seen.resize(bytes, 0);
+        self.change(|watermarks| {
+            let bytes = bytes.max(watermarks.seen.len());
+            watermarks.seen.resize(bytes, 0);
         });
         true
     }
 
     fn store(&mut self, offset: usize, bytes: &[u8]) {
-        self.change(|marks| marks.seen[offset..offset + bytes.len()].copy_from_slice(bytes));
+        self.change(|watermarks| {
+            watermarks.seen[offset..offset + bytes.len()].copy_from_slice(bytes)
+        });
     }
 
     fn settle(&mut self) {
         let mut inner = self.disk.lock();
         if inner.life == self.life {
-            inner.marks.seen_upto = inner.durable_writes;
+            inner.watermarks.seen_upto = inner.durable_writes;
         }
     }
 
     fn write_back(&mut self) {
-        self.change(|marks| {
-            marks.on_disk.clone_from(&marks.seen);
-            marks.on_disk_upto = marks.seen_upto;
+        self.change(|watermarks| {
+            watermarks.on_disk.clone_from(&watermarks.seen);
+            watermarks.on_disk_upto = watermarks.seen_upto;
         });
     }
 
     fn epoch(&self) -> u128 {
-        1 + u128::from(self.disk.lock().marks.power_losses)
+        1 + u128::from(self.disk.lock().watermarks.power_losses)
     }
 
     fn birth(&self, now_ns: u64) -> u64 {
@@ -848,11 +850,11 @@ impl MarkStore for MemoryMarks {
     }
 
     fn is_original(&self) -> bool {
-        !self.disk.lock().marks.is_copy
+        !self.disk.lock().watermarks.is_copy
     }
 
     fn adopt(&mut self) {
-        self.change(|marks| marks.is_copy = false);
+        self.change(|watermarks| watermarks.is_copy = false);
     }
 }
 
@@ -890,7 +892,7 @@ impl Device for MemoryDevice {
     }
 
     fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
-        Some(Box::new(MemoryMarks {
+        Some(Box::new(MemoryWatermarks {
             disk: self.disk.clone(),
             life: self.life,
         }))

@@ -137,10 +137,12 @@ mod tests {
     fn it_is_what_a_plain_file_is() {
         const BYTES: usize = 5 * ALIGNMENT + 100;
         let (mut file, mut plain) = (Sparse::zeros(BYTES), vec![0; BYTES]);
-        let mut dice = 7_u64;
+        let mut random = 7_u64;
         let mut roll = |below: usize| {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (dice >> 33) as usize % below
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            (random >> 33) as usize % below
         };
         for step in 0..2_000 {
             let offset = roll(BYTES + 50);

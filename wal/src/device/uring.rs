@@ -57,7 +57,7 @@ pub struct UringDevice {
     free: Vec<usize>,
     begun: usize,
     /// The size of the table of registered files. It is at least 1, for the lock file.
-    places: u32,
+    table_size: u32,
     files_registered: bool,
     buffers_registered: bool,
     /// Completed read-ahead operations that the caller has not collected yet.
@@ -80,7 +80,7 @@ fn new_ring() -> Result<IoUring, DeviceError> {
 ///
 /// The table may not exceed the process's limit of open files. Linux accepts partly empty tables
 /// since 5.5. If the kernel refuses the table, only the lock file is registered.
-fn register_places(ring: &IoUring, lock: RawFd) -> io::Result<u32> {
+fn register_file_table(ring: &IoUring, lock: RawFd) -> io::Result<u32> {
     const NOBODY: RawFd = -1;
     let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let allowed = allowed.and_then(|files| u32::try_from(files).ok());
@@ -131,7 +131,7 @@ impl UringDevice {
         let filler = filler.map_err(|error| DeviceError::from_io(Action::Open, None, &error))?;
         // If the process is killed, the ring keeps the lock file open until its writes have ended.
         // So nobody can open the log while one of our writes may still land in it.
-        let places = register_places(&ring, folder.lock.fd())
+        let table_size = register_file_table(&ring, folder.lock.fd())
             .map_err(|error| DeviceError::from_io(Action::Ring, None, &error))?;
         let mut device = Self {
             ring,
@@ -141,8 +141,8 @@ impl UringDevice {
             flight: (0..FLIGHT_MAX).map(|_| None).collect(),
             free: (0..FLIGHT_MAX).rev().collect(),
             begun: 0,
-            places,
-            files_registered: places > 1,
+            table_size,
+            files_registered: table_size > 1,
             buffers_registered: false,
             landed: Vec::new(),
             keys: None,
@@ -154,7 +154,7 @@ impl UringDevice {
     }
 
     const fn is_registered(&self, slot: u32) -> bool {
-        self.files_registered && slot < self.places - 1
+        self.files_registered && slot < self.table_size - 1
     }
 
     fn register_file(&mut self, slot: u32) {
@@ -366,7 +366,7 @@ impl Device for UringDevice {
     }
 
     fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
-        self.folder.marks()
+        self.folder.watermarks()
     }
 
     fn create_now(&mut self, slot: u32) -> Result<(), DeviceError> {
@@ -413,7 +413,7 @@ impl Device for UringDevice {
     }
 
     fn create(&mut self, _now_ns: u64, slot: u32) {
-        self.filler.order(slot);
+        self.filler.request(slot);
     }
 
     fn write(&mut self, _now_ns: u64, operation: Operation) -> Result<(), Operation> {
@@ -497,8 +497,8 @@ fn the_ring_holds_the_lock_however_few_files_the_process_may_have() {
         ..before
     };
     let limited = setrlimit(Resource::Nofile, usual);
-    let places = register_places(&ring, file.as_raw_fd());
+    let table_size = register_file_table(&ring, file.as_raw_fd());
     let restored = setrlimit(Resource::Nofile, before);
     assert!(limited.is_ok() && restored.is_ok());
-    assert_eq!(places.ok(), Some(1024));
+    assert_eq!(table_size.ok(), Some(1024));
 }

@@ -31,16 +31,16 @@ const IDENTITY_BYTES: usize = 24;
 const COPY_ON_WRITE: [u64; 3] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E];
 
 /// The way in which the file's content is accessed.
-enum Kept {
+enum Backing {
     Mapped(MmapMut),
     /// A copy of the content in memory, and the ranges that have not been written to the file yet.
     Written(Vec<u8>, Vec<(usize, usize)>),
 }
 
 /// The watermarks of one log.
-pub(crate) struct FolderMarks {
+pub(crate) struct FolderWatermarks {
     file: File,
-    kept: Kept,
+    kept: Backing,
     epoch: u128,
     identity: Option<[u8; IDENTITY_BYTES]>,
     is_original: bool,
@@ -69,7 +69,7 @@ fn epoch() -> u128 {
     u128::from_str_radix(&digits, 16).unwrap_or(0)
 }
 
-impl FolderMarks {
+impl FolderWatermarks {
     /// Opens or creates the watermark file in a log's folder.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = File::options()
@@ -79,26 +79,29 @@ impl FolderMarks {
             .write(true)
             .open(folder.join(FILE_NAME))?;
         let kind = fstatfs(&file).map_or(0, |found| found.f_type as u64);
-        let mut marks = Self {
-            kept: Kept::Written(Vec::new(), Vec::new()),
+        let mut watermarks = Self {
+            kept: Backing::Written(Vec::new(), Vec::new()),
             identity: identity_of(&file),
             is_original: true,
             epoch: epoch(),
             file,
         };
         if !COPY_ON_WRITE.contains(&(kind & 0xFFFF_FFFF)) {
-            marks.kept = Kept::Mapped(marks.map()?);
+            watermarks.kept = Backing::Mapped(watermarks.map()?);
         } else {
-            let mut bytes = vec![0; marks.length()?];
-            marks.file.read_exact_at(&mut bytes, 0)?;
-            marks.kept = Kept::Written(bytes, Vec::new());
+            let mut bytes = vec![0; watermarks.length()?];
+            watermarks.file.read_exact_at(&mut bytes, 0)?;
+            watermarks.kept = Backing::Written(bytes, Vec::new());
         }
-        let said = marks.bytes().get(IDENTITY_AT..IDENTITY_AT + IDENTITY_BYTES);
-        let said = said.filter(|said| said.iter().any(|byte| *byte > 0));
-        if let (Some(said), Some(own)) = (said, &marks.identity) {
-            marks.is_original = said == own;
+        let stored_identity = watermarks
+            .bytes()
+            .get(IDENTITY_AT..IDENTITY_AT + IDENTITY_BYTES);
+        let stored_identity =
+            stored_identity.filter(|stored_identity| stored_identity.iter().any(|byte| *byte > 0));
+        if let (Some(stored_identity), Some(own)) = (stored_identity, &watermarks.identity) {
+            watermarks.is_original = stored_identity == own;
         }
-        Ok(marks)
+        Ok(watermarks)
     }
 
     fn length(&self) -> io::Result<usize> {
@@ -118,8 +121,8 @@ impl FolderMarks {
 
     fn bytes(&self) -> &[u8] {
         match &self.kept {
-            Kept::Mapped(map) => map,
-            Kept::Written(bytes, _) => bytes,
+            Backing::Mapped(map) => map,
+            Backing::Written(bytes, _) => bytes,
         }
     }
 
@@ -140,14 +143,14 @@ impl FolderMarks {
             Err(errno) => return Err(errno.into()),
         }
         match &mut self.kept {
-            Kept::Written(held, _) => held.resize(bytes, 0),
-            Kept::Mapped(_) => self.kept = Kept::Mapped(self.map()?),
+            Backing::Written(held, _) => held.resize(bytes, 0),
+            Backing::Mapped(_) => self.kept = Backing::Mapped(self.map()?),
         }
         Ok(())
     }
 }
 
-impl MarkStore for FolderMarks {
+impl MarkStore for FolderWatermarks {
     fn load(&mut self) -> Vec<u8> {
         self.bytes().to_vec()
     }
@@ -163,8 +166,8 @@ impl MarkStore for FolderMarks {
     fn store(&mut self, offset: usize, bytes: &[u8]) {
         let range = offset..offset + bytes.len();
         match &mut self.kept {
-            Kept::Mapped(map) => map[range].copy_from_slice(bytes),
-            Kept::Written(held, dirty) => {
+            Backing::Mapped(map) => map[range].copy_from_slice(bytes),
+            Backing::Written(held, dirty) => {
                 held[range.clone()].copy_from_slice(bytes);
                 dirty.push((range.start, range.end));
             }
@@ -172,7 +175,7 @@ impl MarkStore for FolderMarks {
     }
 
     fn settle(&mut self) {
-        if let Kept::Written(held, dirty) = &mut self.kept {
+        if let Backing::Written(held, dirty) = &mut self.kept {
             for (from, until) in dirty.drain(..) {
                 // If a full disk refuses the write, the next opening manages without this
                 // watermark.
@@ -226,21 +229,21 @@ mod tests {
     fn marks_outlive_the_store_and_a_copy_is_told_from_the_original() {
         let folder = tempfile::tempdir().expect("a folder");
         let other = tempfile::tempdir().expect("a folder");
-        let mut marks = FolderMarks::open(folder.path()).expect("a file");
-        assert!(marks.reserve(8192) && marks.is_original());
-        marks.store(5000, b"kept");
-        marks.settle();
-        drop(marks);
-        let mut again = FolderMarks::open(folder.path()).expect("a file");
+        let mut watermarks = FolderWatermarks::open(folder.path()).expect("a file");
+        assert!(watermarks.reserve(8192) && watermarks.is_original());
+        watermarks.store(5000, b"kept");
+        watermarks.settle();
+        drop(watermarks);
+        let mut again = FolderWatermarks::open(folder.path()).expect("a file");
         assert_eq!(&again.load()[5000..5004], b"kept");
         assert!(again.is_original());
         std::fs::copy(folder.path().join(FILE_NAME), other.path().join(FILE_NAME)).expect("copied");
-        let mut copy = FolderMarks::open(other.path()).expect("a file");
+        let mut copy = FolderWatermarks::open(other.path()).expect("a file");
         assert_eq!(&copy.load()[5000..5004], b"kept");
         assert_eq!(copy.is_original(), copy.identity.is_none());
         assert!(copy.reserve(8192));
         drop(copy);
-        let mut copy = FolderMarks::open(other.path()).expect("a file");
+        let mut copy = FolderWatermarks::open(other.path()).expect("a file");
         assert_eq!(
             copy.is_original(),
             copy.identity.is_none(),
@@ -248,7 +251,7 @@ mod tests {
         );
         copy.adopt();
         drop(copy);
-        let copy = FolderMarks::open(other.path()).expect("a file");
+        let copy = FolderWatermarks::open(other.path()).expect("a file");
         assert!(copy.is_original());
     }
 }

@@ -11,12 +11,12 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Bytes of every watermark.
-pub(super) const MARK_BYTES: usize = 64;
+pub(super) const WATERMARK_BYTES: usize = 64;
 pub(super) const LOG_AT: usize = 64;
 pub(super) const PEERS_AT: usize = 4096;
 pub(super) const GROUPS_AT: usize = 12_288;
 /// The maximum number of other nodes whose reports are stored.
-pub const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / MARK_BYTES;
+pub const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / WATERMARK_BYTES;
 pub(super) const MAGIC: [u8; 8] = *b"QMRK\x01\0\0\0";
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -59,24 +59,24 @@ pub(super) struct WirePeer {
     pub(super) reserved_too: [u8; 32],
 }
 
-const _: () = assert!(size_of::<WireLog>() == MARK_BYTES);
-const _: () = assert!(size_of::<WireGroup>() == MARK_BYTES);
-const _: () = assert!(size_of::<WirePeer>() == MARK_BYTES);
+const _: () = assert!(size_of::<WireLog>() == WATERMARK_BYTES);
+const _: () = assert!(size_of::<WireGroup>() == WATERMARK_BYTES);
+const _: () = assert!(size_of::<WirePeer>() == WATERMARK_BYTES);
 
 /// Returns the checksum over a watermark's bytes after the checksum field. A watermark of all zeros
 /// does not pass.
-fn crc_of(mark: &[u8]) -> u32 {
-    crc32fast::hash(&mark[4..])
+fn crc_of(watermark: &[u8]) -> u32 {
+    crc32fast::hash(&watermark[4..])
 }
 
-pub(super) fn signed(mut bytes: [u8; MARK_BYTES]) -> [u8; MARK_BYTES] {
+pub(super) fn signed(mut bytes: [u8; WATERMARK_BYTES]) -> [u8; WATERMARK_BYTES] {
     let crc = crc_of(&bytes);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
     bytes
 }
 
 pub(super) fn checked<T: FromBytes>(bytes: &[u8], at: usize) -> Option<T> {
-    let mark = bytes.get(at..at + MARK_BYTES)?;
-    let is_sound = mark[..4] == crc_of(mark).to_le_bytes();
-    T::read_from_bytes(mark).ok().filter(|_| is_sound)
+    let watermark = bytes.get(at..at + WATERMARK_BYTES)?;
+    let is_sound = watermark[..4] == crc_of(watermark).to_le_bytes();
+    T::read_from_bytes(watermark).ok().filter(|_| is_sound)
 }

@@ -5,20 +5,20 @@ use crate::device::memory::MemoryDisk;
 
 use super::*;
 
-fn open(disk: &MemoryDisk) -> Marks {
-    Marks::open(disk.device().marks())
+fn open(disk: &MemoryDisk) -> Watermarks {
+    Watermarks::open(disk.device().marks())
 }
 
 #[test]
 fn marks_are_found_again_and_damaged_ones_are_none() {
     let disk = MemoryDisk::new(1 << 20, 0);
-    let mut marks = open(&disk);
-    assert_eq!(marks.log(), None);
-    marks.begin(7, 3, true);
-    marks.reserve_groups(2);
+    let mut watermarks = open(&disk);
+    assert_eq!(watermarks.log(), None);
+    watermarks.begin(7, 3, true);
+    watermarks.reserve_groups(2);
     let tally = Tally { metas: 5, turns: 6 };
-    marks.put_log(10, 100, tally);
-    marks.put_log(11, 110, tally);
+    watermarks.put_log(10, 100, tally);
+    watermarks.put_log(11, 110, tally);
     let group = GroupMark {
         group: 4,
         term: 2,
@@ -28,14 +28,14 @@ fn marks_are_found_again_and_damaged_ones_are_none() {
         base: 0,
         loss: GroupLoss::EntriesUptoLast,
     };
-    marks.put_group(1, &group);
-    marks.put_group(2, &group);
+    watermarks.put_group(1, &group);
+    watermarks.put_group(2, &group);
     let peer = PeerMark {
         node: 3,
         birth: 8,
         lsn: 77,
     };
-    marks.put_peer(0, &peer);
+    watermarks.put_peer(0, &peer);
     let mut again = open(&disk);
     let log = again.log().expect("it was stored");
     assert_eq!((log.birth, log.incarnation), (7, 3));
@@ -48,10 +48,14 @@ fn marks_are_found_again_and_damaged_ones_are_none() {
     assert_eq!(again.peers().collect::<Vec<_>>(), [peer]);
     again.begin(8, 1, true);
     assert_eq!(again.group(1, 4), None, "another log's");
-    for at in LOG_AT..LOG_AT + 2 * MARK_BYTES {
+    for at in LOG_AT..LOG_AT + 2 * WATERMARK_BYTES {
         let mut corrupt = open(&disk);
         corrupt.found[at] ^= 1;
-        let expected = if at < LOG_AT + MARK_BYTES { 11 } else { 10 };
+        let expected = if at < LOG_AT + WATERMARK_BYTES {
+            11
+        } else {
+            10
+        };
         assert_eq!(corrupt.log().map(|mark| mark.block), Some(expected));
     }
 }

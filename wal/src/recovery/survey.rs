@@ -97,9 +97,9 @@ pub(crate) fn survey<D: Source>(
     let mut garbage = None;
     for &slot in slots {
         match look(window, slot, options)? {
-            Look::Segment(candidate) => candidates.push(*candidate),
-            Look::Blank => free.push(slot),
-            Look::Garbage { is_large } => {
+            FileContent::Segment(candidate) => candidates.push(*candidate),
+            FileContent::Blank => free.push(slot),
+            FileContent::Garbage { is_large } => {
                 free.push(slot);
                 garbage = garbage.or(is_large.then_some(slot));
             }
@@ -211,7 +211,7 @@ fn choose(
     chosen.into_values().collect()
 }
 
-enum Look {
+enum FileContent {
     Segment(Box<Candidate>),
     Blank,
     /// The file holds data but no segment. `is_large` is true if there is more data than a torn
@@ -225,7 +225,7 @@ fn look<D: Source>(
     window: &mut Window<'_, D>,
     slot: u32,
     options: &Options,
-) -> Result<Look, WalError> {
+) -> Result<FileContent, WalError> {
     let segment_bytes = window.segment_bytes();
     let page = window.view(slot, 0, SEGMENT_HEADER_BYTES + ALIGNMENT);
     match segment::decode_header(page) {
@@ -247,9 +247,9 @@ fn look<D: Source>(
                 });
             }
             if let Some(block) = used_again(window, slot, &header, options) {
-                return Ok(Look::Segment(Box::new(from_block(slot, &block))));
+                return Ok(FileContent::Segment(Box::new(from_block(slot, &block))));
             }
-            return Ok(Look::Segment(Box::new(Candidate {
+            return Ok(FileContent::Segment(Box::new(Candidate {
                 slot,
                 segment: header.segment.get(),
                 incarnation: header.incarnation.get(),
@@ -266,7 +266,7 @@ fn look<D: Source>(
             // A blank header may be a lost first write. The second would start in this range.
             let viewed = window.view(slot, 0, options.block_bytes_max + ALIGNMENT);
             if viewed.iter().all(|&byte| byte == 0) {
-                return Ok(Look::Blank);
+                return Ok(FileContent::Blank);
             }
         }
         Read::Header(header) => {
@@ -317,7 +317,7 @@ fn salvage<D: Source>(
     slot: u32,
     foreign: Option<u64>,
     options: &Options,
-) -> Look {
+) -> FileContent {
     let life = Life {
         identity: options.identity,
         birth: 0,
@@ -351,8 +351,8 @@ fn salvage<D: Source>(
         (first, found) => first.or(found),
     };
     match chosen {
-        Some(header) => Look::Segment(Box::new(from_block(slot, &header))),
-        None => Look::Garbage { is_large },
+        Some(header) => FileContent::Segment(Box::new(from_block(slot, &header))),
+        None => FileContent::Garbage { is_large },
     }
 }
 

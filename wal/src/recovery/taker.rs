@@ -52,7 +52,7 @@ impl Seen {
 }
 
 /// Adds the records of one block to the index and passes them to the visitor.
-pub(crate) struct Taker<'a> {
+pub(crate) struct RecordIndexer<'a> {
     pub(crate) candidate: Candidate,
     pub(crate) index: &'a mut Index,
     pub(crate) space: &'a mut Space,
@@ -60,7 +60,7 @@ pub(crate) struct Taker<'a> {
     pub(crate) visit: &'a mut dyn Visit,
 }
 
-impl Taker<'_> {
+impl RecordIndexer<'_> {
     /// Processes one record of `block`, which starts at `offset` of its segment.
     #[inline]
     pub(crate) fn take(

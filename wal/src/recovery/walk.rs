@@ -6,13 +6,13 @@ use crate::block::{self, BLOCK_HEADER_BYTES, BlockHeader, Records};
 use crate::cipher::log::LogCipher;
 use crate::damage::{Damage, DamageKind};
 use crate::device::{ALIGNMENT, Source};
-use crate::filling::Place;
+use crate::filling::BlockLocation;
 use crate::identity::{Life, Seeds};
 use crate::index::Index;
-use crate::marks::LogMark;
+use crate::marks::LogWatermark;
 use crate::mutants::{Mutant, is_planted};
 use crate::recovery::survey::{Candidate, Origins, header_at};
-use crate::recovery::taker::{Seen, Taker};
+use crate::recovery::taker::{RecordIndexer, Seen};
 use crate::recovery::window::Window;
 use crate::recovery::{Cut, Lost, Opening, Visit};
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -51,19 +51,19 @@ pub(crate) struct Walk<'a, D: Source> {
     /// The files whose segments turned out to be unneeded.
     pub(crate) dropped: Vec<u32>,
     /// The watermark that records how far the log was durable, if there is one.
-    pub(crate) mark: Option<LogMark>,
+    pub(crate) watermark: Option<LogWatermark>,
     /// True if nothing was acknowledged after `mark` was stored.
     pub(crate) has_seen_all: bool,
     pub(crate) visit: &'a mut dyn Visit,
 }
 
 /// A position in the walk: an index into `segments`, and an offset in that segment.
-type At = (usize, u64);
+type WalkPosition = (usize, u64);
 
 enum NextBlock {
-    Go(At),
+    Go(WalkPosition),
     /// The log ends at this position. The flag is true if writing may continue there.
-    End(At, bool),
+    End(WalkPosition, bool),
 }
 
 /// The evidence that was found after a hole.
@@ -71,7 +71,7 @@ struct Ahead {
     /// The sequence number of the last block that is known to have been durable.
     durable: u64,
     /// The first valid block after the hole.
-    next: Option<(At, BlockHeader)>,
+    next: Option<(WalkPosition, BlockHeader)>,
     bytes: u64,
     records: u64,
 }
@@ -79,8 +79,8 @@ struct Ahead {
 impl<D: Source> Walk<'_, D> {
     /// Walks to the end of the log. Returns the location after the last block, and whether writing
     /// may continue there.
-    pub(crate) fn run(&mut self) -> (Place, bool) {
-        let nowhere = Place {
+    pub(crate) fn run(&mut self) -> (BlockLocation, bool) {
+        let nowhere = BlockLocation {
             slot: 0,
             segment: 0,
             offset: 0,
@@ -129,7 +129,7 @@ impl<D: Source> Walk<'_, D> {
 
     /// Returns the location at which writing continues. A segment without any valid block is
     /// discarded and will be started again.
-    fn end(&mut self, nth: usize, offset: u64) -> Place {
+    fn end(&mut self, nth: usize, offset: u64) -> BlockLocation {
         let candidate = self.segments[nth];
         let seeds = self.life.seeds(candidate.segment, self.incarnation);
         let (slot, segment, offset) = (candidate.slot, candidate.segment, offset as u32);
@@ -140,7 +140,7 @@ impl<D: Source> Walk<'_, D> {
             // exclude.
             self.space.used.clear();
             self.index = Index::default();
-            return Place {
+            return BlockLocation {
                 slot,
                 segment: self.live - 1,
                 offset: 0,
@@ -150,7 +150,7 @@ impl<D: Source> Walk<'_, D> {
         if tail.is_some_and(|tail| !tail.incarnations.is_empty()) {
             let early = is_planted(Mutant::TailOverwritten) && u64::from(offset) > FIRST_BLOCK_AT;
             let offset = offset - if early { PAGE as u32 } else { 0 };
-            return Place {
+            return BlockLocation {
                 slot,
                 segment,
                 offset,
@@ -162,7 +162,7 @@ impl<D: Source> Walk<'_, D> {
         let offset = candidate
             .header
             .map_or(0, |header| header.previous_end.get());
-        Place {
+        BlockLocation {
             slot,
             segment: segment - 1,
             offset,
@@ -312,7 +312,7 @@ impl<D: Source> Walk<'_, D> {
     }
 
     /// Reports everything between two positions as damaged, and enters the segments on the way.
-    fn skip(&mut self, nth: usize, offset: u64, next: At) {
+    fn skip(&mut self, nth: usize, offset: u64, next: WalkPosition) {
         for skipped in nth..=next.0 {
             let candidate = self.segments[skipped];
             if skipped > nth {
@@ -358,8 +358,8 @@ impl<D: Source> Walk<'_, D> {
                 if self.is_void(&candidate) {
                     continue;
                 }
-                let said = candidate.header.map_or(0, |header| header.durable.get());
-                ahead.durable = ahead.durable.max(said);
+                let durable = candidate.header.map_or(0, |header| header.durable.get());
+                ahead.durable = ahead.durable.max(durable);
             }
             let from = if nth_ahead == nth {
                 offset
@@ -409,9 +409,13 @@ impl<D: Source> Walk<'_, D> {
         let newest = self.origins.newest();
         // After a power failure, even a missing empty block matters, because records beyond the
         // watermark may have followed it.
-        let may_miss = |mark: &LogMark| mark.next_lsn > self.next_lsn || !self.has_seen_all;
-        let knows_more = |mark: &LogMark| mark.incarnation >= newest && may_miss(mark);
-        self.mark.filter(knows_more).map_or(0, |mark| mark.block)
+        let may_miss =
+            |watermark: &LogWatermark| watermark.next_lsn > self.next_lsn || !self.has_seen_all;
+        let knows_more =
+            |watermark: &LogWatermark| watermark.incarnation >= newest && may_miss(watermark);
+        self.watermark
+            .filter(knows_more)
+            .map_or(0, |watermark| watermark.block)
     }
 
     /// Reports that the end of the log is lost: it was durable up to block `durable`, but ends
@@ -419,15 +423,17 @@ impl<D: Source> Walk<'_, D> {
     fn lose_end(&mut self, durable: u64) {
         self.expected = durable + 1;
         self.previous_crc = None;
-        let mark = self.mark.filter(|mark| mark.block == durable);
-        if let Some(mark) = mark.filter(|_| self.has_seen_all) {
-            self.next_lsn = self.next_lsn.max(mark.next_lsn);
-            self.tally = Some(mark.tally);
+        let watermark = self
+            .watermark
+            .filter(|watermark| watermark.block == durable);
+        if let Some(watermark) = watermark.filter(|_| self.has_seen_all) {
+            self.next_lsn = self.next_lsn.max(watermark.next_lsn);
+            self.tally = Some(watermark.tally);
             self.visit.lost(Lost::End);
             return;
         }
         // Leave a gap in the LSNs, so that the next opening detects the loss too.
-        let known = mark.map_or(0, |mark| mark.next_lsn);
+        let known = watermark.map_or(0, |watermark| watermark.next_lsn);
         self.next_lsn = self.next_lsn.max(known) + LOST_LSNS;
         self.lose_unknown();
     }
@@ -558,7 +564,7 @@ impl<D: Source> Walk<'_, D> {
         seeds: Seeds,
     ) -> Seen {
         let block = self.window.view(candidate.slot, offset, bytes);
-        let mut taker = Taker {
+        let mut taker = RecordIndexer {
             candidate,
             index: &mut self.index,
             space: &mut self.space,
@@ -590,7 +596,7 @@ impl<D: Source> Walk<'_, D> {
     ) -> Seen {
         let block = self.window.view(candidate.slot, offset, bytes);
         let seen = Seen::of(header, Records::new(header, seeds, block));
-        let mut taker = Taker {
+        let mut taker = RecordIndexer {
             candidate,
             index: &mut self.index,
             space: &mut self.space,
@@ -622,7 +628,13 @@ impl<D: Source> Walk<'_, D> {
     ///
     /// The records are verified with the incarnation of the previous block. That is correct for
     /// every block with records, because an incarnation starts with an empty block.
-    fn salvage(&mut self, nth: usize, offset: u64, next: At, header: &BlockHeader) -> bool {
+    fn salvage(
+        &mut self,
+        nth: usize,
+        offset: u64,
+        next: WalkPosition,
+        header: &BlockHeader,
+    ) -> bool {
         let candidate = self.segments[nth];
         let is_alone = header.sequence.get() == self.expected + 1 && self.incarnation > 0;
         let end = if next.0 == nth {

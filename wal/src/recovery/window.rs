@@ -224,7 +224,7 @@ impl<'a, D: Source> Window<'a, D> {
 
     /// Starts read-ahead operations for the next pieces, as long as buffers are free.
     fn look_ahead(&mut self) {
-        while let Some((slot, from)) = self.next_place() {
+        while let Some((slot, from)) = self.next_location() {
             let Some(buffer) = self.spare_buffer() else {
                 return;
             };
@@ -266,7 +266,7 @@ impl<'a, D: Source> Window<'a, D> {
     }
 
     /// Returns the slot and offset of the next piece to read ahead.
-    fn next_place(&self) -> Option<(u32, u64)> {
+    fn next_location(&self) -> Option<(u32, u64)> {
         let (slot, end) = match self.ahead.back() {
             Some(last) => (last.slot, last.end()),
             None => (self.front.slot?, self.front.end()),

@@ -82,7 +82,7 @@ impl Load {
         for client in clients {
             let driver = driver.clone();
             sessions.spawn(move |is_running| {
-                driver.history(&client.into(), is_running, |nth| script.transfers(nth))
+                driver.record_requests(&client.into(), is_running, |nth| script.transfers(nth))
             })?;
         }
         Ok(Self { sessions, driver })
@@ -99,8 +99,8 @@ impl Load {
     /// Returns all requests in their order. Those that are in flight stay in doubt.
     pub(super) fn abandon(mut self) -> Result<Vec<Record>, BenchError> {
         let histories: Result<Vec<_>, _> = self.sessions.stop()?.into_iter().collect();
-        let mut history = histories?.concat();
-        history.sort_unstable_by_key(|one| one.number);
-        Ok(history)
+        let mut records = histories?.concat();
+        records.sort_unstable_by_key(|one| one.number);
+        Ok(records)
     }
 }

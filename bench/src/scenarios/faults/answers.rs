@@ -29,12 +29,12 @@ pub(super) struct Attempt {
     pub(super) sent_at: u64,
     /// The time of the answer, or the time at which the client gave up.
     pub(super) ended_at: u64,
-    pub(super) answer: Answer,
+    pub(super) answer: PaymentAnswer,
 }
 
 /// The meaning of the statuses of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum PaymentAnswer {
     Created,
     Exists,
     /// The chain was refused with the status of this name.
@@ -70,18 +70,18 @@ pub(super) fn judge(payments: &[Payment], losses: &[Loss], books: &[Books]) -> V
     let described = payments.iter().filter_map(|payment| {
         let finding = payment.finding(losses, books)?;
         let id = payment.transfers[0].1.id.get();
-        let places = payment.transfers.iter();
-        let places = places.map(|(cluster, transfer)| (cluster, books[*cluster].has(transfer)));
-        let places: Vec<_> = places.collect();
+        let parts = payment.transfers.iter();
+        let parts = parts.map(|(cluster, transfer)| (cluster, books[*cluster].has(transfer)));
+        let parts: Vec<_> = parts.collect();
         let attempts = &payment.attempts;
         Some(format!(
-            "payment {id:#x} {finding} (cluster and presence of its transfers: {places:?}; {attempts:?})"
+            "payment {id:#x} {finding} (cluster and presence of its transfers: {parts:?}; {attempts:?})"
         ))
     });
     described.chain(wrong_balances(payments, books)).collect()
 }
 
-impl Answer {
+impl PaymentAnswer {
     /// Interprets the statuses of one chain.
     pub(super) fn of(statuses: &[u32]) -> Self {
         let is_created = |status: &u32| *status == Status::Created.number();
@@ -109,10 +109,10 @@ impl Books {
 impl Payment {
     /// Returns true if a request was answered `created`.
     pub(super) fn was_created(&self) -> bool {
-        self.answered(Answer::Created).next().is_some()
+        self.answered(PaymentAnswer::Created).next().is_some()
     }
 
-    fn answered(&self, answer: Answer) -> impl Iterator<Item = &Attempt> {
+    fn answered(&self, answer: PaymentAnswer) -> impl Iterator<Item = &Attempt> {
         self.attempts.iter().filter(move |one| one.answer == answer)
     }
 
@@ -126,11 +126,12 @@ impl Payment {
                 .iter()
                 .all(|one| is_there(one) || self.may_be_lost(one.0, from, until, losses))
         };
-        let mut created = self.answered(Answer::Created);
-        let mut existing = self.answered(Answer::Exists);
+        let mut created = self.answered(PaymentAnswer::Created);
+        let mut existing = self.answered(PaymentAnswer::Exists);
         let has_happened = self.transfers.iter().any(is_there);
-        let may_have_happened = self.was_created() || self.answered(Answer::Unknown).count() > 0;
-        if self.answered(Answer::Mixed).count() > 0 {
+        let may_have_happened =
+            self.was_created() || self.answered(PaymentAnswer::Unknown).count() > 0;
+        if self.answered(PaymentAnswer::Mixed).count() > 0 {
             Some("was answered `created` in part")
         } else if created.any(|one| !is_complete(one.sent_at, one.ended_at)) {
             Some("was answered `created` and is not complete")
@@ -151,7 +152,7 @@ impl Payment {
             let mut clusters = self.transfers.iter().map(|(cluster, _)| *cluster);
             !clusters.any(|cluster| self.may_be_lost(cluster, one.sent_at, one.ended_at, losses))
         };
-        let mut kept = self.answered(Answer::Created).filter(is_kept);
+        let mut kept = self.answered(PaymentAnswer::Created).filter(is_kept);
         let created = kept.next()?;
         if kept.next().is_some() {
             return Some("was answered `created` twice");
@@ -160,7 +161,7 @@ impl Payment {
             .attempts
             .iter()
             .filter(|one| one.sent_at > created.ended_at);
-        let is_denied = later.any(|one| matches!(one.answer, Answer::Refused(_)));
+        let is_denied = later.any(|one| matches!(one.answer, PaymentAnswer::Refused(_)));
         is_denied.then_some("was refused after it had happened")
     }
 
@@ -205,24 +206,24 @@ fn wrong_balances(payments: &[Payment], books: &[Books]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::Answer::{Created, Exists, Mixed, Unknown};
+    use super::PaymentAnswer::{Created, Exists, Mixed, Unknown};
     use super::*;
 
-    const EXPIRED: Answer = Answer::Refused("pending_transfer_expired");
+    const EXPIRED: PaymentAnswer = PaymentAnswer::Refused("pending_transfer_expired");
     const BOTH: [bool; 2] = [true, true];
     const NEITHER: [bool; 2] = [false, false];
     const PAYER_ONLY: [bool; 2] = [true, false];
 
     /// Builds a payment from cluster 0, which decides, to cluster 1. The request with index `n` is
     /// sent at `10 * n + 10` and ends 5 later.
-    fn history(answers: &[Answer], present: [bool; 2]) -> (Payment, Vec<Books>) {
+    fn payment_with(answers: &[PaymentAnswer], present: [bool; 2]) -> (Payment, Vec<Books>) {
         let transfer = |id: u128| Transfer {
             id: id.into(),
             debit_account_id: 7.into(),
             amount: 3.into(),
             ..Transfer::default()
         };
-        let attempt = |(nth, &answer): (u64, &Answer)| Attempt {
+        let attempt = |(nth, &answer): (u64, &PaymentAnswer)| Attempt {
             sent_at: 10 * nth,
             ended_at: 10 * nth + 5,
             answer,
@@ -244,8 +245,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(answers: &[Answer], present: [bool; 2], losses: &[Loss], expected: Option<&str>) {
-        let (payment, books) = history(answers, present);
+    fn check(
+        answers: &[PaymentAnswer],
+        present: [bool; 2],
+        losses: &[Loss],
+        expected: Option<&str>,
+    ) {
+        let (payment, books) = payment_with(answers, present);
         let found = judge(&[payment], losses, &books);
         match expected {
             None => assert_eq!(found, [""; 0]),
@@ -303,7 +309,7 @@ mod tests {
 
     #[test]
     fn money_that_moved_twice_is_found() {
-        let (payment, mut books) = history(&[Created], BOTH);
+        let (payment, mut books) = payment_with(&[Created], BOTH);
         books[1].accounts[0].debits_posted = 6.into();
         let found = judge(&[payment], &[], &books);
         assert!(found.len() == 1 && found[0].starts_with("account 7 of cluster 1"));
@@ -311,7 +317,7 @@ mod tests {
 
     #[test]
     fn statuses_are_read_as_one_answer() {
-        let of = |statuses: [Status; 2]| Answer::of(&statuses.map(Status::number));
+        let of = |statuses: [Status; 2]| PaymentAnswer::of(&statuses.map(Status::number));
         let linked = Status::LinkedEventFailed;
         assert_eq!(of([Status::Created; 2]), Created);
         assert_eq!(of([Status::Created, linked]), Mixed);

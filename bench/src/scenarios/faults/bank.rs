@@ -10,14 +10,14 @@
 use crate::basics::clock::Clock;
 use crate::basics::options::{Io, Options};
 use crate::basics::progress::Phase;
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use crate::driver::session::Session;
 use crate::scenarios::faults::answers::{self, Books, Loss, Payment};
 use crate::scenarios::faults::cluster::{Cluster, FULL_MAP, GROUPS, accounts, ledger};
 use crate::scenarios::faults::health::{self, WRITE_LIMIT_NS};
 use crate::scenarios::faults::lab::{FORMAT_FLAGS, poll};
 use crate::scenarios::faults::monitor::Monitor;
-use crate::scenarios::faults::payers::{Habits, Payers};
+use crate::scenarios::faults::payers::{PayerOptions, Payers};
 use crate::scenarios::faults::trouble::Trouble;
 use crate::testbed::{MapEntry, Regions, map_text};
 use net::tigerbeetle::client::Client;
@@ -48,7 +48,7 @@ pub(super) struct Plan {
     /// The seed chooses one of these numbers of decision clusters.
     pub(super) deciders: &'static [usize],
     /// The timeout of a cross-region payment, which is the setting `patience` of the map.
-    pub(super) patience: &'static str,
+    pub(super) payment_timeout: &'static str,
     /// The largest number of chains in a request.
     pub(super) chains_max: usize,
     /// True if the nodes take snapshots and truncate their logs early.
@@ -66,7 +66,7 @@ pub(super) struct Bank {
     regions: Regions,
     plan: Plan,
     options: Options,
-    pub(super) dice: Dice,
+    pub(super) random: SeededRandom,
     pub(super) clock: Clock,
     pub(super) losses: Vec<Loss>,
     /// The steps so far, for the reader of a failure.
@@ -79,9 +79,9 @@ impl Bank {
         program: &Path,
         plan: Plan,
         seed: u64,
-        mut dice: Dice,
+        mut random: SeededRandom,
     ) -> Result<Self, Trouble> {
-        let (clock, count) = (Clock::start(), REGIONS.len() + dice.one_of(plan.deciders));
+        let (clock, count) = (Clock::start(), REGIONS.len() + random.one_of(plan.deciders));
         let regions = Regions::new(Command::new(program), &NAMES[..count], None)?;
         let options = Options {
             groups: GROUPS,
@@ -97,7 +97,7 @@ impl Bank {
             regions,
             plan,
             options,
-            dice,
+            random,
             clock,
             losses: Vec::new(),
             story: vec![format!("clusters {:?}", &NAMES[..count])],
@@ -109,7 +109,7 @@ impl Bank {
         }
         bank.write_map(FULL_MAP, None)?;
         for (region, node) in [(DE, 0), (DE, 1), (DE, 2), (US, 0)] {
-            let habits = Habits {
+            let habits = PayerOptions {
                 region,
                 ports: bank.clusters[region].ports.clone(),
                 node,
@@ -148,7 +148,7 @@ impl Bank {
             entry
         };
         let listed = (0..self.clusters.len()).filter(|index| Some(*index) != without);
-        let settings = format!("patience = \"{}\"", self.plan.patience);
+        let settings = format!("patience = \"{}\"", self.plan.payment_timeout);
         let text = map_text(&settings, &Vec::from_iter(listed.map(entry)));
         Ok(self.regions.write_map(file, &text)?)
     }
@@ -237,7 +237,9 @@ impl Bank {
 
     /// Starts all nodes of a cluster, in an order that the seed chooses.
     pub(super) fn start_all(&mut self, cluster: usize) -> Result<(), Trouble> {
-        let order = self.dice.order(self.clusters[cluster].nodes.count());
+        let order = self
+            .random
+            .permutation(self.clusters[cluster].nodes.count());
         order
             .iter()
             .try_for_each(|&node| self.start(cluster, node, &[]))

@@ -2,7 +2,7 @@
 //!
 //! docs/internals/formats.md describes the layout of the log.
 
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use crate::generator::workload::RECORD_SIZE;
 use crate::scenarios::faults::trouble::Trouble;
 use std::collections::BTreeSet;
@@ -87,13 +87,13 @@ impl Log {
 
     /// Chooses a page boundary from which to destroy the newest file. It lies before the last few
     /// entries, or before half of them.
-    pub(crate) fn tail(&self, dice: &mut Dice) -> u64 {
+    pub(crate) fn tail(&self, random: &mut SeededRandom) -> u64 {
         let inside = self.entries.iter();
         let inside: Vec<&Entry> = inside
             .filter(|entry| entry.slot == self.newest_slot)
             .collect();
-        let last = match dice.one_of(&[true, false]) {
-            true => dice.within(8..24),
+        let last = match random.one_of(&[true, false]) {
+            true => random.within(8..24),
             false => inside.len() / 2,
         };
         let from = inside.len().saturating_sub(last.max(1));
@@ -130,12 +130,16 @@ impl Log {
     }
 
     /// Flips a bit of an entry's payload, or of its header, or zeroes the page in which it begins.
-    pub(crate) fn damage(&self, entry: Entry, dice: &mut Dice) -> Result<String, Trouble> {
-        match dice.within(0..3) {
-            0 => self.damage_payload(entry, dice),
+    pub(crate) fn damage(
+        &self,
+        entry: Entry,
+        random: &mut SeededRandom,
+    ) -> Result<String, Trouble> {
+        match random.within(0..3) {
+            0 => self.damage_payload(entry, random),
             1 => self.flip(
                 entry,
-                entry.offset + dice.within(0..RECORD_HEADER_BYTES) as u64,
+                entry.offset + random.within(0..RECORD_HEADER_BYTES) as u64,
             ),
             _ => {
                 let page = entry.offset / PAGE * PAGE;
@@ -143,23 +147,27 @@ impl Log {
                     file.write_all_at(&[0; PAGE as usize], page)?;
                     file.sync_all()
                 })?;
-                Ok(self.told(entry, &format!("the page at {page}")))
+                Ok(self.describe(entry, &format!("the page at {page}")))
             }
         }
     }
 
     /// Flips a bit of an entry's payload, which damages no other entry.
-    pub(crate) fn damage_payload(&self, entry: Entry, dice: &mut Dice) -> Result<String, Trouble> {
-        let byte = dice.within(0..entry.payload_bytes as usize) as u64;
+    pub(crate) fn damage_payload(
+        &self,
+        entry: Entry,
+        random: &mut SeededRandom,
+    ) -> Result<String, Trouble> {
+        let byte = random.within(0..entry.payload_bytes as usize) as u64;
         self.flip(entry, entry.payload + byte)
     }
 
     fn flip(&self, entry: Entry, offset: u64) -> Result<String, Trouble> {
         flip_bit(&self.folder.join(inspect::file_name(entry.slot)), offset)?;
-        Ok(self.told(entry, &format!("a bit at {offset}")))
+        Ok(self.describe(entry, &format!("a bit at {offset}")))
     }
 
-    fn told(&self, entry: Entry, what: &str) -> String {
+    fn describe(&self, entry: Entry, what: &str) -> String {
         let path = self.folder.join(inspect::file_name(entry.slot));
         let (path, group, index) = (path.display(), entry.group, entry.index);
         format!("{path}: {what}, of entry {index} of group {group}")

@@ -16,7 +16,7 @@ const BEHIND: u64 = 40;
 
 /// The indexes of the node that lags, the node whose disk is damaged, and the node that has
 /// everything.
-struct Cast {
+struct NodeRoles {
     lagging: usize,
     struck: usize,
     whole: usize,
@@ -26,9 +26,9 @@ struct Cast {
 pub(super) fn zeroed_tail(lab: &mut Lab) -> Result<(), Trouble> {
     let cast = fall_behind(lab, None)?;
     let log = some_log(lab, cast.struck)?;
-    let from = log.tail(&mut lab.dice);
-    let told = log.zero_tail(from)?;
-    lab.record(told);
+    let from = log.tail(&mut lab.random);
+    let description = log.zero_tail(from)?;
+    lab.record(description);
     come_back(lab, &cast, &[])
 }
 
@@ -36,20 +36,20 @@ pub(super) fn zeroed_tail(lab: &mut Lab) -> Result<(), Trouble> {
 pub(super) fn cut_tail(lab: &mut Lab) -> Result<(), Trouble> {
     let cast = fall_behind(lab, None)?;
     let log = some_log(lab, cast.struck)?;
-    let told = match lab.dice.one_of(&[true, false]) {
-        true => log.cut_tail(log.tail(&mut lab.dice))?,
+    let description = match lab.random.one_of(&[true, false]) {
+        true => log.cut_tail(log.tail(&mut lab.random))?,
         false => log.remove_newest()?,
     };
-    lab.record(told);
+    lab.record(description);
     come_back(lab, &cast, &[])
 }
 
 /// Corrupts a different entry of the same group on every node.
 pub(super) fn scattered(lab: &mut Lab) -> Result<(), Trouble> {
     lab.await_writes(60)?;
-    let all = lab.dice.order(lab.nodes.count());
+    let all = lab.random.permutation(lab.nodes.count());
     lab.kill(&all)?;
-    let group = lab.dice.within(0..lab.nodes.target.groups as usize) as u32;
+    let group = lab.random.within(0..lab.nodes.target.groups as usize) as u32;
     let core = lab.nodes.target.core_of(group);
     let mut logs: Vec<Log> = Vec::new();
     for &node in &all {
@@ -67,9 +67,9 @@ pub(super) fn scattered(lab: &mut Lab) -> Result<(), Trouble> {
             lab.record("a log lags behind and stays whole".to_owned());
             continue;
         }
-        let nth = part * third + lab.dice.within(third / 4..third / 2);
-        let told = log.damage(entries[nth], &mut lab.dice)?;
-        lab.record(told);
+        let nth = part * third + lab.random.within(third / 4..third / 2);
+        let description = log.damage(entries[nth], &mut lab.random)?;
+        lab.record(description);
     }
     let mut after = BTreeSet::new();
     for &node in &all {
@@ -85,7 +85,7 @@ pub(super) fn scattered(lab: &mut Lab) -> Result<(), Trouble> {
 /// Replaces a node's folder, its logs, or the folder of one core by an earlier copy.
 pub(super) fn old_folder(lab: &mut Lab) -> Result<(), Trouble> {
     lab.await_writes(20)?;
-    let struck = lab.dice.within(0..lab.nodes.count());
+    let struck = lab.random.within(0..lab.nodes.count());
     let (folder, kept) = (lab.nodes.folder_of(struck), lab.nodes.folder().join("copy"));
     let taken = |lab: &mut Lab, how: &str| {
         lab.record(format!(
@@ -94,7 +94,7 @@ pub(super) fn old_folder(lab: &mut Lab) -> Result<(), Trouble> {
         ));
         copy(&folder, &kept).map_err(Trouble::io("copying a node's folder"))
     };
-    if lab.dice.one_of(&[true, false]) {
+    if lab.random.one_of(&[true, false]) {
         taken(lab, "which runs")?;
     } else {
         lab.kill(&[struck])?;
@@ -103,16 +103,16 @@ pub(super) fn old_folder(lab: &mut Lab) -> Result<(), Trouble> {
     }
     lab.await_writes(20)?;
     let cast = fall_behind(lab, Some(struck))?;
-    let core = lab.dice.within(0..lab.nodes.target.cores as usize);
-    let part = lab.dice.within(0..3);
+    let core = lab.random.within(0..lab.nodes.target.cores as usize);
+    let part = lab.random.within(0..3);
     let core = format!("core-{core:03}");
-    let (told, put_back) = match part {
+    let (description, put_back) = match part {
         0 => ("all of it", replace(&kept, &folder)),
         1 => ("its logs", replace_logs(&kept, &folder)),
         _ => (&*core, replace(&kept.join(&core), &folder.join(&core))),
     };
     put_back.map_err(Trouble::io("putting an old folder back"))?;
-    lab.record(format!("put back {told}"));
+    lab.record(format!("put back {description}"));
     come_back(lab, &cast, &[])
 }
 
@@ -137,12 +137,12 @@ fn renew(lab: &mut Lab, flags: &[&str]) -> Result<(), Trouble> {
 
 /// Pauses one node while the others accept writes, and then kills all nodes. `struck` may name the
 /// node whose disk will be damaged.
-fn fall_behind(lab: &mut Lab, struck: Option<usize>) -> Result<Cast, Trouble> {
-    let mut order = lab.dice.order(lab.nodes.count());
+fn fall_behind(lab: &mut Lab, struck: Option<usize>) -> Result<NodeRoles, Trouble> {
+    let mut order = lab.random.permutation(lab.nodes.count());
     if let Some(struck) = struck {
         order.sort_by_key(|&node| node != struck);
     }
-    let cast = Cast {
+    let cast = NodeRoles {
         struck: order[0],
         lagging: order[1],
         whole: order[2],
@@ -156,8 +156,8 @@ fn fall_behind(lab: &mut Lab, struck: Option<usize>) -> Result<Cast, Trouble> {
 
 /// Starts the lagging and the damaged node, gives them time to elect a leader wrongly, and then
 /// starts the third node. The damaged node gets `flags`.
-fn come_back(lab: &mut Lab, cast: &Cast, flags: &[&str]) -> Result<(), Trouble> {
-    if lab.dice.one_of(&[true, false]) {
+fn come_back(lab: &mut Lab, cast: &NodeRoles, flags: &[&str]) -> Result<(), Trouble> {
+    if lab.random.one_of(&[true, false]) {
         lab.start(cast.struck, flags)?;
         lab.start(cast.lagging, &[])?;
     } else {
@@ -170,7 +170,7 @@ fn come_back(lab: &mut Lab, cast: &Cast, flags: &[&str]) -> Result<(), Trouble> 
 
 /// Reads the log of a random core of a node.
 fn some_log(lab: &mut Lab, node: usize) -> Result<Log, Trouble> {
-    let core = lab.dice.within(0..lab.nodes.target.cores as usize) as u32;
+    let core = lab.random.within(0..lab.nodes.target.cores as usize) as u32;
     lab.log(node, core)
 }
 

@@ -12,14 +12,14 @@ const FREE_BYTES: u64 = 6 << 20;
 /// does this three times.
 pub(super) fn kill(lab: &mut Lab) -> Result<(), Trouble> {
     for _ in 0..3 {
-        let writes = lab.dice.within(5..30) as u64;
+        let writes = lab.random.within(5..30) as u64;
         lab.await_writes(writes)?;
-        let mut dead = lab.dice.order(lab.nodes.count());
-        dead.truncate(lab.dice.within(1..lab.nodes.count() + 1));
+        let mut dead = lab.random.permutation(lab.nodes.count());
+        dead.truncate(lab.random.within(1..lab.nodes.count() + 1));
         lab.kill(&dead)?;
         let (&late, first) = dead.split_last().expect("one at least");
         first.iter().try_for_each(|&node| lab.start(node, &[]))?;
-        if lab.dice.one_of(&[true, false]) {
+        if lab.random.one_of(&[true, false]) {
             // The nodes that are running form a quorum, so writes must continue without the last
             // one.
             lab.await_writes(5)?;
@@ -32,12 +32,12 @@ pub(super) fn kill(lab: &mut Lab) -> Result<(), Trouble> {
 /// Pauses one node while the others continue, or two so that none can.
 pub(super) fn pause(lab: &mut Lab) -> Result<(), Trouble> {
     for _ in 0..3 {
-        let writes = lab.dice.within(5..30) as u64;
+        let writes = lab.random.within(5..30) as u64;
         lab.await_writes(writes)?;
-        let order = lab.dice.order(lab.nodes.count());
+        let order = lab.random.permutation(lab.nodes.count());
         lab.pause(order[0])?;
         lab.await_writes(5)?;
-        if lab.dice.one_of(&[true, false]) {
+        if lab.random.one_of(&[true, false]) {
             lab.pause(order[1])?;
             lab.resume(order[0])?;
             lab.await_writes(5)?;
@@ -53,14 +53,14 @@ pub(super) fn pause(lab: &mut Lab) -> Result<(), Trouble> {
 /// holds its bytes silently or closes its connections.
 pub(super) fn cut(lab: &mut Lab) -> Result<(), Trouble> {
     for _ in 0..2 {
-        let writes = lab.dice.within(5..30) as u64;
+        let writes = lab.random.within(5..30) as u64;
         lab.await_writes(writes)?;
-        let order = lab.dice.order(lab.nodes.count());
-        let cut = match lab.dice.one_of(&[true, false]) {
+        let order = lab.random.permutation(lab.nodes.count());
+        let cut = match lab.random.one_of(&[true, false]) {
             true => &order[1..],
             false => &order[1..2],
         };
-        let state = lab.dice.one_of(&[State::Held, State::Closed]);
+        let state = lab.random.one_of(&[State::Held, State::Closed]);
         let ids: Vec<u32> = cut.iter().map(|&node| lab.nodes.id(node)).collect();
         lab.record(format!(
             "links of {} to {ids:?}: {state:?}",

@@ -16,7 +16,7 @@ pub(super) const NOTICE_LIMIT_NS: u64 = 12 * SECOND;
 /// The observations of one cluster. Times are nanoseconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observations {
-    pub(super) reports: Vec<Report>,
+    pub(super) reports: Vec<HealthReport>,
     /// The time of each successful write, and the index of the node whose gateway took it.
     pub(super) writes: Vec<(u64, usize)>,
     /// The times at which a fault struck the cluster.
@@ -25,15 +25,15 @@ pub(super) struct Observations {
 
 /// A report of health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Report {
+pub(super) struct HealthReport {
     pub(super) at: u64,
     /// The index of the node whose `/ready` answered 200, or `None` for `quorate status`.
     pub(super) node: Option<usize>,
 }
 
 /// Finds the first untruthful report in observations that ended at `end`.
-pub(super) fn judge(seen: &Observations, end: u64) -> Option<Report> {
-    let is_untruthful = |report: &Report| {
+pub(super) fn judge(seen: &Observations, end: u64) -> Option<HealthReport> {
+    let is_untruthful = |report: &HealthReport| {
         let deadline = report.at + WRITE_LIMIT_NS;
         let excused = report.at.saturating_sub(NOTICE_LIMIT_NS)..=deadline;
         let confirms = |&(at, node): &(u64, usize)| {
@@ -55,7 +55,7 @@ mod tests {
     fn is_found(node: Option<usize>, writes: &[(u64, usize)], strikes: &[u64]) -> bool {
         let at = 20 * SECOND;
         let seen = Observations {
-            reports: vec![Report { at, node }],
+            reports: vec![HealthReport { at, node }],
             writes: writes.iter().map(|&(at, by)| (at * SECOND, by)).collect(),
             strikes: strikes.iter().map(|at| at * SECOND).collect(),
         };

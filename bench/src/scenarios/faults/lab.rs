@@ -8,7 +8,7 @@ use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
 use crate::basics::options::{Io, Options};
 use crate::basics::progress::{Phase, Silent};
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use crate::generator::acks::StreamLog;
 use crate::generator::proof::{Case, prove};
 use crate::generator::setup::{Observers, create_accounts, wait_for_leaders};
@@ -52,7 +52,7 @@ pub(crate) struct Lab {
     pub(crate) disks: Option<SmallDisks>,
     /// The indexes of the nodes with small disks.
     pub(crate) small: Vec<usize>,
-    pub(crate) dice: Dice,
+    pub(crate) random: SeededRandom,
     pub(crate) workload: Workload,
     clock: Clock,
     /// The steps so far, which a failure prints.
@@ -65,7 +65,7 @@ impl Lab {
         program: &Path,
         shape: Shape,
         seed: u64,
-        dice: Dice,
+        random: SeededRandom,
     ) -> Result<Self, Trouble> {
         let options = Options {
             replicas: shape.nodes,
@@ -89,7 +89,7 @@ impl Lab {
             writers: None,
             disks: None,
             small: Vec::new(),
-            dice,
+            random,
             workload: Workload::new(&options, clock.started_unix_ms()),
             clock,
             story: Vec::new(),
@@ -105,8 +105,8 @@ impl Lab {
     /// Gives one node, some, or all of them a small disk.
     fn shrink_disks(&mut self) -> Result<(), Trouble> {
         let count = self.nodes.count();
-        self.small = self.dice.order(count);
-        self.small.truncate(self.dice.within(1..count + 1));
+        self.small = self.random.permutation(count);
+        self.small.truncate(self.random.within(1..count + 1));
         let ids: Vec<u32> = self.small.iter().map(|&node| self.nodes.id(node)).collect();
         let folders = self.small.iter().map(|&node| self.nodes.folder_of(node));
         let folders: Vec<_> = folders.collect();
@@ -273,13 +273,13 @@ impl Lab {
             let now = lab.answered();
             let more = |group: u32| now[group as usize] - before[group as usize];
             let late = groups.iter().find(|&&group| more(group) < count);
-            let told = |&group: &u32| {
+            let describe = |&group: &u32| {
                 format!(
                     "group {group} answered {} of {count} more batches",
                     more(group)
                 )
             };
-            Ok(late.map(told))
+            Ok(late.map(describe))
         })
     }
 

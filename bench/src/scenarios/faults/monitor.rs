@@ -8,7 +8,7 @@ use crate::basics::error::BenchError;
 use crate::basics::ticker::Ticker;
 use crate::basics::worker::Workers;
 use crate::scenarios::faults::cluster::{GROUPS, Ports, account};
-use crate::scenarios::faults::health::{Observations, Report};
+use crate::scenarios::faults::health::{HealthReport, Observations};
 use crate::testbed::scrape;
 use ledger::account::Account;
 use ledger::status::CreateAccountStatus;
@@ -27,12 +27,12 @@ const FIRST_LEDGER: u32 = 10;
 /// The observer of one cluster. Its threads end when it is dropped.
 #[derive(Debug)]
 pub(super) struct Monitor {
-    shared: Arc<Shared>,
+    shared: Arc<MonitorState>,
     threads: Workers<()>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct MonitorState {
     ports: Ports,
     clock: Clock,
     seen: Mutex<Observations>,
@@ -42,14 +42,14 @@ impl Monitor {
     /// Begins to observe a cluster.
     pub(super) fn start(ports: &Ports, clock: Clock) -> Result<Self, BenchError> {
         let mut monitor = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(MonitorState {
                 ports: ports.clone(),
                 clock,
                 seen: Mutex::default(),
             }),
             threads: Workers::new("monitor"),
         };
-        monitor.repeat(Shared::poll)?;
+        monitor.repeat(MonitorState::poll)?;
         for node in 0..ports.gateways.len() {
             let mut session = None;
             monitor.repeat(move |shared| session = shared.write(node, session.take()))?;
@@ -68,7 +68,10 @@ impl Monitor {
     }
 
     /// Starts a thread that takes a step in every period.
-    fn repeat(&mut self, mut step: impl FnMut(&Shared) + Send + 'static) -> Result<(), BenchError> {
+    fn repeat(
+        &mut self,
+        mut step: impl FnMut(&MonitorState) + Send + 'static,
+    ) -> Result<(), BenchError> {
         let (shared, ticker) = (Arc::clone(&self.shared), Ticker::every(PERIOD_NS)?);
         self.threads.spawn(move |is_running| {
             while is_running() {
@@ -79,7 +82,7 @@ impl Monitor {
     }
 }
 
-impl Shared {
+impl MonitorState {
     fn seen(&self) -> MutexGuard<'_, Observations> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -88,7 +91,7 @@ impl Shared {
     fn poll(&self) {
         let record = |node| {
             let at = self.clock.now();
-            self.seen().reports.push(Report { at, node });
+            self.seen().reports.push(HealthReport { at, node });
         };
         if self.ports.status()["healthy"] == true {
             record(None);

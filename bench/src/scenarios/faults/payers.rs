@@ -8,10 +8,10 @@
 
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
-use crate::basics::random::Dice;
+use crate::basics::random::SeededRandom;
 use crate::basics::worker::Workers;
 use crate::driver::Driver;
-use crate::scenarios::faults::answers::{Answer, Attempt, Payment};
+use crate::scenarios::faults::answers::{Attempt, Payment, PaymentAnswer};
 use crate::scenarios::faults::cluster::{GROUPS, Ports, account_ids, ledger};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::client::Client;
@@ -37,7 +37,7 @@ pub(super) struct Payers {
 
 /// The properties of one payer.
 #[derive(Clone, Debug)]
-pub(super) struct Habits {
+pub(super) struct PayerOptions {
     /// The index of its region, 0 or 1.
     pub(super) region: usize,
     pub(super) ports: Ports,
@@ -55,10 +55,10 @@ type Created = [AtomicU64; 2];
 
 #[derive(Debug)]
 struct Payer {
-    habits: Habits,
+    habits: PayerOptions,
     /// The upper half of the ids of its transfers.
     number: u64,
-    dice: Dice,
+    random: SeededRandom,
     clock: Clock,
     session: Option<Client>,
     payments: Vec<Payment>,
@@ -85,14 +85,14 @@ impl Payers {
     }
 
     /// Adds a payer, which is idle until the next start.
-    pub(super) fn add(&mut self, habits: Habits, seed: u64, clock: Clock) {
+    pub(super) fn add(&mut self, habits: PayerOptions, seed: u64, clock: Clock) {
         let number = self.created.len() as u64 + 1;
         let created = Arc::<Created>::default();
         self.created.push(Arc::clone(&created));
         self.idle.push(Payer {
             habits,
             number,
-            dice: Dice::new(seed, &format!("payer {number}")),
+            random: SeededRandom::new(seed, &format!("payer {number}")),
             clock,
             session: None,
             payments: Vec::new(),
@@ -148,9 +148,9 @@ impl Payer {
     /// Sends one request. At random it repeats an old request from a new session, sends a new one
     /// from two sessions at once, or sends a new one normally.
     fn step(&mut self) {
-        let choice = self.dice.within(0..8);
+        let choice = self.random.within(0..8);
         if choice == 0 && !self.requests.is_empty() {
-            let earlier = self.dice.within(0..self.requests.len());
+            let earlier = self.random.within(0..self.requests.len());
             self.session = None;
             self.send(self.requests[earlier].clone());
             return;
@@ -209,13 +209,15 @@ impl Payer {
             let own = first..first + payment.transfers.len();
             first = own.end;
             let statuses = exchange.statuses.as_ref();
-            let answer = statuses.map_or(Answer::Unknown, |statuses| Answer::of(&statuses[own]));
+            let answer = statuses.map_or(PaymentAnswer::Unknown, |statuses| {
+                PaymentAnswer::of(&statuses[own])
+            });
             payment.attempts.push(Attempt {
                 sent_at: exchange.sent_at,
                 ended_at: exchange.ended_at,
                 answer,
             });
-            if answer == Answer::Created {
+            if answer == PaymentAnswer::Created {
                 let mut regions = payment.transfers.iter().map(|(region, _)| *region);
                 let is_remote = regions.any(|region| region != self.habits.region);
                 self.created[usize::from(is_remote)].fetch_add(1, Ordering::Relaxed);
@@ -225,7 +227,7 @@ impl Payer {
 
     fn new_request(&mut self) -> Range<usize> {
         let first = self.payments.len();
-        for _ in 0..=self.dice.within(0..self.habits.chains_max) {
+        for _ in 0..=self.random.within(0..self.habits.chains_max) {
             let payment = self.new_payment();
             self.payments.push(payment);
         }
@@ -237,36 +239,36 @@ impl Payer {
     /// both local groups and a remote one.
     fn new_payment(&mut self) -> Payment {
         let (local, remote) = (self.habits.region, 1 - self.habits.region);
-        let group = self.dice.within(0..GROUPS as usize) as u32;
+        let group = self.random.within(0..GROUPS as usize) as u32;
         let (first, second) = ((local, group), (local, (group + 1) % GROUPS));
-        let third = (remote, self.dice.within(0..GROUPS as usize) as u32);
-        let (places, deciders) = match self.dice.within(0..3) {
+        let third = (remote, self.random.within(0..GROUPS as usize) as u32);
+        let (parts, deciders) = match self.random.within(0..3) {
             0 => (vec![first, second], vec![local]),
             kind => {
-                let places = [vec![first, third], vec![first, second, third]];
+                let parts = [vec![first, third], vec![first, second, third]];
                 let deciders = [&[local][..], &self.habits.deciders].concat();
-                (places[kind - 1].clone(), deciders)
+                (parts[kind - 1].clone(), deciders)
             }
         };
         let first_id = u128::from(self.number) << 64 | (self.payments.len() as u128) << 4 | 1;
         let mut transfers = Vec::new();
-        for (id, (region, group)) in (first_id..).zip(places) {
+        for (id, (region, group)) in (first_id..).zip(parts) {
             let ledger = ledger(region, group);
             // The direction is random. A chain that debits an account which an earlier chain
             // credits must wait for that chain, which keeps requests in flight for longer.
-            let debited = self.dice.within(0..2);
+            let debited = self.random.within(0..2);
             let transfer = Transfer::new(id, ledger, 1)
                 .between(
                     account_ids(ledger)[debited],
                     account_ids(ledger)[1 - debited],
                 )
-                .with_amount(self.dice.within(1..100) as u128)
+                .with_amount(self.random.within(1..100) as u128)
                 .with_flags(TransferFlags::LINKED);
             transfers.push((region, transfer));
         }
         let (_, last) = transfers.last_mut().expect("a chain has transfers");
         last.flags = TransferFlags::NONE.0.into();
-        if self.dice.within(0..10) == 0 {
+        if self.random.within(0..10) == 0 {
             last.credit_account_id = MISSING_ACCOUNT.into();
         }
         Payment {

@@ -1,7 +1,7 @@
 //! The procedures that involve several regions: repeated requests, restores, changes of the map,
 //! and failed decision clusters.
 
-use crate::scenarios::faults::answers::{Answer, Loss};
+use crate::scenarios::faults::answers::{Loss, PaymentAnswer};
 use crate::scenarios::faults::bank::{Bank, DE, NORTH, US};
 use crate::scenarios::faults::cluster::FULL_MAP;
 use crate::scenarios::faults::damage::copy;
@@ -22,7 +22,7 @@ pub(super) fn repeats(bank: &mut Bank) -> Result<(), Trouble> {
         let mut transfers = payment.transfers.iter();
         let is_valid = transfers.all(|(_, one)| one.credit_account_id != MISSING_ACCOUNT);
         let mut attempts = payment.attempts.iter();
-        if is_valid && attempts.any(|one| matches!(one.answer, Answer::Refused(_))) {
+        if is_valid && attempts.any(|one| matches!(one.answer, PaymentAnswer::Refused(_))) {
             let attempts = payment.attempts;
             let text = format!("a valid payment was refused without any fault: {attempts:?}");
             return Err(Trouble::Unsaid(text));
@@ -33,7 +33,7 @@ pub(super) fn repeats(bank: &mut Bank) -> Result<(), Trouble> {
 
 /// Restores one of the regions from an earlier copy.
 pub(super) fn restore_region(bank: &mut Bank) -> Result<(), Trouble> {
-    let region = bank.dice.one_of(&[DE, US]);
+    let region = bank.random.one_of(&[DE, US]);
     restore(bank, region)
 }
 
@@ -44,7 +44,7 @@ pub(super) fn restore_decider(bank: &mut Bank) -> Result<(), Trouble> {
 
 /// Replaces a cluster by an empty one with the same number.
 pub(super) fn refound(bank: &mut Bank) -> Result<(), Trouble> {
-    let cluster = bank.dice.one_of(&[DE, US, NORTH]);
+    let cluster = bank.random.one_of(&[DE, US, NORTH]);
     bank.make_payments(10)?;
     go_back(bank, cluster, 0, |bank, node| {
         bank.clusters[cluster].format(node)
@@ -58,7 +58,7 @@ pub(super) fn refound(bank: &mut Bank) -> Result<(), Trouble> {
 /// Gives the nodes of `de` a map with one more cluster, one after the other. Each of the first two
 /// is killed while it has the new map, so that its clients repeat their requests elsewhere.
 pub(super) fn change_map(bank: &mut Bank) -> Result<(), Trouble> {
-    let added = bank.dice.one_of(&[US, NORTH]);
+    let added = bank.random.one_of(&[US, NORTH]);
     bank.write_map(OLD_MAP, Some(added))?;
     bank.stop_all(DE)?;
     let name = bank.clusters[added].ports.name;
@@ -66,7 +66,7 @@ pub(super) fn change_map(bank: &mut Bank) -> Result<(), Trouble> {
     bank.clusters[DE].maps.fill(OLD_MAP);
     bank.start_all(DE)?;
     bank.payers.start()?;
-    for (nth, node) in bank.dice.order(3).into_iter().enumerate() {
+    for (nth, node) in bank.random.permutation(3).into_iter().enumerate() {
         bank.kill(DE, &[node])?;
         bank.clusters[DE].maps[node] = FULL_MAP;
         bank.log(DE, &format!("node {} gets the new map", node + 1));
@@ -133,7 +133,7 @@ fn go_back(
     from: u64,
     replace_folder: impl Fn(&Bank, usize) -> Result<(), Trouble>,
 ) -> Result<(), Trouble> {
-    let was_under_load = bank.dice.one_of(&[true, false]);
+    let was_under_load = bank.random.one_of(&[true, false]);
     if !was_under_load {
         bank.settle()?;
     }

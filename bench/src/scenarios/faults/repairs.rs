@@ -40,8 +40,8 @@ const ADDRESS_STEP_KIB: u64 = 256;
 pub(super) fn move_folders(bank: &mut Bank) -> Result<(), Trouble> {
     bank.make_payments(5)?;
     bank.stop_all(DE)?;
-    let mut moved = bank.dice.order(3);
-    moved.truncate(bank.dice.one_of(&[2, 2, 3]));
+    let mut moved = bank.random.permutation(3);
+    moved.truncate(bank.random.one_of(&[2, 2, 3]));
     for node in moved {
         let folder = bank.clusters[DE].nodes.folder_of(node);
         let new = folder.with_extension("new");
@@ -62,11 +62,11 @@ pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
     bank.settle()?;
     let settled_at = bank.clock.now();
     await_replication(bank)?;
-    let was_under_load = bank.dice.one_of(&[true, false]);
+    let was_under_load = bank.random.one_of(&[true, false]);
     if was_under_load {
         bank.make_payments(2)?;
     }
-    let order = bank.dice.order(3);
+    let order = bank.random.permutation(3);
     let lost = &order[1..];
     bank.kill(DE, lost)?;
     if was_under_load {
@@ -97,8 +97,8 @@ pub(super) fn second_copy(bank: &mut Bank) -> Result<(), Trouble> {
     bank.make_payments(3)?;
     bank.stop_all(DE)?;
     let mut trial = bank.new_cluster(DE)?;
-    let mut copied = bank.dice.order(3);
-    copied.truncate(bank.dice.one_of(&[1, 3]));
+    let mut copied = bank.random.permutation(3);
+    copied.truncate(bank.random.one_of(&[1, 3]));
     for &node in &copied {
         let folder = bank.clusters[DE].nodes.folder_of(node);
         copy(&folder, &trial.nodes.folder_of(node)).map_err(Trouble::io("copying a folder"))?;
@@ -130,12 +130,12 @@ pub(super) fn second_copy(bank: &mut Bank) -> Result<(), Trouble> {
 /// that the requests under way find no leader and try the empty replica too.
 pub(super) fn disk_in_request(bank: &mut Bank) -> Result<(), Trouble> {
     bank.payers.start()?;
-    for node in bank.dice.order(3).into_iter().take(2) {
+    for node in bank.random.permutation(3).into_iter().take(2) {
         bank.await_payments(1)?;
-        let other = (node + bank.dice.within(1..3)) % 3;
+        let other = (node + bank.random.within(1..3)) % 3;
         bank.kill(DE, &[node, other])?;
         bank.clusters[DE].format(node)?;
-        let flags = bank.dice.one_of(&[&[][..], &["--lost-disk"]]);
+        let flags = bank.random.one_of(&[&[][..], &["--lost-disk"]]);
         bank.log(DE, &format!("node {} has a new disk", node + 1));
         bank.start(DE, node, flags)?;
         bank.expose(EXPOSURE_NS / 2)?;
@@ -195,10 +195,10 @@ pub(super) fn few_mappings(bank: &mut Bank) -> Result<(), Trouble> {
 pub(super) fn bad_chapters(bank: &mut Bank) -> Result<(), Trouble> {
     let batches = fill_chapters(bank)?;
     bank.stop_all(DE)?;
-    for (node, nth) in bank.dice.order(3).into_iter().enumerate() {
+    for (node, nth) in bank.random.permutation(3).into_iter().enumerate() {
         let chapter = &files(&bank.clusters[DE].nodes.folder_of(node), "chapter")[nth];
         let metadata = fs::metadata(chapter).map_err(Trouble::io("reading a chapter's size"))?;
-        let offset = bank.dice.within(0..metadata.len() as usize) as u64;
+        let offset = bank.random.within(0..metadata.len() as usize) as u64;
         flip_bit(chapter, offset)?;
         bank.log(DE, &format!("{}: a bit at {offset}", chapter.display()));
     }

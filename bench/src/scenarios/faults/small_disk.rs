@@ -26,33 +26,37 @@ const AS_USER: [&str; 2] = ["--user", "--map-root-user"];
 /// The namespace and its file systems.
 #[derive(Debug)]
 pub(crate) struct SmallDisks {
-    keeper: Child,
+    namespace_holder: Child,
     /// A script that runs the `quorate` binary inside the namespace.
     pub(crate) program: PathBuf,
 }
 
 impl SmallDisks {
-    /// Creates the folders in `places` and mounts a small file system on each. The wrapper script
+    /// Creates the folders in `mount_points` and mounts a small file system on each. The wrapper script
     /// for `program` is written into `folder`.
-    pub(crate) fn new(program: &Path, folder: &Path, places: &[PathBuf]) -> Result<Self, Trouble> {
-        for place in places {
-            fs::create_dir(place).map_err(Trouble::io("making a folder for a small disk"))?;
+    pub(crate) fn new(
+        program: &Path,
+        folder: &Path,
+        mount_points: &[PathBuf],
+    ) -> Result<Self, Trouble> {
+        for mount_point in mount_points {
+            fs::create_dir(mount_point).map_err(Trouble::io("making a folder for a small disk"))?;
         }
-        let (keeper, entering) = match keep(places, &[]) {
-            Ok(keeper) => (keeper, "--mount"),
+        let (namespace_holder, entering) = match keep(mount_points, &[]) {
+            Ok(namespace_holder) => (namespace_holder, "--mount"),
             Err(_) => (
-                keep(places, &AS_USER)?,
+                keep(mount_points, &AS_USER)?,
                 "--mount --user --preserve-credentials",
             ),
         };
         let script = folder.join("quorate-on-small-disks");
         let text = format!(
             "#!/bin/sh\nexec nsenter --target {} {entering} -- '{}' \"$@\"\n",
-            keeper.id(),
+            namespace_holder.id(),
             program.display()
         );
         let disks = Self {
-            keeper,
+            namespace_holder,
             program: script,
         };
         let written = fs::write(&disks.program, text)
@@ -63,7 +67,7 @@ impl SmallDisks {
 
     /// Converts a path inside the namespace to one that works from outside.
     pub(crate) fn outside(&self, inside: &Path) -> PathBuf {
-        let root = PathBuf::from(format!("/proc/{}/root", self.keeper.id()));
+        let root = PathBuf::from(format!("/proc/{}/root", self.namespace_holder.id()));
         root.join(inside.strip_prefix("/").unwrap_or(inside))
     }
 
@@ -99,28 +103,28 @@ impl SmallDisks {
 impl Drop for SmallDisks {
     fn drop(&mut self) {
         // Both calls can fail only if the process has already exited.
-        let _ = self.keeper.kill();
-        let _ = self.keeper.wait();
+        let _ = self.namespace_holder.kill();
+        let _ = self.namespace_holder.wait();
     }
 }
 
 /// Starts the process that keeps the namespace alive. It exits when this process does.
-fn keep(places: &[PathBuf], rights: &[&str]) -> Result<Child, Trouble> {
+fn keep(mount_points: &[PathBuf], rights: &[&str]) -> Result<Child, Trouble> {
     let mut command = Command::new("unshare");
     command.args(rights);
     command.args(["--mount", "--propagation", "private", "sh", "-c", MOUNT]);
-    command.args(["sh", &MIB.to_string()]).args(places);
+    command.args(["sh", &MIB.to_string()]).args(mount_points);
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let started = pipes.stderr(Stdio::piped()).spawn();
-    let mut keeper = started
+    let mut namespace_holder = started
         .map_err(|error| Trouble::Impossible(format!("no small disks: unshare: {error}")))?;
     let mut line = String::new();
-    let said = keeper.stdout.as_mut().map(BufReader::new);
-    let read = said.map(|mut said| said.read_line(&mut line));
+    let stdout = namespace_holder.stdout.as_mut().map(BufReader::new);
+    let read = stdout.map(|mut stdout| stdout.read_line(&mut line));
     if matches!(read, Some(Ok(_))) && line == "ready\n" {
-        return Ok(keeper);
+        return Ok(namespace_holder);
     }
-    let output = keeper
+    let output = namespace_holder
         .wait_with_output()
         .map_err(Trouble::io("making small disks"))?;
     let complaint = String::from_utf8_lossy(&output.stderr);

@@ -23,7 +23,7 @@ pub enum Trouble {
         missing: String,
     },
     /// The nodes' ledgers differ from what was acknowledged.
-    #[error("the ledgers are wrong: {}", told(.0))]
+    #[error("the ledgers are wrong: {}", describe_errors(.0))]
     Wrong(Box<Correctness>),
     /// A check other than the comparison of ledgers failed: a node omitted a report, reported
     /// something false, or misbehaved.
@@ -51,7 +51,7 @@ impl From<ClientError> for Trouble {
 }
 
 /// Describes the errors that the verification found, the worst first.
-fn told(found: &Correctness) -> String {
+fn describe_errors(found: &Correctness) -> String {
     let counts = [
         (found.lost_acks, "acknowledged transfers are missing"),
         (found.duplicates, "transfers are counted and not found"),
@@ -63,21 +63,21 @@ fn told(found: &Correctness) -> String {
         ),
     ];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let mut told: Vec<String> = counts
+    let mut errors: Vec<String> = counts
         .map(|(count, what)| format!("{count} {what}"))
         .collect();
     if !found.conservation {
-        told.push("balances are not the sum of their transfers".to_owned());
+        errors.push("balances are not the sum of their transfers".to_owned());
     }
     if !found.replica_digests_equal {
-        told.push("the nodes' states differ".to_owned());
+        errors.push("the nodes' states differ".to_owned());
     }
     let first = found.findings.iter().take(4);
     let first: Vec<String> = first.map(|finding| format!("{finding:?}")).collect();
     let verified = found.verified;
     format!(
         "{} (summed over all nodes; {verified} were acknowledged); the first findings are {}",
-        told.join(", "),
+        errors.join(", "),
         first.join(", ")
     )
 }

@@ -22,7 +22,7 @@ const CHECKS: usize = 10;
 /// container with a low CPU quota.
 pub(super) fn starve(lab: &mut Lab) -> Result<(), Trouble> {
     let leader = some_leader(lab)?;
-    let period = lab.dice.one_of(&[100, 200, 500]) * MILLISECOND;
+    let period = lab.random.one_of(&[100, 200, 500]) * MILLISECOND;
     let pid = lab.nodes.pid(leader);
     lab.record(format!(
         "node {} runs for a {STARVED_PART}th of each {} ms",
@@ -59,7 +59,7 @@ pub(super) fn flap(lab: &mut Lab) -> Result<(), Trouble> {
 /// Waits for some writes, and returns the index of the leader of a random group.
 fn some_leader(lab: &mut Lab) -> Result<usize, Trouble> {
     lab.await_writes(20)?;
-    let group = lab.dice.within(0..lab.nodes.target.groups as usize);
+    let group = lab.random.within(0..lab.nodes.target.groups as usize);
     let mut leader = None;
     lab.until("a group is led", |lab| {
         let leaders = leaders(lab, 0);
@@ -122,10 +122,10 @@ fn alternate(
 
 #[test]
 fn the_second_state_is_left() {
-    let (told, states) = std::sync::mpsc::channel();
+    let (sender, states) = std::sync::mpsc::channel();
     let turns = alternate([1, 1], move |is_first| {
         // The receiver outlives the thread, so sending does not fail.
-        let _ = told.send(is_first);
+        let _ = sender.send(is_first);
     });
     let turns = turns.expect("a thread");
     assert_eq!(

@@ -11,7 +11,7 @@ use crate::basics::worker::Workers;
 use crate::driver::Driver;
 use crate::generator::acks::StreamLog;
 use crate::generator::workload::{BatchKey, RECORD_SIZE, Workload, mix};
-use crate::nodes::control::{Caller, Control, Question};
+use crate::nodes::control::{Caller, Control, RequestKind};
 use crate::nodes::target::Target;
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use net::placement;
@@ -33,13 +33,13 @@ const REFUSED_ONE_IN: u64 = 8;
 /// The writers of all groups.
 #[derive(Debug)]
 pub(crate) struct Writers {
-    shared: Arc<Shared>,
+    shared: Arc<WritersState>,
     threads: Workers<Result<StreamLog, BenchError>>,
 }
 
 /// State shared by the writers and their owner.
 #[derive(Debug)]
-struct Shared {
+struct WritersState {
     target: Target,
     workload: Workload,
     clock: Clock,
@@ -54,7 +54,7 @@ impl Writers {
         workload: &Workload,
         clock: Clock,
     ) -> Result<Self, BenchError> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WritersState {
             target: target.clone(),
             workload: workload.clone(),
             clock,
@@ -94,7 +94,7 @@ impl Writers {
 
 /// The client that writes to one group.
 struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<WritersState>,
     group: u32,
     log: StreamLog,
     /// The index of the node that gets the next request.
@@ -129,7 +129,7 @@ impl Writer {
             Some(control) => Ok(control),
             None => Control::connect_within(target, self.node, core, REPLY_TIMEOUT),
         };
-        let question = Question {
+        let request = RequestKind {
             group: self.group,
             operation: CREATE_TRANSFERS,
             consistency: Consistency::Linearizable,
@@ -140,15 +140,15 @@ impl Writer {
         };
         let workload = &self.shared.workload;
         let bulk = workload.batch() as usize * RECORD_SIZE;
-        let asked = control.and_then(|mut control| {
+        let result = control.and_then(|mut control| {
             let fill = |records: &mut [u8]| {
                 workload.fill(self.group, key, records);
                 spoil(key, records);
             };
-            let reply = control.ask_as(caller, question, bulk, fill)?;
+            let reply = control.request_as(caller, request, bulk, fill)?;
             Ok((control, reply))
         });
-        let (control, reply) = match asked {
+        let (control, reply) = match result {
             Ok(answer) => answer,
             Err(BenchError::Connection { .. }) => {
                 self.node = target.next_node(self.node);
@@ -166,9 +166,9 @@ impl Writer {
             }
             Status::Busy => {}
             Status::NotLeader | Status::ShuttingDown | Status::Unavailable => {
-                let told = target.position(reply.leader);
-                let told = told.filter(|&leader| leader != self.node);
-                self.node = told.unwrap_or(target.next_node(self.node));
+                let named = target.position(reply.leader);
+                let named = named.filter(|&leader| leader != self.node);
+                self.node = named.unwrap_or(target.next_node(self.node));
                 return Ok(false);
             }
             // The server did not execute this attempt. It may have executed an earlier one whose
@@ -187,7 +187,7 @@ fn spoil(key: BatchKey, records: &mut [u8]) {
     let bits = mix(u64::from(key.sequence) << 16 | u64::from(key.stream));
     if bits.is_multiple_of(REFUSED_ONE_IN) {
         let (records, _) = records.as_chunks_mut::<RECORD_SIZE>();
-        let place = (bits >> 32) as usize % records.len();
-        records[place].copy_within(16..32, 32);
+        let index = (bits >> 32) as usize % records.len();
+        records[index].copy_within(16..32, 32);
     }
 }

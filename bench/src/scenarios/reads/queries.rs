@@ -85,12 +85,12 @@ pub(super) fn all(accounts: u64, transfers: u64) -> Vec<Query> {
             .map(|at| u128::from(1 + scatter(at, bound)))
             .collect()
     };
-    let moment = |id: &u128| Moment {
+    let balance_query = |id: &u128| Moment {
         account_id: (*id).into(),
         ..Moment::new_zeroed()
     };
     let (accounts, transfers) = (ids(accounts), ids(transfers));
-    let moments: Vec<Moment> = accounts[..MOMENTS_MAX].iter().map(moment).collect();
+    let balance_queries: Vec<Moment> = accounts[..MOMENTS_MAX].iter().map(balance_query).collect();
     #[rustfmt::skip]
     let all = vec![
         query("get_account_transfers, no match", op::GET_ACCOUNT_TRANSFERS, account.as_bytes(), 0),
@@ -104,7 +104,7 @@ pub(super) fn all(accounts: u64, transfers: u64) -> Vec<Query> {
         query("get_changes, full page", op::GET_CHANGES, changes.as_bytes(), up_to(CHANGES_MAX)),
         query("lookup_accounts, scattered", op::LOOKUP_ACCOUNTS, accounts.as_bytes(), EVENTS_MAX),
         query("lookup_transfers, scattered", op::LOOKUP_TRANSFERS, transfers.as_bytes(), EVENTS_MAX),
-        query("get_balances_at, scattered", op::GET_BALANCES_AT, moments.as_bytes(), MOMENTS_MAX),
+        query("get_balances_at, scattered", op::GET_BALANCES_AT, balance_queries.as_bytes(), MOMENTS_MAX),
     ];
     all
 }

@@ -101,7 +101,7 @@ impl Atlas {
             is_measured: true,
             round_trips: BTreeMap::new(),
         };
-        let mut places = BTreeMap::new();
+        let mut indexes = BTreeMap::new();
         let [name, country] = listed.columns(["name", "iso2"]);
         for row in listed
             .rows
@@ -112,7 +112,7 @@ impl Atlas {
                 number(listed.field(row, column)?).filter(|it| it.abs() <= most)
             };
             let position = degrees("lat", 90.0).zip(degrees("lon", 180.0));
-            places.entry(&row[name]).or_insert(atlas.sites.len());
+            indexes.entry(&row[name]).or_insert(atlas.sites.len());
             atlas
                 .positions
                 .extend(position.map(|both| (row[name].to_owned(), both.into())));
@@ -126,7 +126,7 @@ impl Atlas {
                 .sites
                 .push((row[name].to_owned(), row[country].to_lowercase()));
         }
-        atlas.round_trips = read_round_trips(prefix, &places)?;
+        atlas.round_trips = read_round_trips(prefix, &indexes)?;
         Ok(atlas)
     }
 
@@ -228,7 +228,7 @@ impl Atlas {
 /// Reads the round trips between the sites with these names, and warns of rows that it cannot use.
 fn read_round_trips(
     prefix: &Path,
-    places: &BTreeMap<&str, usize>,
+    indexes: &BTreeMap<&str, usize>,
 ) -> Result<BTreeMap<(usize, usize), f64>, BenchError> {
     let table = Table::read(prefix, "rtt")?;
     let [from, to, median] = table.columns(["from", "to", "p50_ms"]);
@@ -238,10 +238,10 @@ fn read_round_trips(
         .iter()
         .filter(|row| !row.as_slice().trim().is_empty())
     {
-        let place = |column| places.get(row.get(column)?).copied();
+        let index = |column| indexes.get(row.get(column)?).copied();
         let millis = row.get(median).and_then(number);
         let millis = millis.filter(|millis| (0.0..1e6).contains(millis));
-        match place(from).zip(place(to)).zip(millis) {
+        match index(from).zip(index(to)).zip(millis) {
             Some(found) => round_trips.extend([found]),
             None => left_out.push(row),
         }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// A cluster that is to be started.
-pub(crate) struct Placed {
+pub(crate) struct ClusterSites {
     pub(crate) name: String,
     /// The site of each node, with the leader first.
     pub(crate) sites: Vec<usize>,
@@ -59,24 +59,24 @@ impl Region {
     fn new(
         options: &WorldOptions,
         atlas: &Atlas,
-        placed: Placed,
+        placement: ClusterSites,
         cluster: u64,
         folder: &Path,
     ) -> Result<Self, BenchError> {
         let options = Options {
-            replicas: placed.sites.len() as u32,
+            replicas: placement.sites.len() as u32,
             io: options.io,
             program: options.program.clone(),
             data_dir: Some(folder.to_owned()),
             ..Options::default()
         };
         let mut nodes = Cluster::new(&options, cluster)?;
-        nodes.link(|from, to| atlas.round_trip_ms(placed.sites[from], placed.sites[to]))?;
+        nodes.link(|from, to| atlas.round_trip_ms(placement.sites[from], placement.sites[to]))?;
         Ok(Self {
-            name: placed.name,
+            name: placement.name,
             cluster,
-            decides: placed.decides,
-            sites: placed.sites,
+            decides: placement.decides,
+            sites: placement.sites,
             gateways: nodes.ports.iter().map(|ports| ports.gateway).collect(),
             map: Vec::new(),
             nodes: Mutex::new(nodes),
@@ -167,7 +167,7 @@ impl Bank {
     pub(crate) fn open(
         options: &WorldOptions,
         atlas: &Atlas,
-        clusters: Vec<Placed>,
+        clusters: Vec<ClusterSites>,
         lost: Option<usize>,
     ) -> Result<Self, BenchError> {
         let pinned = Vec::from_iter((0..clusters.len()).filter(|at| clusters[*at].pins_leader));
@@ -191,12 +191,12 @@ impl Bank {
     pub(crate) fn format(
         options: &WorldOptions,
         atlas: &Atlas,
-        clusters: Vec<Placed>,
+        clusters: Vec<ClusterSites>,
         lost: Option<usize>,
         ignores_variables: bool,
     ) -> Result<Self, BenchError> {
         let folder = make_folder(options.data_dir.as_deref())?;
-        let new = |(id, placed)| Region::new(options, atlas, placed, id, folder.path());
+        let new = |(id, placement)| Region::new(options, atlas, placement, id, folder.path());
         let mut regions: Vec<Region> = (1..).zip(clusters).map(new).collect::<Result<_, _>>()?;
         (regions.iter()).for_each(|region| region.nodes().ignores_variables = ignores_variables);
         if let Some(region) = lost.map(|at| &mut regions[at]) {
@@ -367,14 +367,17 @@ impl Bank {
 }
 
 /// Chooses the sites of the options' regions, and of the decision cluster if there is one.
-pub(crate) fn place(options: &WorldOptions, atlas: &Atlas) -> Result<Vec<Placed>, BenchError> {
-    let cluster = |name: &str, sites, decides| Placed {
+pub(crate) fn choose_sites(
+    options: &WorldOptions,
+    atlas: &Atlas,
+) -> Result<Vec<ClusterSites>, BenchError> {
+    let cluster = |name: &str, sites, decides| ClusterSites {
         name: name.to_owned(),
         sites,
         pins_leader: false,
         decides,
     };
-    let (mut placed, nodes) = (Vec::new(), options.replicas as usize);
+    let (mut placement, nodes) = (Vec::new(), options.replicas as usize);
     // Of four nodes, one site would have half.
     if options.has_dark_sites()
         && (nodes < SITES || nodes == 4 || (1..3).contains(&options.decision_nodes))
@@ -397,16 +400,16 @@ pub(crate) fn place(options: &WorldOptions, atlas: &Atlas) -> Result<Vec<Placed>
             given: name.clone(),
             wanted: "two-letter codes of countries that have at least --replicas sites in the file of sites",
         })?;
-        placed.push(cluster(
+        placement.push(cluster(
             name,
             (0..nodes).map(|node| sites[node * count / nodes]).collect(),
             false,
         ));
     }
     if options.decision_nodes > 0 {
-        let ends: Vec<usize> = placed.iter().map(|region| region.sites[0]).collect();
+        let ends: Vec<usize> = placement.iter().map(|region| region.sites[0]).collect();
         let sites = atlas.between(&ends, options.decision_nodes as usize);
-        placed.push(cluster(DECISIONS, sites, true));
+        placement.push(cluster(DECISIONS, sites, true));
     }
-    Ok(placed)
+    Ok(placement)
 }

@@ -77,8 +77,8 @@ impl fmt::Display for DarkReport {
         )?;
         for Second {
             from_s,
-            at_home,
-            abroad,
+            at_home: local,
+            abroad: remote,
             refused,
         } in &self.seconds
         {
@@ -90,10 +90,10 @@ impl fmt::Display for DarkReport {
                 .find(|one| (one.from_s..one.to_s).contains(&middle));
             let line = format!(
                 "{from_s:>6} {:>10.1} {:>10.1} {:>11.1} {:>11.1} {refused:>8}  {}",
-                at_home.p50_ms,
-                at_home.max_ms,
-                abroad.p50_ms,
-                abroad.max_ms,
+                local.p50_ms,
+                local.max_ms,
+                remote.p50_ms,
+                remote.max_ms,
                 outage.map_or("", |one| &one.what)
             );
             writeln!(f, "{}", line.trim_end())?;

@@ -69,7 +69,7 @@ pub struct Demo {
     regions: Vec<DemoRegion>,
     /// UDP sockets on the numbers of the usual ports, which keep a second demo from taking those of
     /// a node that is not running.
-    _claims: Vec<UdpSocket>,
+    _port_locks: Vec<UdpSocket>,
 }
 
 impl Demo {
@@ -106,7 +106,7 @@ impl Demo {
         let bank = Bank::format(
             &options,
             &atlas,
-            super::bank::place(&options, &atlas)?,
+            super::bank::choose_sites(&options, &atlas)?,
             None,
             true,
         )?;
@@ -115,14 +115,14 @@ impl Demo {
             ledger: if has_regions { region.ledger() } else { EURO },
             is_cut: false,
         });
-        let mut claims = Vec::new();
-        let nodes = (0..countries.len() * NODES).map(|at| node(&bank, &atlas, at, &mut claims));
+        let mut port_locks = Vec::new();
+        let nodes = (0..countries.len() * NODES).map(|at| node(&bank, &atlas, at, &mut port_locks));
         let mut demo = Self {
             traffic: Traffic::default(),
             nodes: nodes.collect::<Result<_, _>>()?,
             regions: regions.collect(),
             bank,
-            _claims: claims,
+            _port_locks: port_locks,
         };
         demo.open()
             .map_err(|error| error.with_stderr(demo.bank.stderr()))?;
@@ -213,17 +213,17 @@ fn node(
     bank: &Bank,
     atlas: &Atlas,
     at: usize,
-    claims: &mut Vec<UdpSocket>,
+    port_locks: &mut Vec<UdpSocket>,
 ) -> Result<DemoNode, BenchError> {
-    let (region, place) = (&bank.regions[at / NODES], at % NODES);
+    let (region, index) = (&bank.regions[at / NODES], at % NODES);
     let mut port = |first: u16| {
         let usual = loopback(first + at as u16);
-        let claim =
-            UdpSocket::bind(usual).and_then(|claim| TcpListener::bind(usual).and(Ok(claim)));
-        let claimed = claim.map(|claim| claims.push(claim));
+        let lock_port = UdpSocket::bind(usual)
+            .and_then(|lock_port| TcpListener::bind(usual).and(Ok(lock_port)));
+        let claimed = lock_port.map(|lock_port| port_locks.push(lock_port));
         claimed.map_or_else(|_| free_address(), |()| Ok(usual))
     };
-    let (api, console, site) = (port(API_PORT)?, port(CONSOLE_PORT)?, region.sites[place]);
+    let (api, console, site) = (port(API_PORT)?, port(CONSOLE_PORT)?, region.sites[index]);
     // A city's second site has a suffix such as "-b".
     let city = atlas.name(site).split('-').next();
     let city = city.filter(|_| bank.regions.len() > 1).map(str::to_owned);
@@ -238,10 +238,10 @@ fn node(
         name: format!(
             "{}{}",
             city.as_ref().map_or("", |_| &region.name),
-            place + 1
+            index + 1
         ),
         region: at / NODES,
-        address: region.nodes().address(place),
+        address: region.nodes().address(index),
         api,
         console,
         city,

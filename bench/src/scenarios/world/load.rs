@@ -72,25 +72,27 @@ pub(crate) fn run(
     outages: &[Planned],
     clock: Clock,
 ) -> Result<(Vec<Payment>, Option<Loss>), BenchError> {
-    let keepers: Vec<usize> = (0..bank.regions.len())
+    let ledger_regions: Vec<usize> = (0..bank.regions.len())
         .filter(|at| !bank.regions[*at].decides)
         .collect();
-    in_parallel(&keepers, |at| open_accounts(bank, *at))?;
+    in_parallel(&ledger_regions, |at| open_accounts(bank, *at))?;
     let payees = |from: usize| {
-        keepers
+        ledger_regions
             .iter()
             .filter(move |to| **to != from && options.abroad > 0)
     };
     let pairs = Vec::from_iter(
-        keepers
+        ledger_regions
             .iter()
             .flat_map(|from| payees(*from).map(|to| (*from, *to))),
     );
-    if !pairs.is_empty() && keepers.len() < bank.regions.len() {
+    if !pairs.is_empty() && ledger_regions.len() < bank.regions.len() {
         wait(bank, clock, clock.now() + SURVEY_NS)?;
     }
     in_parallel(&pairs, |(from, to)| meet(bank, *from, *to))?;
-    let loads = in_parallel(&keepers, |from| sessions(options, bank, *from, &keepers))?;
+    let loads = in_parallel(&ledger_regions, |from| {
+        sessions(options, bank, *from, &ledger_regions)
+    })?;
     let loads = Vec::from_iter(loads.into_iter().flatten());
     let begin = clock.now();
     let period = &(begin..begin + nanos(options.duration));
@@ -155,10 +157,14 @@ fn sessions(
     options: &WorldOptions,
     bank: &Bank,
     from: usize,
-    keepers: &[usize],
+    ledger_regions: &[usize],
 ) -> Result<Vec<Load>, BenchError> {
     let (share, mut loads) = (f64::from(options.abroad) / 100.0, Vec::new());
-    let others: Vec<usize> = keepers.iter().copied().filter(|to| *to != from).collect();
+    let others: Vec<usize> = ledger_regions
+        .iter()
+        .copied()
+        .filter(|to| *to != from)
+        .collect();
     for session in 0..LOCAL_SESSIONS + REMOTE_SESSIONS {
         let (payees, rate, sharing) = match session < LOCAL_SESSIONS {
             true => (&[from][..], options.rate * (1.0 - share), LOCAL_SESSIONS),
@@ -168,7 +174,7 @@ fn sessions(
             continue;
         }
         // The regions take turns too, because they would otherwise all need the processors at once.
-        let (regions, rate) = (keepers.len() as u32, rate / sharing as f64);
+        let (regions, rate) = (ledger_regions.len() as u32, rate / sharing as f64);
         let turn = (session % sharing) as u32 * regions + from as u32;
         let number = (from as u64) << 32 | session;
         loads.push(Load {

@@ -75,7 +75,7 @@ impl Loss {
     ) -> Result<Self, BenchError> {
         let region = &bank.regions[at];
         let watcher = Watcher::start(&region.stores[0], clock)?;
-        watcher.await_moment(begin, TIMEOUT, || check_stopped(&bank.stopped))?;
+        watcher.await_restore_point(begin, TIMEOUT, || check_stopped(&bank.stopped))?;
         let mut nodes = region.nodes();
         let all: Vec<usize> = nodes.running().collect();
         nodes.kill(&all)?;

@@ -46,8 +46,8 @@ impl Pair {
         let mut latencies: Vec<u64> = created.iter().map(|payment| payment.latency_ns).collect();
         latencies.sort_unstable();
         let at = |share: f64| {
-            let place = (share * latencies.len() as f64) as usize;
-            let latency = latencies.get(place.min(latencies.len().saturating_sub(1)));
+            let index = (share * latencies.len() as f64) as usize;
+            let latency = latencies.get(index.min(latencies.len().saturating_sub(1)));
             latency.map_or(0.0, |latency| *latency as f64 / 1e6)
         };
         Self {
@@ -169,15 +169,15 @@ impl WorldReport {
         outages: &[Planned],
         faults: Vec<String>,
     ) -> Self {
-        let keepers = bank
+        let ledger_regions = bank
             .regions
             .iter()
             .enumerate()
             .filter(|(_, region)| !region.decides);
-        let keepers: Vec<(usize, &Region)> = keepers.collect();
-        let ends = keepers
+        let ledger_regions: Vec<(usize, &Region)> = ledger_regions.collect();
+        let ends = ledger_regions
             .iter()
-            .flat_map(|from| keepers.iter().map(move |to| (from, to)));
+            .flat_map(|from| ledger_regions.iter().map(move |to| (from, to)));
         let pair = |(from, to): (&(usize, &Region), &(usize, &Region))| {
             let own = payments
                 .iter()

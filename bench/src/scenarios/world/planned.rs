@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::basics::error::BenchError;
 use crate::scenarios::world::atlas::Atlas;
-use crate::scenarios::world::bank::Placed;
+use crate::scenarios::world::bank::ClusterSites;
 use crate::scenarios::world::page::WorldReport;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -52,7 +52,7 @@ fn unfit(path: &Path, cause: impl fmt::Display) -> BenchError {
 }
 
 /// Reads a plan, and returns it with its clusters, the regions first.
-pub(super) fn read(path: &Path, atlas: &Atlas) -> Result<(Plan, Vec<Placed>), BenchError> {
+pub(super) fn read(path: &Path, atlas: &Atlas) -> Result<(Plan, Vec<ClusterSites>), BenchError> {
     let text =
         engine::config::text::read(path, FILE_BYTES_MAX).map_err(|error| unfit(path, error))?;
     let plan: Plan = serde_json::from_str(&text).map_err(|error| unfit(path, error))?;
@@ -74,7 +74,7 @@ pub(super) fn read(path: &Path, atlas: &Atlas) -> Result<(Plan, Vec<Placed>), Be
                 format_args!("cluster {:?} has a wrong name or no site", cluster.name),
             ));
         }
-        all.push(Placed {
+        all.push(ClusterSites {
             name: cluster.name.clone(),
             sites,
             pins_leader: true,

@@ -33,8 +33,8 @@ pub(crate) fn check(
     loss: Option<&Loss>,
 ) -> Result<Vec<String>, BenchError> {
     let mut faults = Vec::new();
-    let keepers = (0..bank.regions.len()).filter(|at| !bank.regions[*at].decides);
-    for at in keepers.clone() {
+    let ledger_regions = (0..bank.regions.len()).filter(|at| !bank.regions[*at].decides);
+    for at in ledger_regions.clone() {
         if !settle(bank, at)? {
             let name = &bank.regions[at].name;
             faults.push(format!(
@@ -42,7 +42,7 @@ pub(crate) fn check(
             ));
         }
     }
-    let books = keepers.map(|at| look(bank, at, payments, &mut faults));
+    let books = ledger_regions.map(|at| look(bank, at, payments, &mut faults));
     let books = books.collect::<Result<Vec<Books>, _>>()?;
     for debtor in &books {
         for creditor in books.iter().filter(|other| other.at != debtor.at) {
@@ -152,14 +152,14 @@ fn look(
     let sent = |one: &Payment| transfers(one.id, &bank.regions[one.from], &bank.regions[one.to]);
     let own = (payments.iter().flat_map(sent)).filter(|one| one.ledger == region.ledger());
     // Whether a transfer must be there depends on the other region too, so `judge` decides that.
-    let history = (0..).zip(own).map(|(number, transfer)| Sent {
+    let records = (0..).zip(own).map(|(number, transfer)| Sent {
         number,
         outcome: Outcome::InDoubt,
         transfers: vec![transfer],
     });
     let (audit, mut stored) = (Audit::new([]), Vec::new());
     let keep = |_: &Sent, rows: &[Transfer]| stored.extend(rows.iter().map(|row| row.id.get()));
-    audit.check_requests(&customer, history, || check_stopped(&bank.stopped), keep)?;
+    audit.check_requests(&customer, records, || check_stopped(&bank.stopped), keep)?;
     let named = |fault| format!("{}: {fault}", region.name);
     faults.extend(audit.faults().into_iter().map(named));
     stored.sort_unstable();

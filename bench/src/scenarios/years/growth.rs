@@ -2,7 +2,7 @@
 
 use ledger::account::Account;
 
-use super::Run;
+use super::CheckRun;
 use super::books::{Books, CHAPTER};
 use super::site::{Footprint, KEPT_EVERY, Site};
 use crate::basics::error::BenchError;
@@ -31,7 +31,7 @@ struct Stretch {
     peak: Footprint,
 }
 
-fn open(run: &Run<'_>, has_keys: bool, more: &str) -> Result<Site, BenchError> {
+fn open(run: &CheckRun<'_>, has_keys: bool, more: &str) -> Result<Site, BenchError> {
     let flags = if run.settings.is_quick {
         QUICK_FLAGS
     } else {
@@ -45,7 +45,12 @@ fn open(run: &Run<'_>, has_keys: bool, more: &str) -> Result<Site, BenchError> {
 }
 
 /// Sends transfers until there are `end`, and looks at the node once a second.
-fn stretch(run: &Run<'_>, site: &Site, books: &mut Books, end: u64) -> Result<Stretch, BenchError> {
+fn stretch(
+    run: &CheckRun<'_>,
+    site: &Site,
+    books: &mut Books,
+    end: u64,
+) -> Result<Stretch, BenchError> {
     let (count, began, used) = (end - books.next, site.clock.now(), site.processor_ns());
     let (mut peak, mut resident, mut looks) = (Footprint::default(), 0, 0);
     books.fill(end, || {
@@ -77,7 +82,7 @@ fn stretch(run: &Run<'_>, site: &Site, books: &mut Books, end: u64) -> Result<St
 ///
 /// A restart reads the log and the snapshot. Under full load their sizes differ by a factor of two
 /// from one snapshot to the next, so that a single restart says little.
-fn restart_ns(run: &Run<'_>, site: &mut Site, books: &mut Books) -> Result<u64, BenchError> {
+fn restart_ns(run: &CheckRun<'_>, site: &mut Site, books: &mut Books) -> Result<u64, BenchError> {
     let snapshots = |site: &Site| site.number(0, "/counters/images");
     let mut times = Vec::new();
     for _ in 0..if run.settings.is_quick { 2 } else { RESTARTS } {
@@ -100,7 +105,7 @@ fn restart_ns(run: &Run<'_>, site: &mut Site, books: &mut Books) -> Result<u64, 
     Ok(times[times.len() / 2])
 }
 
-pub(super) fn rising(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn rising(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = open(run, true, "")?;
     let mut books = Books::open(site.session()?, false)?;
     let (step, mut peak, mut measured) = (run.size / 40, Footprint::default(), Vec::new());
@@ -162,7 +167,7 @@ pub(super) fn rising(run: &mut Run<'_>) -> Result<(), BenchError> {
     site.nodes.close()
 }
 
-pub(super) fn random(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn random(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let (tenth, mut rates) = (run.size / 10, Vec::new());
     // The cache has room for the entries of all ids, and for a merge of a quarter of them.
     let cache = format!("--history-cache={}", run.size * 13 + (64 << 20));
@@ -183,7 +188,7 @@ pub(super) fn random(run: &mut Run<'_>) -> Result<(), BenchError> {
     Ok(())
 }
 
-pub(super) fn accounts(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn accounts(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(
         run.settings,
         1,

@@ -1,6 +1,6 @@
 //! The checks that new disks, upgrades and restores keep the answers for the oldest transfers.
 
-use super::Run;
+use super::CheckRun;
 use super::books::{Books, CHAPTER};
 use super::site::Site;
 use super::store_trouble::SMALL_DISK;
@@ -28,7 +28,7 @@ fn until_equal(site: &mut Site) -> Result<u64, BenchError> {
     })
 }
 
-pub(super) fn newcomer(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn newcomer(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(run.settings, 3, None, SMALL_DISK)?;
     site.found(&[])?;
     let mut books = Books::open(site.session()?, false)?;
@@ -74,7 +74,7 @@ pub(super) fn newcomer(run: &mut Run<'_>) -> Result<(), BenchError> {
     site.nodes.close()
 }
 
-pub(super) fn upgrade(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn upgrade(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let older = run.settings.older.clone().ok_or(BenchError::Option {
         option: "--older",
         given: "nothing".to_owned(),

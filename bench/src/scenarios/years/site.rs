@@ -64,11 +64,11 @@ impl Footprint {
 }
 
 impl Site {
-    /// Prepares this many nodes without formatting them. The store is a folder unless `place` is given.
+    /// Prepares this many nodes without formatting them. The store is a folder unless `location` is given.
     pub(super) fn new(
         settings: &Settings,
         replicas: u32,
-        place: Option<&Location>,
+        location: Option<&Location>,
         flags: &str,
     ) -> Result<Self, BenchError> {
         let (clock, data_dir) = (Clock::start(), settings.data_dir.as_deref());
@@ -85,7 +85,7 @@ impl Site {
         nodes.flags = flags.split_whitespace().map(str::to_owned).collect();
         Ok(Self {
             nodes,
-            store: Store::new(place, data_dir, cluster)?,
+            store: Store::new(location, data_dir, cluster)?,
             clock,
         })
     }
@@ -244,10 +244,10 @@ impl Site {
 
 /// Returns true for most chapters, and for the tables of ids except the first of each height.
 const fn is_forgotten(file: u64) -> bool {
-    let (height, kind, place) = (file >> 59 & 15, file >> 57 & 3, file & ((1 << 57) - 1));
+    let (height, kind, index) = (file >> 59 & 15, file >> 57 & 3, file & ((1 << 57) - 1));
     match height {
         0 => file % KEPT_EVERY >= KEPT,
-        _ => kind == 0 && place >> (3 * height + 6) > 0,
+        _ => kind == 0 && index >> (3 * height + 6) > 0,
     }
 }
 

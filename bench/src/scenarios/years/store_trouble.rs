@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Run;
+use super::CheckRun;
 use super::books::{Books, CHAPTER, all_exist, steady};
 use super::site::Site;
 use crate::basics::error::BenchError;
@@ -14,7 +14,7 @@ use crate::driver::session::{TIMEOUT, failed};
 pub(super) const SMALL_DISK: &str = "--cold-disk=0 --snapshot-after=64MiB --log-keep=128MiB";
 
 /// Fills the ledger, waits until its first half is only in the store, and empties the node's cache.
-fn age(run: &Run<'_>, site: &mut Site) -> Result<Books, BenchError> {
+fn age(run: &CheckRun<'_>, site: &mut Site) -> Result<Books, BenchError> {
     site.found(&[])?;
     let mut books = Books::open(site.session()?, false)?;
     books.fill(run.size, || ())?;
@@ -23,7 +23,7 @@ fn age(run: &Run<'_>, site: &mut Site) -> Result<Books, BenchError> {
     Ok(books)
 }
 
-pub(super) fn retries(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn retries(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let bucket = run.settings.bucket.as_ref().ok_or(BenchError::Option {
         option: "--bucket",
         given: "nothing".to_owned(),
@@ -73,7 +73,7 @@ pub(super) fn retries(run: &mut Run<'_>) -> Result<(), BenchError> {
     site.nodes.close()
 }
 
-pub(super) fn outage(run: &mut Run<'_>) -> Result<(), BenchError> {
+pub(super) fn outage(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(run.settings, 1, None, SMALL_DISK)?;
     site.store.allow_outages()?;
     let mut books = age(run, &mut site)?;

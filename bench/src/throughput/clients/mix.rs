@@ -14,7 +14,7 @@ use crate::generator::choice::Choice;
 use crate::generator::workload::mix;
 
 /// The `user_data_64` by which the benchmark knows its own accounts.
-pub(super) const MARK: u64 = u64::from_be_bytes(*b"q-bench!");
+pub(super) const ACCOUNT_TAG: u64 = u64::from_be_bytes(*b"q-bench!");
 /// A bank reads one balance for so many transfers, and one statement for so many.
 pub(super) const TRANSFERS_PER_BALANCE: u64 = 4;
 pub(super) const TRANSFERS_PER_STATEMENT: u64 = 1_000;
@@ -106,7 +106,7 @@ impl Mix {
         self.ledgers.clone().flat_map(move |ledger| {
             (0..self.customers + 3).map(move |number| {
                 let mut account = Account::new(self.account_id(ledger, number), ledger, 1);
-                account.user_data_64 = MARK.into();
+                account.user_data_64 = ACCOUNT_TAG.into();
                 match self.is_bank && account.id != self.own(ledger, Own::Source) {
                     true => account.with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS),
                     false => account,
@@ -143,7 +143,7 @@ pub(super) struct Stream<'a> {
     pub(super) mix: &'a Mix,
     ledger: u32,
     /// The state of the random numbers for writes, and that for reads.
-    dice: [u64; 2],
+    random: [u64; 2],
     /// The number of transfers so far, and the number that full batches would have had.
     pub(super) made: u64,
     due: u64,
@@ -156,7 +156,7 @@ impl<'a> Stream<'a> {
         Self {
             mix: of,
             ledger: of.ledgers.start + (session % of.ledgers.len()) as u32,
-            dice: [0, 1].map(|kind| mix(of.seed ^ (2 * session as u64 + kind))),
+            random: [0, 1].map(|kind| mix(of.seed ^ (2 * session as u64 + kind))),
             made: 0,
             due: 0,
             holds: VecDeque::new(),
@@ -164,8 +164,8 @@ impl<'a> Stream<'a> {
     }
 
     fn draw(&mut self, kind: usize) -> u64 {
-        self.dice[kind] = self.dice[kind].wrapping_add(1);
-        mix(self.dice[kind])
+        self.random[kind] = self.random[kind].wrapping_add(1);
+        mix(self.random[kind])
     }
 
     /// Returns a customer to read about.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ledger::filter::QueryFilter;
 use zerocopy::FromZeros;
 
-use super::mix::{MARK, Mix, Stream};
+use super::mix::{ACCOUNT_TAG, Mix, Stream};
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
 use crate::basics::progress::{Phase, Progress};
@@ -36,7 +36,10 @@ pub(super) fn open(
         (filter.ledger, filter.limit) = (ledger.into(), (CHUNK as u32).into());
         while let page @ [.., last] = &session.query_accounts(filter)?[..] {
             go_on(progress.cancelled(), Phase::Accounts)?;
-            if let Some(other) = page.iter().find(|account| account.user_data_64 != MARK) {
+            if let Some(other) = page
+                .iter()
+                .find(|account| account.user_data_64 != ACCOUNT_TAG)
+            {
                 return Err(BenchError::Option {
                     option: "--first-ledger",
                     given: format!(
@@ -75,12 +78,12 @@ pub(super) fn verify(
     audit.check_requests(&sessions[0], deposits, go_on, |_, _| ())?;
     let check = |session: usize| {
         let mut stream = Stream::new(mix, session);
-        let history = sent[session].iter().map(|number| {
+        let records = sent[session].iter().map(|number| {
             let mut transfers = Vec::new();
             stream.fill(*number, &mut transfers);
             Sent::created(*number, transfers)
         });
-        audit.check_requests(&sessions[session], history, go_on, |_, _| ())
+        audit.check_requests(&sessions[session], records, go_on, |_, _| ())
     };
     // More lookups at once would only wait for each other, until they time out.
     for some in Vec::from_iter(0..sessions.len()).chunks(4) {

@@ -104,16 +104,16 @@ impl<'a> GroupObjects<'a> {
     pub(super) async fn route(
         &mut self,
         cluster: u64,
-        mark: Mark,
+        barrier: Mark,
         time: u64,
     ) -> Result<GroupRoute, Obstacle> {
-        let (base, defect) = self.base(cluster, mark, time).await?;
+        let (base, defect) = self.base(cluster, barrier, time).await?;
         let after = base.map_or(0, |base| base.index);
-        match (self.log(after, mark.index).await, defect) {
+        match (self.log(after, barrier.index).await, defect) {
             (Err(Obstacle::NotKept), Some(defect)) => Err(defect.into()),
             (segments, _) => Ok(GroupRoute {
                 base,
-                mark,
+                mark: barrier,
                 segments: segments?,
             }),
         }
@@ -123,12 +123,12 @@ impl<'a> GroupObjects<'a> {
     async fn base(
         &mut self,
         cluster: u64,
-        mark: Mark,
+        barrier: Mark,
         time: u64,
     ) -> Result<(Option<StateName>, Option<ObjectError>), ObjectError> {
         let mut defect = None;
         for state in self.states().await?.into_iter().rev() {
-            if state.time <= time && state.index <= mark.index {
+            if state.time <= time && state.index <= barrier.index {
                 match self.defect_of(state, cluster).await? {
                     Some(error) => defect = defect.or(Some(error)),
                     None => return Ok((Some(state), defect)),
@@ -171,13 +171,13 @@ impl<'a> GroupObjects<'a> {
             Err(Obstacle::NotKept) => Vec::new(),
             Err(Obstacle::Object(error)) => return Err(error),
         };
-        let mark = Mark {
+        let barrier = Mark {
             index: u64::MAX,
             ..Mark::default()
         };
         let route = GroupRoute {
             base,
-            mark,
+            mark: barrier,
             segments,
         };
         Ok(ChapterRoute { route, chapters })
@@ -208,12 +208,12 @@ impl<'a> GroupObjects<'a> {
     pub(crate) async fn is_broken(
         &mut self,
         cluster: u64,
-        mark: Mark,
+        barrier: Mark,
         time: u64,
     ) -> Result<bool, ObjectError> {
-        let (base, defect) = self.base(cluster, mark, time).await?;
+        let (base, defect) = self.base(cluster, barrier, time).await?;
         let after = base.map_or(0, |base| base.index);
-        match self.referenced_log(after, mark.index).await {
+        match self.referenced_log(after, barrier.index).await {
             Ok(_) => Ok(false),
             Err(obstacle) => Ok((obstacle.into_loss()?.or(defect)).is_none_or(|it| it.is_loss())),
         }
@@ -440,19 +440,19 @@ impl<'a> GroupObjects<'a> {
         indexes: RangeInclusive<u64>,
     ) -> Result<Vec<Stored>, ObjectError> {
         self.manifest = loop {
-            let mut asked = None;
+            let mut requested_edit = None;
             let end = self.lost_edit.as_ref().map_or(u64::MAX, |lost| lost.0);
             let job = ReadBefore {
                 publish: Publish::reading(self.manifest.clone(), indexes.clone()),
                 group: self.group,
                 end,
-                asked: &mut asked,
+                requested_edit: &mut requested_edit,
             };
             let error = match self.store.run(job).await {
                 Ok(manifest) => break manifest,
                 Err(error) => error,
             };
-            let Some(number) = asked.filter(|number| *number < end) else {
+            let Some(number) = requested_edit.filter(|number| *number < end) else {
                 return Err(ObjectError::of_job(&edits_of(self.group), error));
             };
             let error = ObjectError::of_job(&cold::name::edit(self.group, number), error);
@@ -473,7 +473,7 @@ struct ReadBefore<'a> {
     group: u64,
     end: u64,
     /// The number of the edit that the last task read, if it read one.
-    asked: &'a mut Option<u64>,
+    requested_edit: &'a mut Option<u64>,
 }
 
 impl Job for ReadBefore<'_> {
@@ -488,8 +488,10 @@ impl Job for ReadBefore<'_> {
                 self.publish.ended(Err(StoreError::NotFound));
                 return Step::Again;
             }
-            Step::Ask(Task::Get { name, .. }) => *self.asked = number_of_edit(self.group, name),
-            Step::Ask(_) | Step::Failed(JobError::Confused) => *self.asked = None,
+            Step::Ask(Task::Get { name, .. }) => {
+                *self.requested_edit = number_of_edit(self.group, name)
+            }
+            Step::Ask(_) | Step::Failed(JobError::Confused) => *self.requested_edit = None,
             _ => {}
         }
         step

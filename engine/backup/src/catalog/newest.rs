@@ -23,9 +23,9 @@ impl Route {
     /// # Errors
     /// The error has both times.
     pub fn check_listed(&self) -> Result<(), RouteError> {
-        match self.newest_moment > self.time {
+        match self.newest_restore_point > self.time {
             true => Err(RouteError::NewestUnusable {
-                newest: self.newest_moment,
+                newest: self.newest_restore_point,
                 nearest: self.time,
                 cause: self.passed_over.first().cloned(),
             }),
@@ -40,9 +40,10 @@ impl Route {
     pub async fn check_newest(&self, store: &Store) -> Result<(), RouteError> {
         self.check_listed()?;
         let groups = (0..).zip(&self.groups);
-        let marks = groups.map(|(group, part)| overdue_mark(store, group, part.mark, self.time));
-        let (mut marks, mut marked) = (InOrder::new(marks, GROUPS_AT_ONCE), None);
-        while let Some(time) = marks.next_result().await {
+        let barriers =
+            groups.map(|(group, part)| overdue_barrier(store, group, part.mark, self.time));
+        let (mut barriers, mut marked) = (InOrder::new(barriers, GROUPS_AT_ONCE), None);
+        while let Some(time) = barriers.next_result().await {
             match time {
                 Err(error) if error.is_permanent() => {}
                 time => marked = marked.max(time?),
@@ -63,36 +64,36 @@ impl Route {
 }
 
 /// Returns the time of a barrier in a group's last segment that is long after the restore point at `time`.
-async fn overdue_mark(
+async fn overdue_barrier(
     store: &Store,
     group: u64,
-    mark: Mark,
+    barrier: Mark,
     time: u64,
 ) -> Result<Option<u64>, ObjectError> {
     let manifest = store.manifest(Manifest::empty(group), u64::MAX..=u64::MAX);
     let last = manifest.await?.segments().last().map(|line| line.segment);
-    let due = time.max(mark.time).saturating_add(PENDING_NS);
+    let due = time.max(barrier.time).saturating_add(PENDING_NS);
     // After the loss of an edit, the log goes on beyond the manifest's end.
     let listed = GroupObjects::new(store, &BTreeSet::new(), group)
         .last_entry()
         .await?;
     let listed = listed
-        .and_then(|entry| time_of_mark(&entry.head))
+        .and_then(|entry| time_of_barrier(&entry.head))
         .filter(|time| *time > due);
-    let Some(last) = last.filter(|last| last.last > mark.index && listed.is_none()) else {
+    let Some(last) = last.filter(|last| last.last > barrier.index && listed.is_none()) else {
         return Ok(listed);
     };
     let reader = SegmentReader::open(store.segment(last).await?);
     let reader = reader.map_err(|damage| ObjectError::damaged(&last.object(), damage))?;
-    let entries = reader.entries(last.first.max(mark.index + 1));
+    let entries = reader.entries(last.first.max(barrier.index + 1));
     let times = entries
         .map_while(Result::ok)
-        .filter_map(|it| time_of_mark(&it.head));
+        .filter_map(|it| time_of_barrier(&it.head));
     Ok(times.filter(|time| *time > due).max())
 }
 
 /// Returns the leader's time in the head of an entry, if that entry is a barrier.
-pub(crate) fn time_of_mark(head: &[u8]) -> Option<u64> {
+pub(crate) fn time_of_barrier(head: &[u8]) -> Option<u64> {
     let head = EntryHead::parse(head).ok()?;
     (head.kind() == EntryKind::Command && head.operation == MARK_MOMENT).then(|| head.time.get())
 }

@@ -27,7 +27,7 @@ struct Probe {
     time: u64,
     /// For each group, the number of spans that begin at or before the barrier, and the time of the base
     /// if the last of them holds the barrier. It is `None` if the restore point cannot be decrypted.
-    places: Option<Vec<(usize, Option<u64>)>>,
+    positions: Option<Vec<(usize, Option<u64>)>>,
 }
 
 impl Survey<'_> {
@@ -43,7 +43,10 @@ impl Survey<'_> {
         pending.extend(oldest.filter(|oldest| oldest.time < pending[0].time));
         let mut done: Option<Probe> = None;
         while let Some(next) = pending.last().cloned() {
-            if let Some(done) = done.as_ref().filter(|done| done.places != next.places) {
+            if let Some(done) = done
+                .as_ref()
+                .filter(|done| done.positions != next.positions)
+            {
                 let (first, last) = (done.time + 1, next.time - 1);
                 let middle = first.midpoint(last);
                 if let Some(between) = self.probe(first, middle, last, &mut spans).await? {
@@ -51,12 +54,14 @@ impl Survey<'_> {
                     continue;
                 }
             }
-            if let Some(places) = &next.places
-                && let Some(since) = places.iter().try_fold(0, |max, one| Some(one.1?.max(max)))
+            if let Some(positions) = &next.positions
+                && let Some(since) = positions
+                    .iter()
+                    .try_fold(0, |max, one| Some(one.1?.max(max)))
             {
                 let first = match &done {
                     Some(done) => since.max(done.time + 1),
-                    None if since == 0 => self.beginning(places.len()).await?.min(next.time),
+                    None if since == 0 => self.beginning(positions.len()).await?.min(next.time),
                     None => since,
                 };
                 let last = next.time;
@@ -89,7 +94,7 @@ impl Survey<'_> {
             };
             let time = time.filter(|time| (first..=last).contains(time));
             if let Some(time) = time
-                && let Some(probe) = self.place(time, spans).await?
+                && let Some(probe) = self.locate_barriers(time, spans).await?
             {
                 return Ok(Some(probe));
             }
@@ -100,31 +105,39 @@ impl Survey<'_> {
         }
     }
 
-    async fn place(
+    async fn locate_barriers(
         &mut self,
         time: u64,
         spans: &mut Vec<Vec<Span>>,
     ) -> Result<Option<Probe>, ObjectError> {
-        let moment = match self.read(time).await {
-            Ok(Some(moment)) => moment,
+        let restore_point = match self.read(time).await {
+            Ok(Some(restore_point)) => restore_point,
             Err(error) if error.is_of_keys() => {
                 self.pass_over(error);
-                return Ok(Some(Probe { time, places: None }));
+                return Ok(Some(Probe {
+                    time,
+                    positions: None,
+                }));
             }
             other => return other.map(|_| None),
         };
-        let (marks, cluster) = (Vec::from_iter(moment.marks()), moment.source().cluster);
-        let unknown = self.groups(marks.len()).iter_mut().skip(spans.len());
+        let (barriers, cluster) = (
+            Vec::from_iter(restore_point.marks()),
+            restore_point.source().cluster,
+        );
+        let unknown = self.groups(barriers.len()).iter_mut().skip(spans.len());
         let mut found = InOrder::new(unknown.map(|group| group.spans(cluster)), GROUPS_AT_ONCE);
         while let Some(of_group) = found.next_result().await {
             spans.push(of_group?);
         }
-        let places = marks.iter().zip(spans.iter()).map(|(mark, spans)| {
-            let begun = spans.partition_point(|span| span.first <= mark.index);
-            let span = spans[..begun].last().filter(|span| mark.index <= span.last);
+        let positions = barriers.iter().zip(spans.iter()).map(|(barrier, spans)| {
+            let begun = spans.partition_point(|span| span.first <= barrier.index);
+            let span = spans[..begun]
+                .last()
+                .filter(|span| barrier.index <= span.last);
             (begun, span.map(|span| span.since))
         });
-        let places = Some(places.collect());
-        Ok(Some(Probe { time, places }))
+        let positions = Some(positions.collect());
+        Ok(Some(Probe { time, positions }))
     }
 }

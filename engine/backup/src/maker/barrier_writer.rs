@@ -18,7 +18,7 @@ use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
 use super::pace::Pace;
-use super::{Draft, Groups, Obstacle, SECOND, Shared};
+use super::{Draft, Groups, MakerState, Obstacle, SECOND};
 use crate::moment::{Mark, Moment, StoredMoment};
 use crate::mutants::{Mutant, is_planted};
 use crate::runner::InOrder;
@@ -26,11 +26,11 @@ use crate::runner::InOrder;
 /// The number of groups to which requests are sent concurrently.
 const AT_ONCE: usize = 256;
 /// The time after which a request to a group is given up.
-const PATIENCE_NS: u64 = 10 * SECOND;
+const REQUEST_TIMEOUT_NS: u64 = 10 * SECOND;
 /// The time between two restore points of an idle cluster.
 const IDLE_NS: u64 = 60 * SECOND;
 /// The time after which a snapshot that has not arrived is requested again.
-const SNAPSHOT_PATIENCE_NS: u64 = 600 * SECOND;
+const SNAPSHOT_TIMEOUT_NS: u64 = 600 * SECOND;
 /// The time between two checks of whether another node requests a restore point.
 const LISTEN_NS: u64 = SECOND / 4;
 /// The number of drafts that may wait for the store.
@@ -40,12 +40,12 @@ const DRAFTS_MAX: usize = 8;
 #[derive(Clone, Copy, Default)]
 struct Group {
     /// The group's newest barrier that the barrier writer knows. Its index is 0 if there is none.
-    mark: Mark,
+    barrier: Mark,
     tag: u64,
     /// The group's answer to the last read.
-    marks: Marks,
+    barrier_status: Marks,
     /// The monotonic time at which the newest request for a snapshot was first seen.
-    asked_at: u64,
+    snapshot_requested_at: u64,
 }
 
 impl Group {
@@ -53,17 +53,18 @@ impl Group {
     /// so if it is not the group's newest barrier: the group may have another timeline by now, and
     /// a leader that has lost the barrier would not upload its log.
     fn has_changed_by(&self, time: u64) -> bool {
-        let (mark, marks) = (self.mark, self.marks);
-        let is_newest = marks.marked_at == mark.index
-            && marks.marked_time == mark.time
-            && marks.marked_digest == mark.digest;
-        let has_change = marks.changed_at >= mark.index && marks.first_change <= time;
-        mark.index == 0 || !is_newest || has_change
+        let (barrier, barrier_status) = (self.barrier, self.barrier_status);
+        let is_newest = barrier_status.marked_at == barrier.index
+            && barrier_status.marked_time == barrier.time
+            && barrier_status.marked_digest == barrier.digest;
+        let has_change =
+            barrier_status.changed_at >= barrier.index && barrier_status.first_change <= time;
+        barrier.index == 0 || !is_newest || has_change
     }
 }
 
-pub(super) struct Marker<'a> {
-    shared: &'a Shared<'a>,
+pub(super) struct BarrierWriter<'a> {
+    shared: &'a MakerState<'a>,
     port: Groups,
     groups: Vec<Group>,
     /// The time of the last draft, or of the store's newest restore point.
@@ -75,8 +76,8 @@ pub(super) struct Marker<'a> {
     pace: Pace,
 }
 
-impl<'a> Marker<'a> {
-    pub(super) fn new(shared: &'a Shared<'a>, port: Groups) -> Self {
+impl<'a> BarrierWriter<'a> {
+    pub(super) fn new(shared: &'a MakerState<'a>, port: Groups) -> Self {
         Self {
             shared,
             port,
@@ -89,22 +90,22 @@ impl<'a> Marker<'a> {
     }
 
     /// Adopts the store's newest restore point, so that idle groups which confirm its barriers need no new ones.
-    pub(super) fn continue_from(&mut self, time: u64, moment: Option<&StoredMoment>) {
+    pub(super) fn continue_from(&mut self, time: u64, restore_point: Option<&StoredMoment>) {
         self.last_time = time;
-        let marks = moment.into_iter().flat_map(StoredMoment::marks);
-        for (group, mark) in self.groups.iter_mut().zip(marks) {
-            group.mark = mark;
+        let barriers = restore_point.into_iter().flat_map(StoredMoment::marks);
+        for (group, barrier) in self.groups.iter_mut().zip(barriers) {
+            group.barrier = barrier;
         }
     }
 
     pub(super) async fn run(mut self) -> Infallible {
-        let Shared {
+        let MakerState {
             store, settings, ..
         } = self.shared;
         loop {
             let began = store.now();
             let obstacle = self.round(began).await.err();
-            self.shared.report(|report| report.of_marks = obstacle);
+            self.shared.report(|report| report.of_barriers = obstacle);
             let rest = settings.every.saturating_sub(store.now() - began);
             or(store.pause(rest), self.listen()).await;
         }
@@ -114,30 +115,30 @@ impl<'a> Marker<'a> {
     async fn listen(&self) {
         loop {
             self.shared.store.pause(LISTEN_NS).await;
-            let marks = self.ask::<Marks>(0, GET_MARKS, None).await;
-            if marks.is_ok_and(|marks| self.is_request(marks)) {
+            let barrier_status = self.send_to::<Marks>(0, GET_MARKS, None).await;
+            if barrier_status.is_ok_and(|barrier_status| self.is_request(barrier_status)) {
                 return;
             }
         }
     }
 
     /// Returns whether group 0 has a later barrier than this maker's.
-    fn is_request(&self, marks: Marks) -> bool {
-        marks.marked_at.get() > self.groups[0].mark.index
+    fn is_request(&self, barrier_status: Marks) -> bool {
+        barrier_status.marked_at.get() > self.groups[0].barrier.index
     }
 
     async fn round(&mut self, began: u64) -> Result<(), Obstacle> {
         self.read_all().await?;
-        if self.is_request(self.groups[0].marks) {
+        if self.is_request(self.groups[0].barrier_status) {
             // A draft's time is that of its earliest new barrier. These barriers come before it, so
             // that the restore point has all that they have.
-            let due = (0..self.groups.len()).filter(|group| self.needs_mark(*group));
-            self.mark(&Vec::from_iter(due)).await?;
+            let due = (0..self.groups.len()).filter(|group| self.needs_barrier(*group));
+            self.write_barriers(&Vec::from_iter(due)).await?;
             self.read_all().await?;
         } else if self.must_wait(began) {
             return Ok(());
         }
-        self.mark_and_draft(began).await
+        self.write_barriers_and_draft(began).await
     }
 
     /// Returns whether there are too few changes to write barriers yet. Otherwise it spends a token
@@ -145,27 +146,30 @@ impl<'a> Marker<'a> {
     fn must_wait(&mut self, now: u64) -> bool {
         let summaries = self.shared.summaries.iter().filter_map(Cell::get);
         let bytes = summaries.map(|summary| summary.added_bytes).sum();
-        let changes = self.groups.iter().map(|group| group.marks.changed_at.get());
+        let changes = self
+            .groups
+            .iter()
+            .map(|group| group.barrier_status.changed_at.get());
         self.pace
             .look(now, bytes, changes.fold(0, u64::wrapping_add));
         self.shared.published.get().is_some()
-            && (0..self.groups.len()).any(|group| self.needs_mark(group))
+            && (0..self.groups.len()).any(|group| self.needs_barrier(group))
             && !self.pace.spend()
     }
 
     /// Writes a barrier to each group that needs one according to the last read, and drafts a restore point.
-    async fn mark_and_draft(&mut self, began: u64) -> Result<(), Obstacle> {
+    async fn write_barriers_and_draft(&mut self, began: u64) -> Result<(), Obstacle> {
         let (mut due, mut unmarked): (Vec<_>, Vec<_>) =
-            (0..self.groups.len()).partition(|group| self.needs_mark(*group));
+            (0..self.groups.len()).partition(|group| self.needs_barrier(*group));
         if due.is_empty() && self.rests(began) {
             return Ok(());
         }
         let mut earliest = match due.is_empty() {
-            true => (self.ask::<U64>(0, CLOSE_TIME, Some(0)).await?.get(), 0),
+            true => (self.send_to::<U64>(0, CLOSE_TIME, Some(0)).await?.get(), 0),
             false => (u64::MAX, 0),
         };
         loop {
-            earliest = earliest.min(self.mark(&due).await?);
+            earliest = earliest.min(self.write_barriers(&due).await?);
             if is_planted(Mutant::IdleGroupUnconfirmed) {
                 break;
             }
@@ -199,21 +203,21 @@ impl<'a> Marker<'a> {
 
     fn draft(&mut self, time: u64, began: u64) {
         let now = self.shared.store.now();
-        let marks = Vec::from_iter(self.groups.iter().map(|group| group.mark));
+        let barriers = Vec::from_iter(self.groups.iter().map(|group| group.barrier));
         // The changes of a group whose time is ahead are after the draft's time, although they are
         // before its barrier.
-        let ahead = marks
+        let ahead = barriers
             .iter()
-            .map(|mark| mark.time.saturating_sub(time))
+            .map(|barrier| barrier.time.saturating_sub(time))
             .max();
         let ahead = ahead.unwrap_or(0);
         (self.last_time, self.drafted_at) = (time, now);
         self.whole_from = self.whole_from.or((ahead == 0).then_some(time));
         let draft = Draft {
-            moment: Moment {
+            restore_point: Moment {
                 source: self.shared.settings.source,
                 time,
-                marks,
+                marks: barriers,
             },
             tags: self.groups.iter().map(|group| group.tag).collect(),
             complete_at: i128::from(began).min(i128::from(now) - i128::from(ahead)),
@@ -226,14 +230,14 @@ impl<'a> Marker<'a> {
         drafts.push_back(Rc::new(draft));
     }
 
-    fn needs_mark(&self, group: usize) -> bool {
+    fn needs_barrier(&self, group: usize) -> bool {
         // A stored snapshot is a base only for barriers at or after it, and retention will remove
         // older ones.
         let state = self.shared.summaries[group]
             .get()
             .and_then(|summary| summary.newest);
         self.groups[group].has_changed_by(u64::MAX)
-            || state.is_some_and(|state| state.index > self.groups[group].mark.index)
+            || state.is_some_and(|state| state.index > self.groups[group].barrier.index)
             || self.wants_snapshot(group)
     }
 
@@ -242,8 +246,8 @@ impl<'a> Marker<'a> {
         else {
             return false;
         };
-        let is_coming = known.marks.snapshot_at > summary.highest_seen
-            && self.shared.store.now() - known.asked_at < SNAPSHOT_PATIENCE_NS;
+        let is_coming = known.barrier_status.snapshot_at > summary.highest_seen
+            && self.shared.store.now() - known.snapshot_requested_at < SNAPSHOT_TIMEOUT_NS;
         let age = (summary.newest).map(|state| self.last_time.saturating_sub(state.time));
         let is_old = age.is_none_or(|age| age > self.shared.settings.state_every);
         let is_stale = is_old && known.has_changed_by(u64::MAX);
@@ -256,23 +260,23 @@ impl<'a> Marker<'a> {
     }
 
     async fn read(&mut self, groups: &[usize]) -> Result<(), Obstacle> {
-        let answers: Vec<Marks> = self.ask_each(groups, GET_MARKS, |_| None).await?;
-        for (&group, marks) in groups.iter().zip(answers) {
-            if !Features::of(marks.level).backup {
+        let answers: Vec<Marks> = self.send_to_each(groups, GET_MARKS, |_| None).await?;
+        for (&group, barrier_status) in groups.iter().zip(answers) {
+            if !Features::of(barrier_status.level).backup {
                 return Err(Obstacle::Level(group as u64));
             }
             let known = &mut self.groups[group];
-            if marks.snapshot_at != known.marks.snapshot_at {
-                known.asked_at = self.shared.store.now();
-                self.shared.snapshots_at[group].set(marks.snapshot_at.get());
+            if barrier_status.snapshot_at != known.barrier_status.snapshot_at {
+                known.snapshot_requested_at = self.shared.store.now();
+                self.shared.snapshots_at[group].set(barrier_status.snapshot_at.get());
             }
-            known.marks = marks;
+            known.barrier_status = barrier_status;
         }
         Ok(())
     }
 
     /// Writes a barrier to each of these groups. Returns the earliest time among the barriers, and its group.
-    async fn mark(&mut self, groups: &[usize]) -> Result<(u64, usize), Obstacle> {
+    async fn write_barriers(&mut self, groups: &[usize]) -> Result<(u64, usize), Obstacle> {
         self.whole_from.take_if(|_| !groups.is_empty());
         let tag = (self.shared.store.wall() | 1) << 1;
         let tags = groups
@@ -280,41 +284,41 @@ impl<'a> Marker<'a> {
             .map(|group| tag | u64::from(self.wants_snapshot(*group)));
         let tags = Vec::from_iter(tags);
         let answers: Vec<Marked> = self
-            .ask_each(groups, MARK_MOMENT, |at| Some(tags[at]))
+            .send_to_each(groups, MARK_MOMENT, |at| Some(tags[at]))
             .await?;
         let mut earliest = (u64::MAX, 0);
         for ((&group, marked), tag) in groups.iter().zip(answers).zip(tags) {
-            let mark = Mark {
+            let barrier = Mark {
                 index: marked.index.get(),
                 time: marked.time.get(),
                 digest: marked.digest.get(),
             };
-            (self.groups[group].mark, self.groups[group].tag) = (mark, tag);
+            (self.groups[group].barrier, self.groups[group].tag) = (barrier, tag);
             if tag & 1 == 1 {
                 self.shared.are_broken[group].set(false);
             }
-            earliest = earliest.min((mark.time, group));
+            earliest = earliest.min((barrier.time, group));
         }
         Ok(earliest)
     }
 
     /// Sends an operation to each of these groups. `body` gets the position in `groups`.
-    async fn ask_each<A: FromBytes>(
+    async fn send_to_each<A: FromBytes>(
         &self,
         groups: &[usize],
         operation: u8,
         body: impl Fn(usize) -> Option<u64>,
     ) -> Result<Vec<A>, Obstacle> {
-        let asks =
-            (groups.iter().enumerate()).map(|(at, group)| self.ask(*group, operation, body(at)));
-        let (mut asks, mut answers) = (InOrder::new(asks, AT_ONCE), Vec::new());
-        while let Some(answer) = asks.next_result().await {
+        let requests = (groups.iter().enumerate())
+            .map(|(at, group)| self.send_to(*group, operation, body(at)));
+        let (mut requests, mut answers) = (InOrder::new(requests, AT_ONCE), Vec::new());
+        while let Some(answer) = requests.next_result().await {
             answers.push(answer?);
         }
         Ok(answers)
     }
 
-    async fn ask<A: FromBytes>(
+    async fn send_to<A: FromBytes>(
         &self,
         group: usize,
         operation: u8,
@@ -323,7 +327,7 @@ impl<'a> Marker<'a> {
         let group = group as u64;
         let body = Vec::from_iter(body.into_iter().flat_map(u64::to_le_bytes));
         let timeout = async {
-            self.shared.store.pause(PATIENCE_NS).await;
+            self.shared.store.pause(REQUEST_TIMEOUT_NS).await;
             None
         };
         let reply = or(

@@ -92,17 +92,17 @@ impl Holdings {
     }
 
     /// Returns the index of the newest base snapshot for a barrier and a time, which is 0 for the empty ledger.
-    fn base(&self, mark: Mark, time: u64) -> u64 {
+    fn base(&self, barrier: Mark, time: u64) -> u64 {
         let mut states = self.states.iter();
-        let base = states.rfind(|state| state.index <= mark.index && state.time <= time);
+        let base = states.rfind(|state| state.index <= barrier.index && state.time <= time);
         base.map_or(0, |state| state.index)
     }
 
     /// Returns whether the store has a base snapshot, and the log from there to the barrier.
-    pub(super) fn restores(&self, mark: Mark, time: u64) -> bool {
-        let base = self.base(mark, time);
+    pub(super) fn restores(&self, barrier: Mark, time: u64) -> bool {
+        let base = self.base(barrier, time);
         let has = |index| self.log.as_ref().is_some_and(|log| log.contains(&index));
-        base == mark.index || has(base + 1) && has(mark.index)
+        base == barrier.index || has(base + 1) && has(barrier.index)
     }
 
     pub(super) fn summary(&self) -> Summary {
@@ -125,7 +125,7 @@ impl Holdings {
     pub(super) async fn update(
         &mut self,
         store: &Store,
-        mark: Mark,
+        barrier: Mark,
         time: u64,
         snapshot_at: u64,
     ) -> Result<(), ObjectError> {
@@ -135,10 +135,10 @@ impl Holdings {
             self.list_states(store).await?;
         }
         let from = match (self.surveyed_at, &self.log) {
-            (Some(_), _) if self.restores(mark, time) => return Ok(()),
-            (Some(_), Some(log)) if mark.index <= *log.end() => return Ok(()),
+            (Some(_), _) if self.restores(barrier, time) => return Ok(()),
+            (Some(_), Some(log)) if barrier.index <= *log.end() => return Ok(()),
             (Some(_), Some(log)) => log.end() + 1,
-            _ => self.base(mark, time) + 1,
+            _ => self.base(barrier, time) + 1,
         };
         self.manifest = store
             .manifest(self.manifest.clone(), from..=u64::MAX)

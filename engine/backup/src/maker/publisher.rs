@@ -11,7 +11,7 @@ use cold::store::{StoreError, Task};
 use foundation::executor::until;
 
 use super::holdings::Holdings;
-use super::{Draft, Obstacle, SECOND, Shared};
+use super::{Draft, MakerState, Obstacle, SECOND};
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::name;
@@ -25,7 +25,7 @@ const PAUSE_NS_MIN: u64 = SECOND / 20;
 /// The longest pause before the first poll of the store.
 const USUAL_NS_MAX: u64 = SECOND / 2;
 
-pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible {
+pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infallible {
     let store = &shared.store;
     let mut groups = Vec::from_iter((0..shared.settings.groups).map(Holdings::new));
     // The time that the leaders took for their last uploads, before which a poll would find nothing.
@@ -76,7 +76,7 @@ pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible
 
 /// Polls the store, and publishes the newest draft that the stored logs reach. Older drafts are dropped.
 async fn publish(
-    shared: &Shared<'_>,
+    shared: &MakerState<'_>,
     groups: &mut [Holdings],
     leaps: &mut LeapWatch,
 ) -> Result<(), Obstacle> {
@@ -87,22 +87,24 @@ async fn publish(
     look(shared, groups, newest).await?;
     let is_checked = !is_planted(Mutant::MomentBeforeItsLog);
     let behind = |draft: &Draft| {
-        let mut all = groups.iter().zip(&draft.moment.marks);
-        all.position(|(group, mark)| is_checked && group.end() < mark.index)
+        let mut all = groups.iter().zip(&draft.restore_point.marks);
+        all.position(|(group, barrier)| is_checked && group.end() < barrier.index)
     };
     let Some(draft) = drafts.iter().rfind(|draft| behind(draft).is_none()) else {
         return Err(Obstacle::Log(behind(&drafts[0]).unwrap_or(0) as u64));
     };
-    let (time, store) = (draft.moment.time, &shared.store);
+    let (time, store) = (draft.restore_point.time, &shared.store);
     let finish = |published| {
         shared
             .drafts
             .borrow_mut()
-            .retain(|later| later.moment.time > time);
+            .retain(|later| later.restore_point.time > time);
         shared.published.set(published);
     };
-    let mut all = groups.iter().zip(&draft.moment.marks);
-    if let Some(group) = all.position(|(group, mark)| is_checked && !group.restores(*mark, time)) {
+    let mut all = groups.iter().zip(&draft.restore_point.marks);
+    if let Some(group) =
+        all.position(|(group, barrier)| is_checked && !group.restores(*barrier, time))
+    {
         finish(None);
         return Err(Obstacle::State(group as u64));
     }
@@ -111,13 +113,13 @@ async fn publish(
         .filter(|_| is_checked)
     {
         finish(None);
-        let index = draft.moment.marks[group].index;
+        let index = draft.restore_point.marks[group].index;
         return Err(Obstacle::Store(format!(
             "it has another timeline of group {group}, whose entry {index} is not this cluster's; {NEW_PREFIX}"
         )));
     }
     leaps.pass(store, time, draft.marked_at).await?;
-    draft.moment.put(store).await?;
+    draft.restore_point.put(store).await?;
     if let Policy::Lock(seconds) = shared.settings.policy {
         store.lock_for(&name::moment(time), seconds).await?;
     }
@@ -131,14 +133,14 @@ async fn publish(
 
 /// Returns a group whose stored log has another entry at the index of this draft's barrier.
 async fn foreign_group(
-    shared: &Shared<'_>,
+    shared: &MakerState<'_>,
     groups: &mut [Holdings],
     draft: &Draft,
 ) -> Result<Option<usize>, ObjectError> {
     let foreign = &Cell::new(None);
     let all = groups.iter_mut().enumerate();
     run_all(all.map(|(nth, group)| async move {
-        let (index, tag) = (draft.moment.marks[nth].index, draft.tags[nth]);
+        let (index, tag) = (draft.restore_point.marks[nth].index, draft.tags[nth]);
         let is_own = group.recognizes(&shared.store, index, tag).await;
         // An idle group would otherwise keep the barrier that cannot be read.
         if is_own.as_ref().is_err_and(ObjectError::is_loss) {
@@ -156,7 +158,7 @@ async fn foreign_group(
 /// Updates the knowledge of those groups whose barriers in this draft were not stored yet, and of a
 /// few that have not been surveyed for long.
 async fn look(
-    shared: &Shared<'_>,
+    shared: &MakerState<'_>,
     groups: &mut [Holdings],
     draft: &Draft,
 ) -> Result<(), ObjectError> {
@@ -164,11 +166,19 @@ async fn look(
         .iter_mut()
         .filter(|group| group.is_overdue(shared.store.now()));
     overdue.take(AT_ONCE).for_each(Holdings::survey_again);
-    let all = groups.iter_mut().zip(&draft.moment.marks).enumerate();
-    run_all(all.map(|(nth, (group, mark))| async move {
+    let all = groups
+        .iter_mut()
+        .zip(&draft.restore_point.marks)
+        .enumerate();
+    run_all(all.map(|(nth, (group, barrier))| async move {
         let snapshot_at = shared.snapshots_at[nth].get();
         group
-            .update(&shared.store, *mark, draft.moment.time, snapshot_at)
+            .update(
+                &shared.store,
+                *barrier,
+                draft.restore_point.time,
+                snapshot_at,
+            )
             .await?;
         shared.summaries[nth].set(Some(group.summary()));
         Ok(())

@@ -42,7 +42,7 @@ pub struct Report {
     /// The monotonic time before which the newest restore point has every change.
     pub(super) complete_at: Option<i128>,
     is_inherited: bool,
-    pub(super) of_marks: Option<Obstacle>,
+    pub(super) of_barriers: Option<Obstacle>,
     pub(super) of_store: Option<Obstacle>,
 }
 
@@ -57,7 +57,7 @@ impl Report {
     /// Returns the reason for which the maker is waiting, if it is. Short waits are normal.
     #[must_use]
     pub fn obstacle(&self) -> Option<&Obstacle> {
-        self.of_marks.as_ref().or(self.of_store.as_ref())
+        self.of_barriers.as_ref().or(self.of_store.as_ref())
     }
 
     /// Returns true if the age is that of a restore point which the maker found at its start. That

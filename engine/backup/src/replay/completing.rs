@@ -105,10 +105,14 @@ impl<M: Machine> Replay<M> {
         &mut self,
         files: &mut Files<'_>,
     ) -> Result<Vec<Wanted>, ReplayError> {
-        let (group, order) = (self.group, self.loaded().sessions().inner().chapter_order());
+        let (group, chapter_order) = (self.group, self.loaded().sessions().inner().chapter_order());
         let mut wanted = Vec::<Wanted>::new();
         for gap in missing_chapters(files.store, group, self.chapters.listed().0).await? {
-            for number in gap.numbers.clone().filter(|number| order.needs(*number)) {
+            for number in gap
+                .numbers
+                .clone()
+                .filter(|number| chapter_order.needs(*number))
+            {
                 if files.holds(chapter_name(group, number)).await? {
                     continue;
                 }
@@ -126,8 +130,8 @@ impl<M: Machine> Replay<M> {
         &mut self,
         files: &mut Files<'_>,
     ) -> Result<Option<Wanted>, ReplayError> {
-        let (group, order) = (self.group, self.loaded().sessions().inner().chapter_order());
-        let is_left = self.chapters.listed().0 > 0 && order.needs(0);
+        let (group, chapter_order) = (self.group, self.loaded().sessions().inner().chapter_order());
+        let is_left = self.chapters.listed().0 > 0 && chapter_order.needs(0);
         if !is_left || files.holds(chapter_name(group, 0)).await? {
             return Ok(None);
         }

@@ -124,9 +124,9 @@ impl<'a> Files<'a> {
 
     /// Returns whether the archive has a file, without reading more than a byte of it.
     pub(super) async fn holds(&mut self, name: Name) -> Result<bool, ArchiveError> {
-        let (mut is_asked, mut completions) = (false, Vec::new());
+        let (mut is_submitted, mut completions) = (false, Vec::new());
         loop {
-            is_asked = is_asked || self.archive.read_some(self.store.now(), name, 0, 1, 0);
+            is_submitted = is_submitted || self.archive.read_some(self.store.now(), name, 0, 1, 0);
             self.store.pause(POLL_NS).await;
             self.archive.poll(self.store.now(), &mut completions);
             for completion in completions.drain(..) {
@@ -249,8 +249,8 @@ impl Writer<'_, '_> {
         self.hash.update(&piece);
         self.length += piece.len() as u64;
         loop {
-            let (now, place) = (self.files.store.now(), Place { is_first, is_last });
-            match self.files.archive.write(now, self.name, piece, place) {
+            let (now, position) = (self.files.store.now(), Place { is_first, is_last });
+            match self.files.archive.write(now, self.name, piece, position) {
                 Ok(()) => return Ok(()),
                 Err(refused) => piece = refused,
             }

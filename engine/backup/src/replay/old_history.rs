@@ -49,7 +49,7 @@ pub(super) enum Stop {
 type Download = Procedure<'static, Result<Vec<u8>, ObjectError>>;
 
 /// The requests of one state machine that are in progress.
-struct Orders {
+struct FileRequests {
     group: u64,
     reader: Option<PartReader>,
     trust: Trust,
@@ -66,7 +66,7 @@ struct Orders {
     open: usize,
 }
 
-impl Orders {
+impl FileRequests {
     const fn new(group: u64, reader: Option<PartReader>, trust: Trust) -> Self {
         Self {
             group,
@@ -83,14 +83,14 @@ impl Orders {
 
     /// Takes the state machine's new requests.
     fn take(&mut self, files: &mut Files<'_>, old: &mut dyn OldHistory) {
-        let (mut conditions, mut orders) = (Conditions::default(), Vec::new());
+        let (mut conditions, mut requests) = (Conditions::default(), Vec::new());
         (conditions.now, conditions.needed_chapter) = (files.store.now(), old.first_chapter());
         conditions.has_previous_store = self.reader.is_some();
-        old.advance(&conditions, &mut orders);
-        self.open += orders.len();
-        for (token, file, order) in orders {
+        old.advance(&conditions, &mut requests);
+        self.open += requests.len();
+        for (token, file, request) in requests {
             let (name, reader) = (chapter_name(self.group, file), self.reader.clone());
-            match (order, reader) {
+            match (request, reader) {
                 (
                     FileOrder::Read {
                         source: Source::Disk,
@@ -256,12 +256,13 @@ impl Files<'_> {
         let Some(old) = machine.old_history_mut().filter(has_any) else {
             return Ok(None);
         };
-        let mut orders = Orders::new(group, Some(PartReader::new(self.store.clone())), trust);
-        let stop = orders
+        let mut requests =
+            FileRequests::new(group, Some(PartReader::new(self.store.clone())), trust);
+        let stop = requests
             .run(self, old, |old| old.report().is_complete)
             .await?;
         // Volume maintenance probes for volumes that need not exist, so their missing files are no defects.
-        let defects = orders.defects.split_off(&INDEX_FILES).into_values();
+        let defects = requests.defects.split_off(&INDEX_FILES).into_values();
         let defects = defects.filter(|defect| !matches!(defect, ObjectError::Missing(_)));
         self.findings.extend(defects.map(Finding::PassedOver));
         Ok(stop)
@@ -283,8 +284,8 @@ impl Files<'_> {
             }
             if let Some(old) = machine.old_history_mut() {
                 let has_ended = |old: &dyn OldHistory| !old.wait_of(&progress).is_for_pages();
-                let mut orders = Orders::new(group, None, Trust::Nothing);
-                if let Some(Stop::Lost(file, _)) = orders.run(self, old, has_ended).await? {
+                let mut requests = FileRequests::new(group, None, Trust::Nothing);
+                if let Some(Stop::Lost(file, _)) = requests.run(self, old, has_ended).await? {
                     return Err(ReplayError::OldHistory { group, file });
                 }
                 if old.wait_of(&progress) == Wait::Failed {

@@ -65,7 +65,7 @@ impl LeapWatch {
 
 /// The present, and the leaps before it. All times are in nanoseconds since the Unix epoch.
 pub(super) struct Ages {
-    pub(super) newest_moment: Option<u64>,
+    pub(super) newest_restore_point: Option<u64>,
     /// The current time, by the slowest of the available clocks.
     now: u64,
     /// The leaps in the order of their beginnings. Those of two makers may overlap.
@@ -76,21 +76,22 @@ impl Ages {
     pub(super) async fn read(store: &Store) -> Result<Self, ObjectError> {
         store.read_clock().await?;
         // A leap is stored before its restore point, so it is listed after it.
-        let newest_moment = newest_moment(store, u64::MAX).await?;
+        let newest_restore_point = newest_moment(store, u64::MAX).await?;
         if is_planted(Mutant::AgesByOwnClock) {
             let (now, leaps) = (store.wall(), Vec::new());
             return Ok(Self {
-                newest_moment,
+                newest_restore_point,
                 now,
                 leaps,
             });
         }
         let leaps = store.list_all(Kind::Leap.row().place).await?;
         let of_store = store.second().saturating_add(1).saturating_mul(SECOND);
-        let of_moments = newest_moment.map_or(0, |time| time.saturating_add(GAIN_MAX));
+        let of_restore_points =
+            newest_restore_point.map_or(0, |time| time.saturating_add(GAIN_MAX));
         Ok(Self {
-            newest_moment,
-            now: store.wall().min(of_store).min(of_moments),
+            newest_restore_point,
+            now: store.wall().min(of_store).min(of_restore_points),
             leaps: Vec::from_iter(leaps.iter().filter_map(|it| name::span_of_leap(&it.name))),
         })
     }
@@ -133,7 +134,7 @@ fn an_age_counts_every_instant_outside_the_leaps_once() {
     let leaps = vec![3..6, 4..5, 5..8, 10..12, 15..30];
     for now in 0..35 {
         let ages = Ages {
-            newest_moment: None,
+            newest_restore_point: None,
             now,
             leaps: leaps.clone(),
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cold::kinds::Kind;
 use cold::offload::Policy;
 
-use super::{Ages, DAY, HOUR, MINUTE, MONTH, SECOND, horizon, read_moment, remove_all};
+use super::{Ages, DAY, HOUR, MINUTE, MONTH, SECOND, horizon, read_restore_point, remove_all};
 use crate::catalog::group::GroupObjects;
 use crate::catalog::restore_points::page;
 use crate::error::ObjectError;
@@ -61,11 +61,11 @@ pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectErr
             continue;
         };
         let last = run.len() - 1;
-        let Some(newest) = read_moment(store, newest).await? else {
+        let Some(newest) = read_restore_point(store, newest).await? else {
             runs.push(&run[..last]);
             continue;
         };
-        let Some(oldest) = read_moment(store, oldest).await? else {
+        let Some(oldest) = read_restore_point(store, oldest).await? else {
             runs.push(&run[1..]);
             continue;
         };

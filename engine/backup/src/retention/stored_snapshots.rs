@@ -108,11 +108,11 @@ async fn base_of(
     states: &[StateName],
     horizon: &Horizon,
 ) -> Result<Option<StateName>, ObjectError> {
-    let marks = Vec::from_iter(horizon.moment.marks());
+    let barriers = Vec::from_iter(horizon.restore_point.marks());
     for state in states.iter().rev().copied() {
-        let mark = marks.get(state.group as usize);
+        let barrier = barriers.get(state.group as usize);
         if state.time <= horizon.time
-            && mark.is_some_and(|mark| state.index <= mark.index)
+            && barrier.is_some_and(|barrier| state.index <= barrier.index)
             && objects.is_whole(state).await?
             && has_old_history(store, objects, state).await?
         {

@@ -10,7 +10,7 @@ impl<S: ObjectStore> Uploader<S> {
     pub(super) fn identify(&mut self, now: u64) {
         for (group, origin, is_surveyed) in std::mem::take(&mut self.identifications) {
             self.standings.entry(group).or_default();
-            let has_news = group == 0 && self.expectation.set_history(origin, is_surveyed, now);
+            let has_news = group == 0 && self.expectation.set_timeline(origin, is_surveyed, now);
             if has_news || self.expectation.is_check_due(now) {
                 self.guard().check_now();
             }
@@ -18,15 +18,15 @@ impl<S: ObjectStore> Uploader<S> {
     }
 
     /// Sends the store's status to each core that has requested it and has an older one.
-    pub(super) fn tell_standing(&mut self, now: u64) {
+    pub(super) fn report_standing(&mut self, now: u64) {
         let mut standing = self.expectation.standing(now);
-        standing.chores_every = self.chores_every;
-        for (group, told) in self
+        standing.chores_every = self.maintenance_every;
+        for (group, reported) in self
             .standings
             .iter_mut()
-            .filter(|(_, told)| **told != standing)
+            .filter(|(_, reported)| **reported != standing)
         {
-            told.clone_from(&standing);
+            reported.clone_from(&standing);
             let event = Event::Identified(standing.clone());
             self.answers.push_back((*group, Answer::Event(event)));
         }

@@ -42,8 +42,8 @@ impl<S: ObjectStore> Uploader<S> {
         });
     }
 
-    pub(super) fn order_old(&mut self, group: u64, order: Order) {
-        match order {
+    pub(super) fn submit_old_history(&mut self, group: u64, command: Order) {
+        match command {
             Order::ReadOld {
                 token,
                 is_previous,

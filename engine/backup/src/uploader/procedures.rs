@@ -78,9 +78,9 @@ impl Queue {
 
 impl<S: ObjectStore> Uploader<S> {
     /// Carries out a command of a group's leader.
-    pub fn order(&mut self, group: u64, order: Order) {
+    pub fn order(&mut self, group: u64, command: Order) {
         self.is_ready = true;
-        match order {
+        match command {
             Order::Survey { cluster, term } => self.begin_survey(group, cluster as u64, term),
             Order::Identify {
                 cluster,
@@ -103,7 +103,7 @@ impl<S: ObjectStore> Uploader<S> {
             } => self.begin_state(StateUpload::new(cluster as u64, *manifest, time)),
             Order::AbandonState => self.states.remove(group),
             Order::Piece(token, bytes) => self.files.answer(token, bytes),
-            order => self.order_old(group, order),
+            command => self.submit_old_history(group, command),
         }
     }
 
@@ -151,17 +151,19 @@ impl<S: ObjectStore> Uploader<S> {
     pub fn tend(&mut self, group: u64, second: u64) {
         let kept = self.groups.entry(group).or_default();
         // A clock that has gone back must not suspend them.
-        let wait = kept.chores_at.saturating_sub(second);
-        if kept.chores_at == u64::MAX || (1..=self.chores_every.saturating_mul(2)).contains(&wait) {
+        let wait = kept.maintenance_at.saturating_sub(second);
+        if kept.maintenance_at == u64::MAX
+            || (1..=self.maintenance_every.saturating_mul(2)).contains(&wait)
+        {
             return;
         }
-        (kept.chores_at, self.is_ready) = (u64::MAX, true);
-        let (store, policy, has_marks) = (self.store.clone(), self.policy, kept.has_backup);
+        (kept.maintenance_at, self.is_ready) = (u64::MAX, true);
+        let (store, policy, has_barriers) = (self.store.clone(), self.policy, kept.has_backup);
         let grace = self.grace;
         let result = async move {
             store.read_clock().await?;
             // After a restart, only the store shows that there is a backup until a barrier arrives.
-            let has_backup = has_marks
+            let has_backup = has_barriers
                 || newest_moment(&store, u64::MAX).await?.is_some()
                 || !state::list(&store, group).await?.is_empty();
             match has_backup {
@@ -246,7 +248,7 @@ impl<S: ObjectStore> Uploader<S> {
 
     fn retention_ended(&mut self, group: u64, result: Result<Option<u64>, ObjectError>) {
         let kept = self.groups.entry(group).or_default();
-        kept.chores_at = self.second.saturating_add(self.chores_every);
+        kept.maintenance_at = self.second.saturating_add(self.maintenance_every);
         kept.has_backup |= matches!(result, Ok(Some(_)));
         // Without a backup, only the store's clock tells the age of a segment.
         let period = period_of(self.policy).unwrap_or(0) / 1_000_000_000;

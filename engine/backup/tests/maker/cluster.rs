@@ -141,8 +141,8 @@ async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
                 (manifest, group.borrow_mut().stored) = (newer, segment.last);
             }
         }
-        let mark = group.borrow().ledger.backup_mark();
-        if mark.and_then(|mark| mark.snapshot_at) > Some(Index(state.index)) {
+        let barrier = group.borrow().ledger.backup_mark();
+        if barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(state.index)) {
             // The snapshot is taken after an entry that changes nothing, as a receipt would be.
             group.borrow_mut().apply(0, op::PULSE, &[]);
             let mut next = State::default();
@@ -173,7 +173,7 @@ pub(super) struct Cluster {
     /// True if the store has the true time. Otherwise it has the makers' clock.
     pub(super) has_store_clock: bool,
     /// The number of requests to groups.
-    pub(super) asked: u64,
+    pub(super) group_requests: u64,
 }
 
 impl Cluster {
@@ -208,7 +208,7 @@ impl Cluster {
             now: 0,
             skew: 0,
             has_store_clock: false,
-            asked: 0,
+            group_requests: 0,
         }
     }
 
@@ -265,16 +265,24 @@ impl Cluster {
     /// Lets a little time pass. `before` is called before each request to a group is executed.
     pub(super) fn step(&mut self, mut before: impl FnMut(&Self, &Ask)) {
         for nth in 0..self.makers.len() {
-            while let Some((token, ask)) = self.makers[nth].port.next_request() {
-                self.asked += 1;
-                before(self, &ask);
+            while let Some((token, request)) = self.makers[nth].port.next_request() {
+                self.group_requests += 1;
+                before(self, &request);
                 let (mut group, mut reply) =
-                    (self.groups[ask.group as usize].borrow_mut(), Vec::new());
+                    (self.groups[request.group as usize].borrow_mut(), Vec::new());
                 let time = (EPOCH + self.now).saturating_add_signed(group.skew);
-                match group.ledger.admit(ask.operation, &ask.body).unwrap() {
+                match group
+                    .ledger
+                    .admit(request.operation, &request.body)
+                    .unwrap()
+                {
                     _ if group.is_silent => continue,
-                    Admission::Read => group.ledger.query(ask.operation, &ask.body, &mut reply),
-                    Admission::Write => reply = group.apply(time, ask.operation, &ask.body),
+                    Admission::Read => {
+                        group
+                            .ledger
+                            .query(request.operation, &request.body, &mut reply)
+                    }
+                    Admission::Write => reply = group.apply(time, request.operation, &request.body),
                 }
                 self.makers[nth].port.answer(token, Some(reply.into()));
             }
@@ -330,7 +338,7 @@ impl Cluster {
     }
 
     /// Returns all restore points, oldest first, and checks that the catalog finds the objects of each.
-    pub(super) fn moments(&mut self) -> Vec<StoredMoment> {
+    pub(super) fn restore_points(&mut self) -> Vec<StoredMoment> {
         let names = self.memory().objects().map(|(name, _)| name);
         let mut times = Vec::from_iter(names.filter_map(name::time_of_moment));
         times.sort_unstable();

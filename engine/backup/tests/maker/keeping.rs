@@ -65,13 +65,13 @@ fn a_wrong_clock_expires_nothing_even_if_the_store_has_it_too_and_the_node_resta
     for case in 0..12 {
         let (has_store_clock, restarts) = (case & 1 == 1, case & 2 == 2);
         let mut cluster = keeping(Policy::Expire(PERIOD), has_store_clock);
-        let moments = cluster.names_of(Kind::Moment);
+        let restore_points = cluster.names_of(Kind::Moment);
         for skew in [[365 * DAY, DAY / 144, -365 * DAY][case / 4], 0] {
             cluster.set_clocks(skew, restarts);
             cluster.trickle(12);
             assert_eq!(cluster.expires_upto(), 0, "case {case}");
             assert!(
-                moments.iter().all(|it| cluster.memory().has(it)),
+                restore_points.iter().all(|it| cluster.memory().has(it)),
                 "case {case}"
             );
         }
@@ -123,8 +123,8 @@ fn a_maker_removes_nothing_of_another_history_with_the_same_number() {
     (copy.now, copy.store().memory) = (first.now, first.store().memory.take());
     (copy.settings.policy, copy.settings.thin_every) = (Policy::Expire(1), SECOND);
     copy.groups[0].borrow_mut().uploads = false;
-    let moments = copy.names_of(Kind::Moment);
+    let restore_points = copy.names_of(Kind::Moment);
     copy.start_maker();
     copy.trickle(10);
-    assert_eq!(copy.names_of(Kind::Moment), moments);
+    assert_eq!(copy.names_of(Kind::Moment), restore_points);
 }

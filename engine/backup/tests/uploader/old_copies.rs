@@ -11,8 +11,8 @@ use shard::history::orders::{Event, Order};
 use super::Leader;
 
 impl Leader {
-    fn old(&mut self, order: Order) -> FileAnswer {
-        self.uploader.order(0, order);
+    fn old(&mut self, command: Order) -> FileAnswer {
+        self.uploader.order(0, command);
         let Some(Answer::Event(Event::Old(_, answer))) = self.run() else {
             panic!("every order is answered");
         };

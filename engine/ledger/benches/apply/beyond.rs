@@ -9,7 +9,7 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 
-use crate::workload::{Accounts, Case, Generator, Ids, Kind};
+use crate::workload::{Accounts, Case, Generator, Ids, TransferMix};
 use crate::{BATCH, Hand, map, nanos_since};
 
 /// Prints the nanoseconds per transfer. The accounts are in files under `LEDGER_FOLDER`, or in
@@ -25,7 +25,14 @@ pub(crate) fn measure(accounts: usize, transfers: usize) {
         ("beyond, zipf 0.99", Accounts::Zipf),
         ("beyond, uniform", Accounts::Uniform),
     ] {
-        let case = Case::new(name, accounts, choice, Ids::TimeBased, Kind::Plain, 0.0);
+        let case = Case::new(
+            name,
+            accounts,
+            choice,
+            Ids::TimeBased,
+            TransferMix::Plain,
+            0.0,
+        );
         one(&case, transfers, folder.as_deref());
     }
 }

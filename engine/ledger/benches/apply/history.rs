@@ -16,7 +16,7 @@ use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::map::Map;
-use crate::workload::{Accounts, Case, Generator, Ids, Kind};
+use crate::workload::{Accounts, Case, Generator, Ids, TransferMix};
 use crate::{BATCH, Hand, nanos_since};
 
 /// The target time, in nanoseconds, for proving that an increasing id is new.
@@ -27,7 +27,7 @@ const CASE: Case = Case::new(
     10_000,
     Accounts::Uniform,
     Ids::TimeBased,
-    Kind::Bare,
+    TransferMix::Bare,
     4.0,
 );
 
@@ -91,7 +91,7 @@ pub(crate) fn measure(transfers: usize) {
     match grow(transfers) {
         Ok((mut ledger, mut generator, mut hand, folder)) => {
             find(&ledger);
-            ask(&mut ledger, &mut generator, &mut hand, &folder);
+            lookup(&mut ledger, &mut generator, &mut hand, &folder);
         }
         Err(error) => println!("history: not measured: {error}"),
     }
@@ -156,7 +156,7 @@ fn find(ledger: &Ledger) {
 
 /// Times lookups of ids that do not exist: increasing ids, ids from clients with slow clocks, and
 /// random ids.
-fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, folder: &Folder) {
+fn lookup(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, folder: &Folder) {
     let audit = ledger.audit();
     println!(
         "\nhistory: {} transfers, {} chapters with {:.1} bytes for each, {:.2} bytes in memory for each",
@@ -191,7 +191,7 @@ fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, fold
         ("ids up to 2 s late", &late, None),
         ("random ids", &random, None),
     ] {
-        let ask = || {
+        let lookup = || {
             let start = Instant::now();
             let known = ids
                 .iter()
@@ -201,7 +201,7 @@ fn ask(ledger: &mut Ledger, generator: &mut Generator<'_>, hand: &mut Hand, fold
             nanos_since(start) as f64 / ids.len() as f64
         };
         // The first run also pays for the first page faults on the mapped files.
-        let (nanos, again) = (ask(), ask());
+        let (nanos, again) = (lookup(), lookup());
         let verdict = match goal {
             Some(goal) if nanos <= goal => "reached, goal 50",
             Some(_) => "MISSED, goal 50",

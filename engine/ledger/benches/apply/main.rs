@@ -43,7 +43,7 @@ use ledger::limits::{Limits, SPARSE_LEVEL};
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 
-use crate::workload::{Accounts, Case, Generator, Ids, Kind};
+use crate::workload::{Accounts, Case, Generator, Ids, TransferMix};
 
 pub(crate) const BATCH: usize = 8_189;
 
@@ -67,24 +67,24 @@ const LARGE: usize = 1_000_000;
 
 #[rustfmt::skip]
 const CASES: &[Case] = &[
-    Case::new("10k uniform", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::Plain, SIMPLE),
-    Case::new("10k uniform, chapters", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::Plain, SIMPLE).with_chapters(),
-    Case::new("10k bare, chapters", SMALL, Accounts::Uniform, Ids::Counting, Kind::Bare, SIMPLE).with_chapters(),
-    Case::new("10k uniform, ids in order", SMALL, Accounts::Uniform, Ids::Counting, Kind::Plain, SIMPLE),
-    Case::new("10k uniform, random ids", SMALL, Accounts::Uniform, Ids::Random, Kind::Plain, SIMPLE),
-    Case::new("10k random ids, chapters", SMALL, Accounts::Uniform, Ids::Random, Kind::Plain, SIMPLE).with_chapters(),
-    Case::new("10k zipf 0.99", SMALL, Accounts::Zipf, Ids::TimeBased, Kind::Plain, SIMPLE),
-    Case::new("10k one hot account", SMALL, Accounts::OneHot, Ids::TimeBased, Kind::Plain, SIMPLE),
-    Case::new("10k uniform, history kept", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::History, SIMPLE),
-    Case::new("1M uniform", LARGE, Accounts::Uniform, Ids::TimeBased, Kind::Plain, SIMPLE),
-    Case::new("1M uniform, chapters", LARGE, Accounts::Uniform, Ids::TimeBased, Kind::Plain, SIMPLE).with_chapters(),
-    Case::new("1M zipf 0.99", LARGE, Accounts::Zipf, Ids::TimeBased, Kind::Plain, SIMPLE),
-    Case::new("1M one hot account", LARGE, Accounts::OneHot, Ids::TimeBased, Kind::Plain, SIMPLE),
-    Case::new("10k two-phase 30 %", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::TwoPhase, MIXED),
-    Case::new("10k bank mix", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::Mix, MIXED),
-    Case::new("10k bank mix, chapters", SMALL, Accounts::Uniform, Ids::TimeBased, Kind::Mix, MIXED).with_chapters(),
-    Case::new("1M bank mix", LARGE, Accounts::Uniform, Ids::TimeBased, Kind::Mix, MIXED),
-    Case::new("1M bank mix, chapters", LARGE, Accounts::Uniform, Ids::TimeBased, Kind::Mix, MIXED).with_chapters(),
+    Case::new("10k uniform", SMALL, Accounts::Uniform, Ids::TimeBased, TransferMix::Plain, SIMPLE),
+    Case::new("10k uniform, chapters", SMALL, Accounts::Uniform, Ids::TimeBased, TransferMix::Plain, SIMPLE).with_chapters(),
+    Case::new("10k bare, chapters", SMALL, Accounts::Uniform, Ids::Counting, TransferMix::Bare, SIMPLE).with_chapters(),
+    Case::new("10k uniform, ids in order", SMALL, Accounts::Uniform, Ids::Counting, TransferMix::Plain, SIMPLE),
+    Case::new("10k uniform, random ids", SMALL, Accounts::Uniform, Ids::Random, TransferMix::Plain, SIMPLE),
+    Case::new("10k random ids, chapters", SMALL, Accounts::Uniform, Ids::Random, TransferMix::Plain, SIMPLE).with_chapters(),
+    Case::new("10k zipf 0.99", SMALL, Accounts::Zipf, Ids::TimeBased, TransferMix::Plain, SIMPLE),
+    Case::new("10k one hot account", SMALL, Accounts::OneHot, Ids::TimeBased, TransferMix::Plain, SIMPLE),
+    Case::new("10k uniform, history kept", SMALL, Accounts::Uniform, Ids::TimeBased, TransferMix::History, SIMPLE),
+    Case::new("1M uniform", LARGE, Accounts::Uniform, Ids::TimeBased, TransferMix::Plain, SIMPLE),
+    Case::new("1M uniform, chapters", LARGE, Accounts::Uniform, Ids::TimeBased, TransferMix::Plain, SIMPLE).with_chapters(),
+    Case::new("1M zipf 0.99", LARGE, Accounts::Zipf, Ids::TimeBased, TransferMix::Plain, SIMPLE),
+    Case::new("1M one hot account", LARGE, Accounts::OneHot, Ids::TimeBased, TransferMix::Plain, SIMPLE),
+    Case::new("10k two-phase 30 %", SMALL, Accounts::Uniform, Ids::TimeBased, TransferMix::TwoPhase, MIXED),
+    Case::new("10k bank mix", SMALL, Accounts::Uniform, Ids::TimeBased, TransferMix::Mix, MIXED),
+    Case::new("10k bank mix, chapters", SMALL, Accounts::Uniform, Ids::TimeBased, TransferMix::Mix, MIXED).with_chapters(),
+    Case::new("1M bank mix", LARGE, Accounts::Uniform, Ids::TimeBased, TransferMix::Mix, MIXED),
+    Case::new("1M bank mix, chapters", LARGE, Accounts::Uniform, Ids::TimeBased, TransferMix::Mix, MIXED).with_chapters(),
 ];
 
 fn main() {

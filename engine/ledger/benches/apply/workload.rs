@@ -32,7 +32,7 @@ pub(crate) enum Ids {
 
 /// The mix of transfers in a benchmark case.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum TransferMix {
     /// Transfers have user data but no flags.
     Plain,
     /// Transfers have neither flags nor user data.
@@ -53,7 +53,7 @@ pub(crate) struct Case {
     pub(crate) accounts: usize,
     choice: Accounts,
     ids: Ids,
-    kind: Kind,
+    kind: TransferMix,
     /// The throughput target in millions of transfers per second.
     pub(crate) goal: f64,
     /// True if finished rows are written to chapters.
@@ -66,7 +66,7 @@ impl Case {
         accounts: usize,
         choice: Accounts,
         ids: Ids,
-        kind: Kind,
+        kind: TransferMix,
         goal: f64,
     ) -> Self {
         Self {
@@ -89,7 +89,7 @@ impl Case {
 /// Generates the request bodies of a benchmark case.
 pub(crate) struct Generator<'a> {
     case: &'a Case,
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     made: u128,
     batch: u128,
     id_base: u128,
@@ -111,11 +111,11 @@ impl<'a> Generator<'a> {
                 weights.push(sum);
             }
         }
-        let dice = ChaCha8Rng::seed_from_u64(42);
+        let random = ChaCha8Rng::seed_from_u64(42);
         let (made, batch, id_base, open, last) = (0, 0, 0, Vec::new(), Transfer::default());
         Self {
             case,
-            dice,
+            random,
             made,
             batch,
             id_base,
@@ -126,7 +126,7 @@ impl<'a> Generator<'a> {
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        ((u128::from(self.dice.next_u64()) * u128::from(bound)) >> 64) as u64
+        ((u128::from(self.random.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
     /// Returns the body of a request that creates `count` accounts, with ids from `first + 1` on.
@@ -134,8 +134,8 @@ impl<'a> Generator<'a> {
         let mut body = Vec::with_capacity(count * 128);
         for id in first..first + count {
             let flags = match (self.case.kind, id % 20) {
-                (Kind::History, _) | (Kind::Mix, 0) => AccountFlags::HISTORY,
-                (Kind::Mix, 1) => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
+                (TransferMix::History, _) | (TransferMix::Mix, 0) => AccountFlags::HISTORY,
+                (TransferMix::Mix, 1) => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
                 _ => AccountFlags::NONE,
             };
             let account = Account::new(id as u128 + 1, 1, 1).with_flags(flags);
@@ -147,7 +147,7 @@ impl<'a> Generator<'a> {
     fn account(&mut self) -> u128 {
         let rank = match self.case.choice {
             Accounts::Zipf => {
-                let unit = (self.dice.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
+                let unit = (self.random.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
                 let target = unit * self.weights.last().copied().unwrap_or(1.0);
                 self.weights.partition_point(|weight| *weight < target) as u64
             }
@@ -161,9 +161,9 @@ impl<'a> Generator<'a> {
         self.made += 1;
         match self.case.ids {
             Ids::Counting => self.made,
-            Ids::Random => {
-                (u128::from(self.dice.next_u64()) << 64 | u128::from(self.dice.next_u64())).max(1)
-            }
+            Ids::Random => (u128::from(self.random.next_u64()) << 64
+                | u128::from(self.random.next_u64()))
+            .max(1),
             Ids::TimeBased => self.id_base + self.made,
         }
     }
@@ -172,10 +172,10 @@ impl<'a> Generator<'a> {
     pub(crate) fn transfers(&mut self, count: usize, body: &mut Vec<u8>) {
         body.clear();
         self.batch += 1;
-        let random = u128::from(self.dice.next_u64()) << 15;
+        let random = u128::from(self.random.next_u64()) << 15;
         self.id_base = (1_790_000_000_000 + self.batch * 2) << 80 | random;
-        for place in 0..count {
-            let transfer = self.transfer(place + 1 == count);
+        for index in 0..count {
+            let transfer = self.transfer(index + 1 == count);
             body.extend_from_slice(transfer.as_bytes());
             self.last = transfer;
         }
@@ -184,9 +184,9 @@ impl<'a> Generator<'a> {
     fn transfer(&mut self, last_of_batch: bool) -> Transfer {
         let roll = self.below(1_000);
         match self.case.kind {
-            Kind::TwoPhase if roll < 150 => self.reservation(0),
-            Kind::TwoPhase if roll < 300 => self.resolution(),
-            Kind::Mix => match roll {
+            TransferMix::TwoPhase if roll < 150 => self.reservation(0),
+            TransferMix::TwoPhase if roll < 300 => self.resolution(),
+            TransferMix::Mix => match roll {
                 0..100 => self.reservation(30),
                 100..200 => self.resolution(),
                 200..225 if !last_of_batch => self.flagged(TransferFlags::LINKED),
@@ -214,15 +214,15 @@ impl<'a> Generator<'a> {
             credit = 1 + u128::from(self.below(self.case.accounts as u64));
         }
         let amount = u128::from(1 + self.below(10_000));
-        let marked = u128::from(self.case.kind != Kind::Bare);
+        let marked = u128::from(self.case.kind != TransferMix::Bare);
         Transfer {
             id: self.id().into(),
             debit_account_id: debit.into(),
             credit_account_id: credit.into(),
             amount: amount.into(),
-            user_data_128: (u128::from(self.dice.next_u64()) * marked).into(),
-            user_data_64: (self.dice.next_u64() * marked as u64).into(),
-            user_data_32: (self.dice.next_u32() * marked as u32).into(),
+            user_data_128: (u128::from(self.random.next_u64()) * marked).into(),
+            user_data_64: (self.random.next_u64() * marked as u64).into(),
+            user_data_32: (self.random.next_u32() * marked as u32).into(),
             ledger: 1.into(),
             code: 1.into(),
             flags: flags.0.into(),
@@ -243,8 +243,8 @@ impl<'a> Generator<'a> {
         if self.open.len() < 1_000 {
             return self.reservation(30);
         }
-        let place = self.below(self.open.len() as u64) as usize;
-        let pending_id = self.open.swap_remove(place);
+        let index = self.below(self.open.len() as u64) as usize;
+        let pending_id = self.open.swap_remove(index);
         let posts = self.below(4) > 0;
         let flags = if posts {
             TransferFlags::POST_PENDING_TRANSFER

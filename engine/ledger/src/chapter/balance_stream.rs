@@ -32,24 +32,24 @@ const ROW_BYTES_MAX: usize = NUMBERS * 19;
 /// so it fits into one word together with a preceding zero byte.
 const SHORT_BITS: u32 = 49;
 
-/// Encodes the balances of consecutive rows, starting at row `place` of the chapter. This is the
+/// Encodes the balances of consecutive rows, starting at row `position` of the chapter. This is the
 /// fast path for balances that fit into 64 bits.
 pub(crate) fn append_lines(
     lines: &[[u64; NUMBERS]],
-    place: usize,
+    position: usize,
     numbers: &mut Vec<u8>,
     starts: &mut Vec<u8>,
 ) {
-    let (mut place, mut rest) = (place, lines);
+    let (mut position, mut rest) = (position, lines);
     let mut scratch = Scratch {
         words: [0; _],
         bytes: [0; _],
     };
     while !rest.is_empty() {
-        let (together, after) = rest.split_at(rest.len().min(STRIDE - place % STRIDE));
-        note_start(place, numbers, starts);
+        let (together, after) = rest.split_at(rest.len().min(STRIDE - position % STRIDE));
+        note_start(position, numbers, starts);
         widest!(append_together(together, &mut scratch, numbers));
-        (place, rest) = (place + together.len(), after);
+        (position, rest) = (position + together.len(), after);
     }
 }
 
@@ -59,8 +59,8 @@ struct Scratch {
     bytes: [u8; (STRIDE * NUMBERS + 1) * 8],
 }
 
-fn note_start(place: usize, numbers: &[u8], starts: &mut Vec<u8>) {
-    if place.is_multiple_of(STRIDE) {
+fn note_start(position: usize, numbers: &[u8], starts: &mut Vec<u8>) {
+    if position.is_multiple_of(STRIDE) {
         let start = u32::try_from(numbers.len()).expect("a chapter's balances are below 4 GiB");
         starts.extend_from_slice(&start.to_le_bytes());
     }
@@ -124,9 +124,9 @@ const fn spread(number: u64) -> u64 {
     groups | above | above >> 32
 }
 
-/// Encodes the balances after row `place` of the chapter. Rows must be appended in order.
-pub(crate) fn append(both: &Both, place: usize, numbers: &mut Vec<u8>, starts: &mut Vec<u8>) {
-    note_start(place, numbers, starts);
+/// Encodes the balances after row `position` of the chapter. Rows must be appended in order.
+pub(crate) fn append(both: &Both, position: usize, numbers: &mut Vec<u8>, starts: &mut Vec<u8>) {
+    note_start(position, numbers, starts);
     append_numbers(both, numbers);
 }
 
@@ -153,21 +153,21 @@ fn append_numbers(both: &Both, numbers: &mut Vec<u8>) {
     numbers.extend_from_slice(&line[..end]);
 }
 
-/// Decodes the balances after row `place`. Returns `None` if the bytes are malformed.
-pub(crate) fn read(place: usize, numbers: &[u8], starts: &[u8]) -> Option<Both> {
-    read_from(place, numbers, starts)?.next()
+/// Decodes the balances after row `position`. Returns `None` if the bytes are malformed.
+pub(crate) fn read(position: usize, numbers: &[u8], starts: &[u8]) -> Option<Both> {
+    read_from(position, numbers, starts)?.next()
 }
 
-/// Returns an iterator that decodes the balances after row `place` and after each later row.
+/// Returns an iterator that decodes the balances after row `position` and after each later row.
 pub(crate) fn read_from<'a>(
-    place: usize,
+    position: usize,
     numbers: &'a [u8],
     starts: &[u8],
 ) -> Option<impl Iterator<Item = Both> + use<'a>> {
     let starts = <[U32]>::ref_from_bytes(starts).ok()?;
-    let start = starts.get(place / STRIDE)?.get() as usize;
+    let start = starts.get(position / STRIDE)?.get() as usize;
     let mut bytes = numbers.get(start..)?.iter();
-    for _ in 0..place % STRIDE * NUMBERS {
+    for _ in 0..position % STRIDE * NUMBERS {
         bytes.find(|byte| **byte < 0x80)?;
     }
     Some(core::iter::from_fn(move || one(&mut bytes)))
@@ -196,10 +196,12 @@ pub(crate) fn is_sound(rows: usize, numbers: &[u8], starts: &[u8]) -> bool {
         return false;
     };
     let mut bytes = numbers.iter();
-    for place in 0..rows {
+    for position in 0..rows {
         let at = numbers.len() - bytes.len();
-        let start = starts.get(place / STRIDE).map(|start| start.get() as usize);
-        if place.is_multiple_of(STRIDE) && start != Some(at) {
+        let start = starts
+            .get(position / STRIDE)
+            .map(|start| start.get() as usize);
+        if position.is_multiple_of(STRIDE) && start != Some(at) {
             return false;
         }
         if one(&mut bytes).is_none() {
@@ -230,8 +232,13 @@ mod tests {
     fn compare(lines: &[[u64; 8]]) {
         let (mut one, mut other) = ((Vec::new(), Vec::new()), (vec![7], Vec::new()));
         one.0.push(7);
-        for (place, line) in (100..).zip(lines) {
-            append(&Both(line.map(u128::from)), place, &mut one.0, &mut one.1);
+        for (position, line) in (100..).zip(lines) {
+            append(
+                &Both(line.map(u128::from)),
+                position,
+                &mut one.0,
+                &mut one.1,
+            );
         }
         append_lines(&lines[..20], 100, &mut other.0, &mut other.1);
         append_lines(&lines[20..], 120, &mut other.0, &mut other.1);

@@ -14,7 +14,7 @@ use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Field, Key, each};
 use crate::chapter::hash_index;
 use crate::chapter::sparse_index::{RisingIds, is_for_chapter};
-use crate::chapter::{Chapter, Name, place_bits};
+use crate::chapter::{Chapter, Name, position_bits};
 use crate::records::limits::{FANOUT_BITS, PART, PARTS};
 use crate::records::mutants::{Mutant, is_planted};
 
@@ -174,10 +174,11 @@ impl ChapterSet {
             return Ok(());
         }
         let first = self.shape.first_ordinal(name.tier) + self.unmapped as u64;
-        let place = name.ordinal.checked_sub(first);
-        let place = place.and_then(|place| self.tiers[name.tier].get_mut(place as usize));
-        let place = place.filter(|one| one.footer() == chapter.footer());
-        *place.ok_or(RestoreError::Malformed(0))? = chapter;
+        let position = name.ordinal.checked_sub(first);
+        let position =
+            position.and_then(|position| self.tiers[name.tier].get_mut(position as usize));
+        let position = position.filter(|one| one.footer() == chapter.footer());
+        *position.ok_or(RestoreError::Malformed(0))? = chapter;
         Ok(())
     }
 
@@ -188,7 +189,7 @@ impl ChapterSet {
 
     /// Returns the tier-0 chapter that holds a row, and the row's index within that chapter.
     #[inline]
-    pub(crate) fn home(&self, row: usize) -> (&Chapter, usize) {
+    pub(crate) fn locate_row(&self, row: usize) -> (&Chapter, usize) {
         let row_bits = self.row_bits.unwrap_or(0);
         (
             &self.tiers[0][(row >> row_bits) - self.unmapped],
@@ -199,8 +200,8 @@ impl ChapterSet {
     /// Reads a row from its chapter.
     #[inline]
     pub(crate) fn row(&self, row: usize) -> EventRow {
-        let (chapter, place) = self.home(row);
-        chapter.row(place)
+        let (chapter, position) = self.locate_row(row);
+        chapter.row(position)
     }
 
     /// Reads the id of a row from its chapter.
@@ -214,9 +215,9 @@ impl ChapterSet {
     /// in chapters.
     pub(crate) fn read_ids(&self, mut row: usize, mut ids: &mut [u128]) {
         while !ids.is_empty() {
-            let (chapter, place) = self.home(row);
+            let (chapter, position) = self.locate_row(row);
             let (these, rest) = ids.split_at_mut(ids.len().min(chapter.rows().end - row));
-            chapter.read_ids(place, these);
+            chapter.read_ids(position, these);
             (row, ids) = (row + these.len(), rest);
         }
     }
@@ -225,25 +226,25 @@ impl ChapterSet {
     pub(crate) fn read(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow)) {
         let mut next = rows.start;
         while next < rows.end {
-            let (chapter, place) = self.home(next);
+            let (chapter, position) = self.locate_row(next);
             let count = (rows.end - next).min(chapter.rows().end - next);
-            chapter.read(place..place + count, &mut take);
+            chapter.read(position..position + count, &mut take);
             next += count;
         }
     }
 
     /// Reads the balances after a row from its chapter.
     pub(crate) fn balances(&self, row: usize) -> Both {
-        let (chapter, place) = self.home(row);
-        chapter.balances(place)
+        let (chapter, position) = self.locate_row(row);
+        chapter.balances(position)
     }
 
-    /// Returns the number of the first row in mapped chapters whose timestamp is at least `moment`,
+    /// Returns the number of the first row in mapped chapters whose timestamp is at least `timestamp`,
     /// or the number of rows in chapters if all are older.
-    pub(crate) fn first_since(&self, moment: u64) -> usize {
+    pub(crate) fn first_since(&self, timestamp: u64) -> usize {
         let chapters = &self.tiers[0];
         let chapter =
-            chapters.partition_point(|chapter| chapter.footer().timestamp_last.get() < moment);
+            chapters.partition_point(|chapter| chapter.footer().timestamp_last.get() < timestamp);
         let Some(found) = chapters.get(chapter) else {
             return self.rows();
         };
@@ -251,7 +252,7 @@ impl ChapterSet {
         let (mut low, mut high) = (range.start, range.end);
         while low < high {
             let middle = usize::midpoint(low, high);
-            if self.row(middle).fields().timestamp.get() < moment {
+            if self.row(middle).fields().timestamp.get() < timestamp {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -262,8 +263,8 @@ impl ChapterSet {
 
     /// Returns which part of a split top-tier index holds the entries for a key.
     pub(crate) fn part_of(&self, key: Key) -> usize {
-        let place_bits = place_bits(self.row_bits.unwrap_or(0), PART);
-        let shape = hash_index::Shape { place_bits };
+        let position_bits = position_bits(self.row_bits.unwrap_or(0), PART);
+        let shape = hash_index::Shape { position_bits };
         shape.part_of(shape.slice_of(key.hash()))
     }
 
@@ -279,7 +280,7 @@ impl ChapterSet {
 
     /// Returns the chapters that a search for the key must consult, in the order of their rows. If
     /// no key is given, a split index is used only once all its parts exist.
-    fn asked(&self, key: Option<Key>) -> impl DoubleEndedIterator<Item = &Chapter> {
+    fn chapters_to_search(&self, key: Option<Key>) -> impl DoubleEndedIterator<Item = &Chapter> {
         let [lowest, middle, whole, parts] = &self.tiers;
         let part = key.map_or(PARTS - 1, |key| self.part_of(key));
         let parts = parts.get(part..).unwrap_or(&[]).iter().step_by(PARTS);
@@ -322,8 +323,8 @@ impl ChapterSet {
         key: Key,
         end: usize,
     ) -> impl DoubleEndedIterator<Item = &Chapter> {
-        let asked = self.asked(Some(key));
-        asked.filter(move |chapter| chapter.rows().start < end && !chapter.omits_ids())
+        let searched = self.chapters_to_search(Some(key));
+        searched.filter(move |chapter| chapter.rows().start < end && !chapter.omits_ids())
     }
 
     /// Performs one of the two prefetch steps for an id lookup. The second step reads the memory
@@ -367,15 +368,15 @@ impl ChapterSet {
             visit(chapter, start - all.start..end - all.start)
         };
         if reversed {
-            self.asked(key).rev().try_for_each(of_chapter)
+            self.chapters_to_search(key).rev().try_for_each(of_chapter)
         } else {
-            self.asked(key).try_for_each(of_chapter)
+            self.chapters_to_search(key).try_for_each(of_chapter)
         }
     }
 
     /// Returns the rows of the chapter that a search for the key consults for `row`.
     pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
-        let mut spans = self.asked(key).map(Chapter::rows);
+        let mut spans = self.chapters_to_search(key).map(Chapter::rows);
         let span = spans.find(|rows| rows.contains(&row));
         span.expect("the chapters cover every attached row")
     }
@@ -389,19 +390,19 @@ impl ChapterSet {
         reversed: bool,
         mut visit: impl FnMut(usize) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        self.each_within(range, Some(key), reversed, |chapter, places| {
+        self.each_within(range, Some(key), reversed, |chapter, positions| {
             if !chapter.is_sparse() {
-                return each(rows_of(chapter, key, places), reversed, &mut visit);
+                return each(rows_of(chapter, key, positions), reversed, &mut visit);
             }
             let (first, row_bits) = (chapter.rows().start, chapter.footer().row_bits.get());
-            let wanted = first + places.start..first + places.end;
-            let from_chapter = places.start >> row_bits << row_bits..places.end;
+            let wanted = first + positions.start..first + positions.end;
+            let from_chapter = positions.start >> row_bits << row_bits..positions.end;
             each(rows_of(chapter, key, from_chapter), reversed, |row| {
                 if is_for_chapter(row as u32, row_bits) {
-                    let (home, _) = self.home(row);
-                    let end = wanted.end.min(home.rows().end);
-                    let places = wanted.start.saturating_sub(row)..end.saturating_sub(row);
-                    each(rows_of(home, key, places), reversed, &mut visit)
+                    let (holder, _) = self.locate_row(row);
+                    let end = wanted.end.min(holder.rows().end);
+                    let positions = wanted.start.saturating_sub(row)..end.saturating_sub(row);
+                    each(rows_of(holder, key, positions), reversed, &mut visit)
                 } else if row >= wanted.start {
                     visit(row)
                 } else {
@@ -418,15 +419,15 @@ impl ChapterSet {
     }
 }
 
-/// Returns the row numbers that a chapter's field index lists for a key. `places` limits the
+/// Returns the row numbers that a chapter's field index lists for a key. `positions` limits the
 /// search, and is relative to the chapter's first row.
 fn rows_of(
     chapter: &Chapter,
     key: Key,
-    places: Range<usize>,
+    positions: Range<usize>,
 ) -> impl DoubleEndedIterator<Item = usize> {
     let (first, index) = (chapter.rows().start, chapter.fields());
-    let entries = index.find(key, places.start as u32..places.end as u32);
-    let places = entries.iter().map(move |entry| index.place(entry.get()));
-    places.map(move |place| first + place as usize)
+    let entries = index.find(key, positions.start as u32..positions.end as u32);
+    let positions = entries.iter().map(move |entry| index.position(entry.get()));
+    positions.map(move |position| first + position as usize)
 }

@@ -130,9 +130,9 @@ impl EventRow {
     /// Builds a row with up to [`TRAIL_BYTES`] of a record of the audit trail.
     pub(crate) fn trail(bytes: &[u8], is_first: bool, timestamp: u64) -> Self {
         let mut row = Self::spent(0, timestamp);
-        row.mark(TransferFlags::TRAIL);
+        row.add_flags(TransferFlags::TRAIL);
         if is_first {
-            row.mark(TRAIL_FIRST);
+            row.add_flags(TRAIL_FIRST);
         }
         row.as_mut_bytes()[TRAIL_START..][..bytes.len()].copy_from_slice(bytes);
         row
@@ -141,7 +141,7 @@ impl EventRow {
     /// Builds the key of the record that is made at the time `at`.
     pub(crate) fn trail_key(id: u128, fingerprint: u128, at: u64, timestamp: u64) -> Self {
         let mut row = Self::spent(id, timestamp);
-        row.mark(TransferFlags::TRAIL);
+        row.add_flags(TransferFlags::TRAIL);
         (row.0.credit_account_id, row.0.user_data_64) = (fingerprint.into(), at.into());
         row
     }
@@ -282,7 +282,7 @@ impl EventRow {
 
     /// Sets internal flags on the row.
     #[inline]
-    pub(crate) fn mark(&mut self, flags: TransferFlags) {
+    pub(crate) fn add_flags(&mut self, flags: TransferFlags) {
         self.0.flags = (self.0.flags.get() | flags.0).into();
     }
 

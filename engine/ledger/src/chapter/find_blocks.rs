@@ -24,11 +24,11 @@ use crate::chapter::hash_index::HASH_BITS;
 use crate::memory::id_index;
 
 /// The number of rows in a block.
-pub(crate) const BLOCK: usize = 1 << PLACE_BITS;
+pub(crate) const BLOCK: usize = 1 << POSITION_BITS;
 
 /// The number of bits in an entry that hold the row's position in the block. The other bits come
 /// from the hash.
-const PLACE_BITS: u32 = 12;
+const POSITION_BITS: u32 = 12;
 
 /// The number of leading hash bits that select an entry's group within a block.
 const GROUP_BITS: u32 = 10;
@@ -58,7 +58,7 @@ pub(crate) enum Field {
 pub(crate) struct Key(u32);
 
 /// The number of low bits of a key that do not fit into a block's entry.
-const REST_BITS: u32 = HASH_BITS - (u32::BITS - PLACE_BITS);
+const REST_BITS: u32 = HASH_BITS - (u32::BITS - POSITION_BITS);
 
 impl Key {
     #[inline(always)]
@@ -94,8 +94,8 @@ impl Key {
     }
 
     #[inline]
-    fn entry(self, place: u32) -> u32 {
-        self.short() << PLACE_BITS | place
+    fn entry(self, position: u32) -> u32 {
+        self.short() << POSITION_BITS | position
     }
 }
 
@@ -124,9 +124,9 @@ impl Block {
         let starts = next.into();
         let mut dealt = vec![0; entries.len()].into_boxed_slice();
         for entry in entries {
-            let place = &mut next[group(*entry)];
-            dealt[usize::from(*place)] = *entry;
-            *place += 1;
+            let position = &mut next[group(*entry)];
+            dealt[usize::from(*position)] = *entry;
+            *position += 1;
         }
         Self {
             entries: dealt,
@@ -135,7 +135,7 @@ impl Block {
     }
 
     /// Returns, in order, the positions of the block's rows that may match this key.
-    fn places(&self, key: Key) -> impl DoubleEndedIterator<Item = usize> {
+    fn positions(&self, key: Key) -> impl DoubleEndedIterator<Item = usize> {
         let group = group(key.entry(0));
         let end = self
             .starts
@@ -144,8 +144,8 @@ impl Block {
         let entries = &self.entries[usize::from(self.starts[group])..end];
         entries
             .iter()
-            .filter(move |entry| **entry >> PLACE_BITS == key.short())
-            .map(|entry| (entry & ((1 << PLACE_BITS) - 1)) as usize)
+            .filter(move |entry| **entry >> POSITION_BITS == key.short())
+            .map(|entry| (entry & ((1 << POSITION_BITS) - 1)) as usize)
     }
 }
 
@@ -177,10 +177,10 @@ impl FindBlocks {
     fn built<'a>(&self, block: usize, row: &impl Fn(usize) -> RowRef<'a>) -> &Block {
         self.blocks[block - self.given_up].get_or_init(|| {
             let (mut entries, mut counts) = (Vec::with_capacity(3 * BLOCK), [0; GROUPS]);
-            for place in 0..BLOCK {
+            for position in 0..BLOCK {
                 gather(
-                    &row(block * BLOCK + place),
-                    place,
+                    &row(block * BLOCK + position),
+                    position,
                     &mut entries,
                     &mut counts,
                 );
@@ -223,8 +223,8 @@ impl FindBlocks {
         let in_blocks = blocks.flat_map(|block| {
             let rows = self
                 .built(block, &row)
-                .places(key)
-                .map(move |place| block * BLOCK + place);
+                .positions(key)
+                .map(move |position| block * BLOCK + position);
             rows.filter(|row| range.contains(row))
         });
         each(in_blocks.chain(newest), reversed, visit)
@@ -276,10 +276,10 @@ pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
 
 /// Appends the index entries of one row, and counts them per group.
 #[inline]
-fn gather(row: &EventRow, place: usize, entries: &mut Vec<u32>, counts: &mut [u16; GROUPS]) {
-    let place = u32::try_from(place).expect("a place has 12 bits");
+fn gather(row: &EventRow, position: usize, entries: &mut Vec<u32>, counts: &mut [u16; GROUPS]) {
+    let position = u32::try_from(position).expect("a place has 12 bits");
     keys(row, |key| {
-        let entry = key.entry(place);
+        let entry = key.entry(position);
         entries.push(entry);
         counts[group(entry)] += 1;
     });

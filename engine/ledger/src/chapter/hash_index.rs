@@ -37,12 +37,12 @@ const SCANNED_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     /// The base-2 logarithm of the number of rows that the index covers, from 2 to 28.
-    pub(crate) place_bits: u32,
+    pub(crate) position_bits: u32,
 }
 
 impl Shape {
     pub(crate) const fn rest_bits(self) -> u32 {
-        u32::BITS - self.place_bits
+        u32::BITS - self.position_bits
     }
 
     const fn groups(self) -> usize {
@@ -81,7 +81,7 @@ impl Shape {
     /// Returns whether an entry of a hash's group has that very hash.
     #[inline]
     pub(crate) const fn is_entry_of(self, entry: u32, hash: u32) -> bool {
-        (entry ^ self.entry(hash, 0)) >> self.place_bits == 0
+        (entry ^ self.entry(hash, 0)) >> self.position_bits == 0
     }
 
     /// Returns which part of a split index holds this slice.
@@ -90,26 +90,26 @@ impl Shape {
     }
 
     /// Extracts the row position from the low bits of an entry.
-    pub(crate) const fn place(self, entry: u64) -> usize {
-        entry as usize & ((1 << self.place_bits) - 1)
+    pub(crate) const fn position(self, entry: u64) -> usize {
+        entry as usize & ((1 << self.position_bits) - 1)
     }
 
     /// Returns the number below which a group's entries come before this row position of a hash.
-    pub(crate) const fn bound(self, hash: u32, place: usize) -> u64 {
-        self.entry(hash, 0) as u64 + place as u64
+    pub(crate) const fn bound(self, hash: u32, position: usize) -> u64 {
+        self.entry(hash, 0) as u64 + position as u64
     }
 
-    const fn entry(self, hash: u32, place: u32) -> u32 {
+    const fn entry(self, hash: u32, position: u32) -> u32 {
         // The shift drops the leading bits of the hash, which the entry's group already implies.
-        hash << self.place_bits | place
+        hash << self.position_bits | position
     }
 }
 
 /// Combines a hash and a row position into one number that sorts by hash first and by position
 /// second.
 #[inline]
-pub(crate) const fn joined(hash: u32, place: u32) -> u64 {
-    (hash as u64) << 32 | place as u64
+pub(crate) const fn joined(hash: u32, position: u32) -> u64 {
+    (hash as u64) << 32 | position as u64
 }
 
 /// Writes the directory of an index, which lists the offsets of its slices.
@@ -185,16 +185,16 @@ impl<'a> HashIndex<'a> {
         }
     }
 
-    /// Returns the key's entries whose row positions lie in `places`, in row order. Entries for
+    /// Returns the key's entries whose row positions lie in `positions`, in row order. Entries for
     /// `Field::Id` are sorted by id instead, so a search for an id must pass the full range.
-    pub(crate) fn find(&self, key: Key, places: Range<u32>) -> &'a [U32] {
+    pub(crate) fn find(&self, key: Key, positions: Range<u32>) -> &'a [U32] {
         let hash = key.hash();
         let Some(entries) = self.entries(self.shape.group(hash)) else {
             return &[];
         };
-        let whole = (1_u64 << self.shape.place_bits) as u32;
-        let bound = |place: u32| self.shape.bound(hash, place.min(whole) as usize);
-        let (low, high) = (bound(places.start), bound(places.end));
+        let whole = (1_u64 << self.shape.position_bits) as u32;
+        let bound = |position: u32| self.shape.bound(hash, position.min(whole) as usize);
+        let (low, high) = (bound(positions.start), bound(positions.end));
         let start = entries.partition_point(|entry| u64::from(entry.get()) < low);
         let end = entries.partition_point(|entry| u64::from(entry.get()) < high);
         entries.get(start..end).unwrap_or(&[])
@@ -202,8 +202,8 @@ impl<'a> HashIndex<'a> {
 
     /// Extracts the row position from an entry.
     #[inline]
-    pub(crate) const fn place(&self, entry: u32) -> u32 {
-        entry & ((1 << self.shape.place_bits) - 1)
+    pub(crate) const fn position(&self, entry: u32) -> u32 {
+        entry & ((1 << self.shape.position_bits) - 1)
     }
 
     /// Passes each hash that has entries to `take`, once and in ascending order.
@@ -211,7 +211,7 @@ impl<'a> HashIndex<'a> {
         let (shape, in_slice) = (self.shape, self.shape.slice_groups());
         for first in (0..shape.groups()).step_by(in_slice) {
             for (group, entries) in (first as u32..).zip(self.groups(first..first + in_slice)) {
-                let rest = |entry: &U32| entry.get() >> shape.place_bits;
+                let rest = |entry: &U32| entry.get() >> shape.position_bits;
                 let hashes = entries.chunk_by(|one, next| rest(one) == rest(next));
                 hashes.for_each(|same| take(group << shape.rest_bits() | rest(&same[0])));
             }
@@ -260,12 +260,12 @@ mod tests {
 
     #[test]
     fn every_entry_is_found_in_order_and_no_other() {
-        for place_bits in [4, 8, 16] {
-            let shape = Shape { place_bits };
-            let rows = 1_u32 << place_bits;
+        for position_bits in [4, 8, 16] {
+            let shape = Shape { position_bits };
+            let rows = 1_u32 << position_bits;
             // A tenth of the rows share one key.
-            let of = |place: u32| u64::from(if place % 10 == 3 { 7 } else { place / 2 });
-            let entries = (0..rows).map(|place| joined(key(of(place)).hash(), place));
+            let of = |position: u32| u64::from(if position % 10 == 3 { 7 } else { position / 2 });
+            let entries = (0..rows).map(|position| joined(key(of(position)).hash(), position));
             let bytes = write_all(shape, &entries.collect::<Vec<u64>>());
             let index = HashIndex {
                 shape,
@@ -273,11 +273,14 @@ mod tests {
             };
             for n in 0..u64::from(rows) / 2 + 40 {
                 let (from, to) = (n as u32 / 3, rows - n as u32 / 5);
-                let expected: Vec<u32> = (from..to).filter(|place| of(*place) == n).collect();
+                let expected: Vec<u32> = (from..to).filter(|position| of(*position) == n).collect();
                 let found = index.find(key(n), from..to);
-                let found: Vec<u32> = found.iter().map(|e| index.place(e.get())).collect();
+                let found: Vec<u32> = found.iter().map(|e| index.position(e.get())).collect();
                 assert_eq!(found, expected, "key {n} of {rows}");
-                assert_eq!(index.has(key(n)), (0..rows).any(|place| of(place) == n));
+                assert_eq!(
+                    index.has(key(n)),
+                    (0..rows).any(|position| of(position) == n)
+                );
             }
             let (mut entries, mut is_sorted) = (0, true);
             for slice in 0..shape.slices() {
@@ -293,8 +296,8 @@ mod tests {
 
     #[test]
     fn damaged_bytes_lead_nowhere_outside() {
-        let shape = Shape { place_bits: 6 };
-        let entries = (0..64).map(|place| joined(key(u64::from(place)).hash(), place));
+        let shape = Shape { position_bits: 6 };
+        let entries = (0..64).map(|position| joined(key(u64::from(position)).hash(), position));
         let bytes = write_all(shape, &entries.collect::<Vec<u64>>());
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();

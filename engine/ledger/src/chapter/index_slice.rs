@@ -39,9 +39,9 @@ impl IndexSlice {
         let shift = shape.rest_bits() - DEAL_BITS;
         let first = (slice * shape.slice_groups()) << DEAL_BITS;
         self.gathered.extend(entries.iter().map(|joined| {
-            let (hash, place) = ((joined >> 32) as u32, *joined as u32);
+            let (hash, position) = ((joined >> 32) as u32, *joined as u32);
             let heap = (hash >> shift) as usize - first;
-            (heap as u64) << 32 | u64::from(hash << shape.place_bits | place)
+            (heap as u64) << 32 | u64::from(hash << shape.position_bits | position)
         }));
     }
 
@@ -60,13 +60,13 @@ impl IndexSlice {
         let count = shape.slice_groups() >> FANOUT_BITS;
         let groups = slice * count..(slice + 1) * count;
         for (nth, index) in lower.enumerate() {
-            let place_bits = index.shape.place_bits;
-            let (mask, offset) = ((1 << place_bits) - 1, (nth as u32) << place_bits);
+            let position_bits = index.shape.position_bits;
+            let (mask, offset) = ((1 << position_bits) - 1, (nth as u32) << position_bits);
             for (group, entries) in index.groups(groups.clone()).enumerate() {
                 let first = (group as u64) << (FANOUT_BITS + DEAL_BITS);
                 let joined = |entry: u32| {
                     let heap = first | u64::from(entry >> (u32::BITS - FANOUT_BITS - DEAL_BITS));
-                    let rest = entry >> place_bits << shape.place_bits;
+                    let rest = entry >> position_bits << shape.position_bits;
                     heap << 32 | u64::from(rest | offset | entry & mask)
                 };
                 let gathered = &mut self.gathered;
@@ -97,21 +97,22 @@ impl IndexSlice {
             (*heap, sum) = (sum, sum + *heap);
         }
         for entry in &self.gathered {
-            let place = &mut heaps[(entry >> 32) as usize];
-            sorted[*place as usize] = *entry;
-            *place += 1;
+            let position = &mut heaps[(entry >> 32) as usize];
+            sorted[*position as usize] = *entry;
+            *position += 1;
         }
-        bubble(&mut self.sorted, shape.place_bits);
-        if !insert(&mut self.sorted, shape.place_bits) {
-            self.sorted.sort_by_key(|entry| entry >> shape.place_bits);
+        bubble(&mut self.sorted, shape.position_bits);
+        if !insert(&mut self.sorted, shape.position_bits) {
+            self.sorted
+                .sort_by_key(|entry| entry >> shape.position_bits);
         }
     }
 
-    /// Calls `order` for each set of two or more entries with the same hash, so that the caller can
+    /// Calls `reorder` for each set of two or more entries with the same hash, so that the caller can
     /// reorder them.
     #[inline(always)]
-    pub(crate) fn each_collision(&mut self, shape: Shape, mut order: impl FnMut(&mut [u64])) {
-        let hash = |entry: u64| entry >> shape.place_bits;
+    pub(crate) fn each_collision(&mut self, shape: Shape, mut reorder: impl FnMut(&mut [u64])) {
+        let hash = |entry: u64| entry >> shape.position_bits;
         let mut next = 1;
         while next < self.sorted.len() {
             let first = next - 1;
@@ -119,7 +120,7 @@ impl IndexSlice {
                 next += 1;
             }
             if next - first > 1 {
-                order(&mut self.sorted[first..next]);
+                reorder(&mut self.sorted[first..next]);
             }
             next += 1;
         }
@@ -159,11 +160,11 @@ fn bubble(entries: &mut [u64], bits: u32) {
     let Some(mut held) = entries.first_chunk::<2>().copied() else {
         return;
     };
-    let (places, count) = ((1 << bits) - 1, entries.len());
+    let (position_mask, count) = ((1 << bits) - 1, entries.len());
     for next in 2..count {
         let mut least = entries[next];
         for other in held.iter_mut().rev() {
-            let is_before = least | places < *other;
+            let is_before = least | position_mask < *other;
             (least, *other) = (
                 select_unpredictable(is_before, least, *other),
                 select_unpredictable(is_before, *other, least),
@@ -183,13 +184,13 @@ fn insert(entries: &mut [u64], bits: u32) -> bool {
     let mut left = entries.len() * MOVES_MAX;
     for next in 1..entries.len() {
         let entry = entries[next];
-        let mut place = next;
-        while place > 0 && entries[place - 1] >> bits > entry >> bits {
-            entries[place] = entries[place - 1];
-            place -= 1;
+        let mut position = next;
+        while position > 0 && entries[position - 1] >> bits > entry >> bits {
+            entries[position] = entries[position - 1];
+            position -= 1;
         }
-        entries[place] = entry;
-        left = left.saturating_sub(next - place);
+        entries[position] = entry;
+        left = left.saturating_sub(next - position);
         if left == 0 {
             return false;
         }
@@ -204,25 +205,27 @@ mod tests {
 
     /// Returns entries with pseudo-random hashes, of which every ninth is the same.
     fn entries(rows: u32) -> Vec<u64> {
-        let hash = |place: u32| place.wrapping_mul(0x9E37_79B9) >> 2;
-        let hash = |place: u32| hash(if place % 9 == 4 { 4 } else { place });
-        (0..rows).map(|place| joined(hash(place), place)).collect()
+        let hash = |position: u32| position.wrapping_mul(0x9E37_79B9) >> 2;
+        let hash = |position: u32| hash(if position % 9 == 4 { 4 } else { position });
+        (0..rows)
+            .map(|position| joined(hash(position), position))
+            .collect()
     }
 
     #[test]
     fn indexes_joined_are_the_index_of_all_their_entries() {
-        for place_bits in [4, 8, 13] {
+        for position_bits in [4, 8, 13] {
             let (lower, shape) = (
-                Shape { place_bits },
+                Shape { position_bits },
                 Shape {
-                    place_bits: place_bits + 5,
+                    position_bits: position_bits + 5,
                 },
             );
-            let all = entries(32 << place_bits);
-            let below: Vec<Vec<u8>> = (all.chunks(1 << place_bits))
+            let all = entries(32 << position_bits);
+            let below: Vec<Vec<u8>> = (all.chunks(1 << position_bits))
                 .map(|own| {
                     let own = own.iter().zip(0..);
-                    let own = own.map(|(entry, place)| entry >> 32 << 32 | place);
+                    let own = own.map(|(entry, position)| entry >> 32 << 32 | position);
                     write_all(lower, &own.collect::<Vec<u64>>())
                 })
                 .collect();
@@ -238,7 +241,7 @@ mod tests {
                 slice.write(&mut joined);
             }
             let whole = write_all(shape, &all);
-            assert!(whole.starts_with(&joined), "{place_bits}");
+            assert!(whole.starts_with(&joined), "{position_bits}");
             let directory = (shape.slices() + 1) * size_of::<u64>();
             assert_eq!(whole.len(), joined.len() + directory);
         }
@@ -246,9 +249,9 @@ mod tests {
 
     #[test]
     fn entries_that_fall_and_all_meet_in_one_heap_are_sorted_too() {
-        let shape = Shape { place_bits: 16 };
+        let shape = Shape { position_bits: 16 };
         for count in [2, 20, 8_000] {
-            let entries = (0..count).map(|place| joined(8_000 - place, place));
+            let entries = (0..count).map(|position| joined(8_000 - position, position));
             let entries: Vec<u64> = entries.collect();
             assert_eq!(insert(&mut entries.clone(), 0), count < 20, "{count}");
             let mut slice = IndexSlice::default();

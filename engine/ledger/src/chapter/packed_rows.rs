@@ -60,39 +60,39 @@ impl<'a> PackedRows<'a> {
         Block::parse(self.bytes_from(number)?, block_rows(self.row_bits))
     }
 
-    /// Fills `ids` with the ids of the rows from index `place` on. A malformed block yields zeros.
-    pub(crate) fn read_ids(&self, mut place: usize, mut ids: &mut [u128]) {
+    /// Fills `ids` with the ids of the rows from index `position` on. A malformed block yields zeros.
+    pub(crate) fn read_ids(&self, mut position: usize, mut ids: &mut [u128]) {
         let rows = block_rows(self.row_bits);
         while !ids.is_empty() {
-            let first = place % rows;
+            let first = position % rows;
             let (these, rest) = ids.split_at_mut(ids.len().min(rows - first));
-            let block = self.bytes_from(place / rows);
+            let block = self.bytes_from(position / rows);
             let block = block.and_then(|bytes| Ids::parse(bytes, rows));
             for (id, number) in these.iter_mut().zip(first..) {
                 *id = block.as_ref().map_or(0, |block| block.get(number));
             }
-            (place, ids) = (place + these.len(), rest);
+            (position, ids) = (position + these.len(), rest);
         }
     }
 
-    /// Returns the row at index `place`, or `None` if its block is malformed.
-    pub(crate) fn row(&self, place: usize) -> Option<EventRow> {
+    /// Returns the row at index `position`, or `None` if its block is malformed.
+    pub(crate) fn row(&self, position: usize) -> Option<EventRow> {
         let rows = block_rows(self.row_bits);
         Some(EventRow::of_bytes(
-            self.block(place / rows)?.row(place % rows),
+            self.block(position / rows)?.row(position % rows),
         ))
     }
 
     /// Passes each row of the range to `take`. A malformed block yields zeroed rows.
-    pub(crate) fn read(&self, places: Range<usize>, mut take: impl FnMut(&EventRow)) {
+    pub(crate) fn read(&self, positions: Range<usize>, mut take: impl FnMut(&EventRow)) {
         let rows = block_rows(self.row_bits);
-        let mut next = places.start;
-        while next < places.end {
+        let mut next = positions.start;
+        while next < positions.end {
             let number = next / rows;
-            let end = places.end.min((number + 1) * rows);
+            let end = positions.end.min((number + 1) * rows);
             let block = self.block(number);
-            for place in next..end {
-                let row = block.map(|block| block.row(place % rows));
+            for position in next..end {
+                let row = block.map(|block| block.row(position % rows));
                 take(&row.map_or_else(EventRow::new_zeroed, EventRow::of_bytes));
             }
             next = end;

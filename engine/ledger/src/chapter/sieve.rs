@@ -34,9 +34,9 @@ impl Sieve {
     pub(crate) const UNSIFTED: Self = Self([0; _]);
 
     #[inline(always)]
-    pub(crate) fn of(&self, place: usize) -> Sifted {
-        match self.0.get(place / 64) {
-            Some(word) if word >> (place % 64) & 1 == 1 => Sifted::No,
+    pub(crate) fn of(&self, position: usize) -> Sifted {
+        match self.0.get(position / 64) {
+            Some(word) if word >> (position % 64) & 1 == 1 => Sifted::No,
             _ => Sifted::Maybe,
         }
     }
@@ -77,10 +77,10 @@ impl Sieve {
     ) {
         let mut keys = [(Key::default(), 0_u32); EVENTS_MAX];
         let keys = &mut keys[..ids.len()];
-        for ((id, place), key) in ids.zip(0..).zip(&mut *keys) {
-            *key = (Key::new(Field::Id, id), place);
+        for ((id, position), key) in ids.zip(0..).zip(&mut *keys) {
+            *key = (Key::new(Field::Id, id), position);
             if chapters.rising_around(id, end).next().is_none() {
-                self.0[place as usize / 64] |= 1 << (place % 64);
+                self.0[position as usize / 64] |= 1 << (position % 64);
             }
         }
         keys.sort_unstable_by_key(|(key, _)| key.hash());
@@ -91,8 +91,8 @@ impl Sieve {
                     keys.iter().for_each(|(key, _)| index.prefetch_group(*key));
                     keys.iter()
                         .for_each(|(key, _)| index.prefetch_entries(*key));
-                    for (_, place) in keys.iter().filter(|(key, _)| index.has(*key)) {
-                        self.0[*place as usize / 64] &= !(1 << (place % 64));
+                    for (_, position) in keys.iter().filter(|(key, _)| index.has(*key)) {
+                        self.0[*position as usize / 64] &= !(1 << (position % 64));
                     }
                 }
             }

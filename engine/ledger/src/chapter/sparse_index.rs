@@ -27,8 +27,8 @@ const LAG: usize = 8;
 
 /// Returns whether a sparse-index entry with this row position stands for all rows of its key in a
 /// tier-0 chapter.
-pub(crate) const fn is_for_chapter(place: u32, row_bits: u32) -> bool {
-    place & ((1 << row_bits) - 1) == 0
+pub(crate) const fn is_for_chapter(position: u32, row_bits: u32) -> bool {
+    position & ((1 << row_bits) - 1) == 0
 }
 
 /// Passes the entries that a sparse index retains to `keep`. `entries` must be sorted.

@@ -121,8 +121,8 @@ impl Books {
     fn count(&mut self, row: AccountRow, name: &str, value: u128, at: u64) -> Result<(), S> {
         let mut tables = Vec::from_iter(self.rules.editions().filter_map(|edition| {
             let rules = &edition.policy().rules;
-            let place = rules.iter().position(|rule| rule.name == name)?;
-            Some((edition.serials[place], rules[place].total?.sum.per))
+            let index = rules.iter().position(|rule| rule.name == name)?;
+            Some((edition.serials[index], rules[index].total?.sum.per))
         }));
         tables.dedup();
         let party = self.party(self.accounts.row(row));

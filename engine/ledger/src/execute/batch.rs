@@ -76,9 +76,9 @@ pub(crate) trait Creation {
 
     fn head(event: &Self::Event) -> Head;
 
-    /// Runs before the event at index `place`, so that the implementation can prefetch data for
+    /// Runs before the event at index `index`, so that the implementation can prefetch data for
     /// later events.
-    fn look_ahead(&mut self, place: usize);
+    fn look_ahead(&mut self, index: usize);
 
     /// May execute several events from the index `first` on, if they succeed and are neither linked nor
     /// imported. Appends their results to `reply`, and returns their number.
@@ -88,7 +88,7 @@ pub(crate) trait Creation {
 
     /// Validates the event against all rules except those for chains and imports, and executes it
     /// if it is valid.
-    fn create(&mut self, place: usize, event: &Self::Event, at: u64) -> Outcome<Self::Status>;
+    fn create(&mut self, index: usize, event: &Self::Event, at: u64) -> Outcome<Self::Status>;
 
     /// Starts a chain. All changes from here on must be reversible until the chain ends.
     fn chain_begins(&mut self);
@@ -126,28 +126,28 @@ pub(crate) fn run<C: Creation>(
     let now = times.at(events.len().saturating_sub(1));
     let (mut chain, mut next) = (Chain::None, 0);
     while let Some(event) = events.get(next) {
-        let place = next;
-        creation.look_ahead(place);
+        let index = next;
+        creation.look_ahead(index);
         if matches!(chain, Chain::None) && !imports {
-            next += creation.create_several(place, times, reply);
-            if next > place {
+            next += creation.create_several(index, times, reply);
+            if next > index {
                 continue;
             }
         }
         next += 1;
-        let at = times.at(place);
+        let at = times.at(index);
         let head = C::head(event);
         if head.linked && matches!(chain, Chain::None) {
-            chain = Chain::Whole { first: place };
+            chain = Chain::Whole { first: index };
             creation.chain_begins();
         }
-        let last = place + 1 == events.len();
+        let last = index + 1 == events.len();
         let outcome = match envelope::<C::Status>(head, chain, last, imports, now) {
             Some(status) => Outcome {
                 status,
                 timestamp: at,
             },
-            None => creation.create(place, event, at),
+            None => creation.create(index, event, at),
         };
         if outcome.status != C::Status::CREATED {
             if let Chain::Whole { first } = chain {
@@ -182,22 +182,22 @@ pub(crate) fn rehearse<C: Creation>(
     mut succeeded: impl FnMut(&C),
 ) -> Option<(usize, Outcome<u32>)> {
     creation.chain_begins();
-    let failed = events.iter().enumerate().find_map(|(place, event)| {
-        creation.look_ahead(place);
-        let (head, at) = (C::head(event), times.at(place));
+    let failed = events.iter().enumerate().find_map(|(index, event)| {
+        creation.look_ahead(index);
+        let (head, at) = (C::head(event), times.at(index));
         let outcome = match envelope(head, Chain::None, false, imports, times.first) {
             Some(status) => Outcome {
                 status,
                 timestamp: at,
             },
-            None => creation.create(place, event, at),
+            None => creation.create(index, event, at),
         };
         if outcome.status == C::Status::CREATED {
             succeeded(creation);
             return None;
         }
         let (status, timestamp) = (outcome.status.number(), outcome.timestamp);
-        Some((place, Outcome { status, timestamp }))
+        Some((index, Outcome { status, timestamp }))
     });
     creation.chain_ends(true);
     failed

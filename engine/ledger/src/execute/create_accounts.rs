@@ -36,9 +36,9 @@ impl Creation for AccountCreation<'_> {
         }
     }
 
-    fn look_ahead(&mut self, _place: usize) {}
+    fn look_ahead(&mut self, _index: usize) {}
 
-    fn create(&mut self, _place: usize, event: &Account, at: u64) -> Outcome<CreateAccountStatus> {
+    fn create(&mut self, _index: usize, event: &Account, at: u64) -> Outcome<CreateAccountStatus> {
         if self.is_import_stopped {
             let status = CreateAccountStatus::LinkedEventFailed;
             return Outcome {

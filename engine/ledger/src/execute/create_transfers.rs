@@ -49,9 +49,9 @@ use crate::tables::transfer_table::Known;
 
 /// The size of the ring buffer that holds the pipeline's state for each event. It is a power of two
 /// and covers all three stages.
-const PLACES: usize = 64;
+const RING_SLOTS: usize = 64;
 
-const _: () = assert!(PLACES.is_power_of_two() && PLACES >= 3 * AHEAD);
+const _: () = assert!(RING_SLOTS.is_power_of_two() && RING_SLOTS >= 3 * AHEAD);
 
 /// The status of an event whose outcome depends on an open transaction. It does not use up the id.
 /// Requests of a session never get it, because they wait (`StateMachine::is_held`).
@@ -63,7 +63,7 @@ pub(crate) struct TransferCreation<'a> {
     digest: &'a mut Digest,
     undo_log: &'a mut UndoLog,
     events: &'a [Transfer],
-    ahead: [Ahead; PLACES],
+    ahead: [Ahead; RING_SLOTS],
     sieve: Sieve,
     /// True if the events are the reservations of a cross-group transaction.
     promises: bool,
@@ -106,7 +106,7 @@ impl<'a> TransferCreation<'a> {
             digest,
             undo_log,
             events,
-            ahead: [Ahead::NOTHING; PLACES],
+            ahead: [Ahead::NOTHING; RING_SLOTS],
             sieve: Sieve::UNSIFTED,
             promises: false,
             held: &[],
@@ -125,12 +125,12 @@ impl<'a> TransferCreation<'a> {
         self.hash(0);
         self.hash(AHEAD);
         self.guess(0);
-        (0..AHEAD.min(self.events.len())).for_each(|place| self.prefetch_for(place));
+        (0..AHEAD.min(self.events.len())).for_each(|index| self.prefetch_for(index));
     }
 
     /// Refuses the events at these indexes without using up their ids.
-    pub(crate) const fn hold(&mut self, places: &'a [usize]) {
-        self.held = places;
+    pub(crate) const fn hold(&mut self, indexes: &'a [usize]) {
+        self.held = indexes;
     }
 
     /// Runs the first pipeline stage: hashes the ids of [`AHEAD`] events and prefetches their index
@@ -139,7 +139,7 @@ impl<'a> TransferCreation<'a> {
         let books = &*self.books;
         widest!({
             let events = step(self.events, first).iter().zip(first..);
-            for ((event, place), ahead) in events.zip(&mut self.ahead[first % PLACES..]) {
+            for ((event, place), ahead) in events.zip(&mut self.ahead[first % RING_SLOTS..]) {
                 ahead.hash(books, event, self.sieve.of(place));
             }
         });
@@ -147,14 +147,14 @@ impl<'a> TransferCreation<'a> {
 
     /// Prefetches the accounts that were guessed for the event at this index, and a later event.
     #[inline(always)]
-    fn prefetch_for(&self, place: usize) {
-        if place < self.events.len()
-            && let Some((debit, credit)) = self.ahead[place % PLACES].rows()
+    fn prefetch_for(&self, index: usize) {
+        if index < self.events.len()
+            && let Some((debit, credit)) = self.ahead[index % RING_SLOTS].rows()
         {
             self.books.accounts.prefetch(debit);
             self.books.accounts.prefetch(credit);
         }
-        if let Some(later) = self.events.get(place + 3 * AHEAD) {
+        if let Some(later) = self.events.get(index + 3 * AHEAD) {
             prefetch(later);
         }
     }
@@ -166,7 +166,7 @@ impl<'a> TransferCreation<'a> {
         widest!({
             for (event, ahead) in step(self.events, first)
                 .iter()
-                .zip(&mut self.ahead[first % PLACES..])
+                .zip(&mut self.ahead[first % RING_SLOTS..])
             {
                 ahead.guess(books, event);
             }
@@ -195,13 +195,13 @@ impl Creation for TransferCreation<'_> {
     }
 
     #[inline(always)]
-    fn look_ahead(&mut self, place: usize) {
-        if place.is_multiple_of(AHEAD) && place + AHEAD < self.events.len() {
-            self.guess(place + AHEAD);
-            self.hash(place + 2 * AHEAD);
+    fn look_ahead(&mut self, index: usize) {
+        if index.is_multiple_of(AHEAD) && index + AHEAD < self.events.len() {
+            self.guess(index + AHEAD);
+            self.hash(index + 2 * AHEAD);
         }
-        if self.has_rules && place.is_multiple_of(SUMS_AHEAD) {
-            self.prefetch_sums(place);
+        if self.has_rules && index.is_multiple_of(SUMS_AHEAD) {
+            self.prefetch_sums(index);
         }
     }
 
@@ -221,15 +221,15 @@ impl Creation for TransferCreation<'_> {
     }
 
     #[inline(always)]
-    fn create(&mut self, place: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
-        self.prefetch_for(place + AHEAD);
-        if !self.held.is_empty() && self.held.binary_search(&place).is_ok() {
+    fn create(&mut self, index: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
+        self.prefetch_for(index + AHEAD);
+        if !self.held.is_empty() && self.held.binary_search(&index).is_ok() {
             return Outcome {
                 status: TRY_AGAIN,
                 timestamp: at,
             };
         }
-        let ahead = self.ahead[place % PLACES];
+        let ahead = self.ahead[index % RING_SLOTS];
         match self.settle(event, &ahead, at) {
             Ok(timestamp) => Outcome {
                 status: CreateTransferStatus::Created,

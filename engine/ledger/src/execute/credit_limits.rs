@@ -203,7 +203,7 @@ impl Books {
             });
             self.accounts.row_mut(row).credit_limit = self.credit_limits.len() as u32;
         }
-        let place = self.accounts.row(row).credit_limit as usize - 1;
-        self.credit_limits.rows.get_mut(place)
+        let index = self.accounts.row(row).credit_limit as usize - 1;
+        self.credit_limits.rows.get_mut(index)
     }
 }

@@ -17,7 +17,7 @@ use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
-use crate::tables::active_rules::Regime;
+use crate::tables::active_rules::ActiveRules;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::pending::{Reservation, Slot};
@@ -212,7 +212,7 @@ impl Books {
     }
 }
 
-impl Regime {
+impl ActiveRules {
     /// Judges a single-phase, pending or outgoing transfer at the time `at`, and adds it to its totals
     /// if it is allowed. The caller must pass the verdict on to [`Self::note_verdict`], unless the
     /// transfer is allowed, single-phase and not part of a rehearsal.
@@ -246,7 +246,7 @@ impl Regime {
     /// yields a rule decision.
     #[inline(always)]
     pub(crate) fn is_rehearsing(&self) -> bool {
-        (self.acting.as_ref()).is_some_and(|acting| acting.ruling.is_some())
+        (self.acting.as_ref()).is_some_and(|acting| acting.rule_decision.is_some())
     }
 
     /// Keeps the explanation for a refused transfer, or returns the totals in which an allowed one counts.
@@ -261,14 +261,18 @@ impl Regime {
         let (Some(edition), Some(acting)) = (&self.in_force, &mut self.acting) else {
             return Ok(Counted::default());
         };
-        if acting.pays_abroad
+        if acting.pays_remote
             && let Err(objection) = edition.judge.beside_outgoing(facts)
         {
             return Err(self.object(subject, facts, objection));
         }
         let counted = Counted::new(at, allowed.totals().map(|rule| edition.serials[rule]));
-        if let Some(ruling) = acting.ruling.as_mut().filter(|_| !counted.is_empty()) {
-            ruling.counted.push((*facts, counted));
+        if let Some(rule_decision) = acting
+            .rule_decision
+            .as_mut()
+            .filter(|_| !counted.is_empty())
+        {
+            rule_decision.counted.push((*facts, counted));
         }
         Ok(counted)
     }

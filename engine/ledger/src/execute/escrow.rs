@@ -20,7 +20,7 @@ use crate::records::credit_limit::CreditLimit;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
-use crate::tables::intents::Claim;
+use crate::tables::intents::AccountEscrow;
 use crate::tables::waiters::WHOLE_GROUP;
 
 /// The amount from which an intent needs its accounts alone. The sum of all smaller amounts that a
@@ -249,10 +249,10 @@ impl<'a> Escrow<'a> {
 
     fn holds_side(&mut self, side: &Side, amount: u128) -> bool {
         let books = self.books;
-        let Some(claim) = books.transactions.intents.claim(side.account) else {
+        let Some(escrow) = books.transactions.intents.escrow(side.account) else {
             return false;
         };
-        let is_alone = claim.exclusive > 0 || side.is_exclusive;
+        let is_alone = escrow.exclusive > 0 || side.is_exclusive;
         if is_alone && !is_planted(Mutant::ClosesDespiteReservation) {
             return true;
         }
@@ -261,7 +261,7 @@ impl<'a> Escrow<'a> {
         };
         let bounds = self.bounds.entry(side.account);
         let bounds =
-            bounds.or_insert_with(|| Bounds::of(books, account, claim, self.follows_expiries));
+            bounds.or_insert_with(|| Bounds::of(books, account, escrow, self.follows_expiries));
         if let Some(before) = &mut self.before_chain {
             before.entry(side.account).or_insert(*bounds);
         }
@@ -281,7 +281,7 @@ impl<'a> Escrow<'a> {
             Effect::Takes if amount <= bounds.low && is_pending => (-amount, 0),
             Effect::Takes if amount <= bounds.low => (-amount, -certain),
             Effect::Takes if is_planted(Mutant::RefusedForAnIntent) => (0, 0),
-            Effect::Takes => return may_fit && (claim.taken, claim.given) != (0, 0),
+            Effect::Takes => return may_fit && (escrow.taken, escrow.given) != (0, 0),
         };
         (bounds.low, bounds.high) = (bounds.low + to_low, bounds.high + to_high);
         false
@@ -294,14 +294,19 @@ fn total(account: &AccountState) -> u128 {
 }
 
 impl Bounds {
-    fn of(books: &Books, account: &AccountState, claim: &Claim, follows_expiries: bool) -> Self {
+    fn of(
+        books: &Books,
+        account: &AccountState,
+        escrow: &AccountEscrow,
+        follows_expiries: bool,
+    ) -> Self {
         let limit = books.credit_limits.of(account).map_or(0, |one| one.amount);
-        Self::with_limit(account, claim, limit, follows_expiries)
+        Self::with_limit(account, escrow, limit, follows_expiries)
     }
 
     fn with_limit(
         account: &AccountState,
-        claim: &Claim,
+        escrow: &AccountEscrow,
         limit: u128,
         follows_expiries: bool,
     ) -> Self {
@@ -320,7 +325,7 @@ impl Bounds {
         let available = signed(posted.saturating_add(limit)) - signed(used);
         let taken = match is_planted(Mutant::IntentTakesNothing) {
             true => 0,
-            false => signed(claim.taken),
+            false => signed(escrow.taken),
         };
         let released = match limits_debits(account) {
             _ if !follows_expiries => 0,
@@ -329,7 +334,7 @@ impl Bounds {
         };
         Self {
             low: available - taken,
-            high: available + signed(claim.given) + signed(released),
+            high: available + signed(escrow.given) + signed(released),
             total: total(account),
         }
     }
@@ -361,18 +366,18 @@ impl Books {
     pub(crate) fn holds_account(&self, event: &Account) -> bool {
         let intents = &self.transactions.intents;
         // An existing account is compared with the event, and an intent may close or reopen it.
-        let claim = intents.claim(event.id.get());
-        intents.has_imports || claim.is_some_and(|claim| claim.exclusive > 0)
+        let escrow = intents.escrow(event.id.get());
+        intents.has_imports || escrow.is_some_and(|escrow| escrow.exclusive > 0)
     }
 
     /// Returns the indexes of a batch's events that must wait for intents, in ascending order.
-    pub(crate) fn held_places(&self, events: &[Transfer]) -> Vec<usize> {
+    pub(crate) fn held_indexes(&self, events: &[Transfer]) -> Vec<usize> {
         if self.transactions.intents.is_empty() {
             return Vec::new();
         }
         let mut escrow = Escrow::of_batch(self);
-        let places = 0..events.len();
-        places
+        let indexes = 0..events.len();
+        indexes
             .filter(|at| escrow.holds_in_batch(&events[*at]))
             .collect()
     }
@@ -389,15 +394,17 @@ impl Books {
     /// Returns whether a change of a credit limit must wait, because an intent may need more credit.
     pub(crate) fn holds_limit(&self, event: &CreditLimit) -> bool {
         let id = event.account_id.get();
-        let claim = self
+        let escrow = self
             .transactions
             .intents
-            .claim(id)
+            .escrow(id)
             .filter(|_| self.features.fair_waiting);
-        claim.zip(self.account(id)).is_some_and(|(claim, account)| {
-            let spare = Bounds::with_limit(account, claim, event.amount.get(), false).low;
-            claim.exclusive > 0 || claim.taken > 0 && spare < 0
-        })
+        escrow
+            .zip(self.account(id))
+            .is_some_and(|(escrow, account)| {
+                let spare = Bounds::with_limit(account, escrow, event.amount.get(), false).low;
+                escrow.exclusive > 0 || escrow.taken > 0 && spare < 0
+            })
     }
 
     /// Returns the accounts on which an intent for this transfer would hold an escrow.
@@ -422,14 +429,14 @@ impl Books {
 
     /// Returns the escrows of validated transfers. They depend only on what an intent keeps
     /// unchanged, so a replica that restores a snapshot arrives at the same escrows.
-    pub(crate) fn claims_of(&self, events: &[Transfer]) -> Vec<(u128, Claim)> {
-        let mut claims: IdMap<(Claim, i128)> = IdMap::with_hasher(self.hasher);
+    pub(crate) fn escrows_of(&self, events: &[Transfer]) -> Vec<(u128, AccountEscrow)> {
+        let mut escrows: IdMap<(AccountEscrow, i128)> = IdMap::with_hasher(self.hasher);
         let sides = events.iter().filter_map(|event| Side::both(self, event));
         for side in sides.flatten() {
-            let (claim, net) = claims.entry(side.account).or_default();
-            claim.intents = 1;
+            let (escrow, net) = escrows.entry(side.account).or_default();
+            escrow.intents = 1;
             if side.is_exclusive || side.amount >= LARGE {
-                claim.exclusive = 1;
+                escrow.exclusive = 1;
                 continue;
             }
             let account = self.account(side.account);
@@ -438,13 +445,13 @@ impl Books {
                 Effect::Takes => *net += side.amount as i128,
                 Effect::Gives => {
                     *net -= side.amount as i128;
-                    claim.given += side.amount;
+                    escrow.given += side.amount;
                 }
-                Effect::MayGive => claim.given += side.amount,
+                Effect::MayGive => escrow.given += side.amount,
             }
-            claim.taken = claim.taken.max((*net).max(0) as u128);
+            escrow.taken = escrow.taken.max((*net).max(0) as u128);
         }
-        let claims = claims.into_iter();
-        claims.map(|(id, (claim, _))| (id, claim)).collect()
+        let escrows = escrows.into_iter();
+        escrows.map(|(id, (escrow, _))| (id, escrow)).collect()
     }
 }

@@ -26,10 +26,10 @@ use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
 use crate::records::transaction::{Answer, Context, Reserve, Resolve, State};
 use crate::records::transaction::{CONCEALED, DELEGATE, RESTARTED, TELL, WITHDRAW, hash_of};
 use crate::records::transfer::{Transfer, TransferFlags};
-use crate::tables::active_rules::Ruling;
+use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::intents::{Claim, Decision, Intent, IntentHead};
+use crate::tables::intents::{AccountEscrow, Decision, Intent, IntentHead};
 use crate::tables::open_transactions::count_down;
 use crate::tables::totals::Counted;
 use crate::tables::waiters::{WHOLE_GROUP, chain_id};
@@ -38,7 +38,7 @@ use crate::tables::waiters::{WHOLE_GROUP, chain_id};
 pub(super) const OBJECTION_ROWS: usize = 2;
 
 /// The first event of a part that violates a rule: its index and its result.
-type Objection = (usize, Outcome<u32>);
+type FailedEvent = (usize, Outcome<u32>);
 
 /// The rows that an intent sets aside in the tables of accounts, transfers and pending transfers.
 fn rows_for(context: &Context, events: &[Transfer]) -> [usize; 3] {
@@ -60,9 +60,9 @@ fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
 impl Transacting<'_> {
     /// Makes an intent for events whose transaction this group does not know yet. `all` has the
     /// group's own events and the outgoing ones.
-    pub(super) fn intend(&mut self, asked: &Reserve, all: &[Transfer]) -> Answer {
-        let (own, outgoing) = all.split_at(asked.own_events());
-        let (context, number, now) = (asked.context(), asked.number.get(), self.at.first);
+    pub(super) fn intend(&mut self, request: &Reserve, all: &[Transfer]) -> Answer {
+        let (own, outgoing) = all.split_at(request.own_events());
+        let (context, number, now) = (request.context(), request.number.get(), self.at.first);
         if self.books.never_creates(&context, own) {
             return self.refuse_for_good(number, &context, own);
         }
@@ -76,21 +76,21 @@ impl Transacting<'_> {
             return self.without_room(number, &context, own);
         }
         let is_strict = self.books.features.strict_rules;
-        (self.books.rules).begin_ruling(&context, !outgoing.is_empty(), is_strict);
-        let (mut events, objection) = self.rehearse(number, &context, own);
-        let objection = objection.or((!has_room).then(|| (0, self.full(&context, own))));
-        let objection = objection.or_else(|| self.rehearse_outgoing(&events, outgoing));
-        let ruling = self
+        (self.books.rules).begin_rule_decision(&context, !outgoing.is_empty(), is_strict);
+        let (mut events, failure) = self.rehearse(number, &context, own);
+        let failure = failure.or((!has_room).then(|| (0, self.full(&context, own))));
+        let failure = failure.or_else(|| self.rehearse_outgoing(&events, outgoing));
+        let rule_decision = self
             .books
-            .end_ruling(objection.map(|(place, _)| &all[place]));
-        if ruling
+            .end_rule_decision(failure.map(|(index, _)| &all[index]));
+        if rule_decision
             .as_ref()
             .is_some_and(|one| self.books.is_provisional(one))
         {
             return self.books.hold_chain(&context, own, None, false, now);
         }
         if !context.has(Context::ACCOUNTS) {
-            let failed = objection.and_then(|(place, _)| own.get(place));
+            let failed = failure.and_then(|(index, _)| own.get(index));
             let mut escrow = Escrow::of_chain(self.books);
             if events.iter().chain(failed).any(|event| escrow.holds(event)) {
                 let line = escrow.line;
@@ -98,27 +98,32 @@ impl Transacting<'_> {
             }
         }
         let mut head = IntentHead {
-            number: asked.number,
+            number: request.number,
             since: now.into(),
-            first_group: asked.first_group,
+            first_group: request.first_group,
             context,
             events: (own.len() as u32).into(),
             events_hash: hash_of(own).into(),
             ..IntentHead::default()
         };
-        if let Some((place, outcome)) = objection {
-            head.objection = [place as u32, outcome.status].map(U32::new);
+        if let Some((index, outcome)) = failure {
+            head.objection = [index as u32, outcome.status].map(U32::new);
             let (exists, spends) = kind_of(&context, outcome.status);
             head.existing.set(u64::from(exists) * outcome.timestamp);
-            let is_by_rules = ruling.as_ref().is_some_and(|one| one.refusal.is_some());
+            let is_by_rules = rule_decision
+                .as_ref()
+                .is_some_and(|one| one.refusal.is_some());
             let is_spent = |event: &Transfer| spends && !self.books.keeps_id(event, is_by_rules);
-            events = Vec::from_iter(own.get(place).copied().filter(is_spent));
+            events = Vec::from_iter(own.get(index).copied().filter(is_spent));
         }
         head.held.set(events.len() as u32);
         if context.has(Context::GATE) {
             self.books.transactions.undelegated.insert(number);
         }
-        for (facts, counted) in ruling.iter().flat_map(|ruling| &ruling.counted) {
+        for (facts, counted) in rule_decision
+            .iter()
+            .flat_map(|rule_decision| &rule_decision.counted)
+        {
             let serials = counted.serials.into_iter().filter(|serial| *serial != 0);
             self.digest
                 .counted(self.books.rules.totals.count(serials, counted.at, facts));
@@ -126,7 +131,7 @@ impl Transacting<'_> {
         let waiters = &mut self.books.transactions.waiters;
         waiters.keep_chain(chain_id(context.fingerprint.get()), now);
         self.books.make_room_for_record(&context);
-        self.books.open_intent(head, events, ruling);
+        self.books.open_intent(head, events, rule_decision);
         self.at = self.at.after(1);
         head.answer(now)
     }
@@ -219,42 +224,46 @@ impl Transacting<'_> {
         number: u128,
         context: &Context,
         own: &[Transfer],
-    ) -> (Vec<Transfer>, Option<Objection>) {
+    ) -> (Vec<Transfer>, Option<FailedEvent>) {
         let (imports, digest) = (context.has(Context::IMPORTS), &mut Digest::default());
         if context.has(Context::ACCOUNTS) {
             let events: Vec<Account> = as_accounts(own).collect();
             let mut creation = AccountCreation::new(self.books, digest);
-            let objection = batch::rehearse(&mut creation, &events, self.at, imports, |_| {});
-            return (own.to_vec(), objection);
+            let failure = batch::rehearse(&mut creation, &events, self.at, imports, |_| {});
+            return (own.to_vec(), failure);
         }
-        let misfit = own.iter().enumerate().find_map(|(place, event)| {
+        let misfit = own.iter().enumerate().find_map(|(index, event)| {
             let (status, timestamp) = (misfit(number, context, event)?.number(), self.at.first);
-            Some((place, Outcome { status, timestamp }))
+            Some((index, Outcome { status, timestamp }))
         });
-        let own = &own[..misfit.map_or(own.len(), |(place, _)| place)];
+        let own = &own[..misfit.map_or(own.len(), |(index, _)| index)];
         let mut stored = Vec::with_capacity(own.len());
         let mut creation = TransferCreation::unprimed(self.books, digest, self.undo_log, own);
         creation.prime(self.sifted);
-        let objection = batch::rehearse(&mut creation, own, self.at, imports, |creation| {
+        let failure = batch::rehearse(&mut creation, own, self.at, imports, |creation| {
             stored.push(creation.newest());
         });
-        (stored, objection.or(misfit))
+        (stored, failure.or(misfit))
     }
 
     /// Judges the outgoing transfers of a chain whose events in this group are valid.
-    fn rehearse_outgoing(&mut self, own: &[Transfer], outgoing: &[Transfer]) -> Option<Objection> {
+    fn rehearse_outgoing(
+        &mut self,
+        own: &[Transfer],
+        outgoing: &[Transfer],
+    ) -> Option<FailedEvent> {
         let (payer, timestamp) = (own.first()?.debit_account_id.get(), self.at.first);
         self.books.rules.totals.begin_chain();
         let refused = self.books.judge_outgoing(payer, outgoing, timestamp);
         self.books.note_changed_sums();
         self.books.rules.totals.end_chain(true);
-        refused.map(|(place, status)| (own.len() + place, Outcome { status, timestamp }))
+        refused.map(|(index, status)| (own.len() + index, Outcome { status, timestamp }))
     }
 
     /// Executes a resolve request for a transaction that has an open intent.
-    pub(super) fn resolve_intent(&mut self, asked: &Resolve, mut head: IntentHead) -> Answer {
-        let (number, action, now) = (head.number.get(), asked.posts.get(), self.at.first);
-        if action == TELL && asked.has(Resolve::RENEWS) {
+    pub(super) fn resolve_intent(&mut self, request: &Resolve, mut head: IntentHead) -> Answer {
+        let (number, action, now) = (head.number.get(), request.posts.get(), self.at.first);
+        if action == TELL && request.has(Resolve::RENEWS) {
             self.books.transactions.renew(number, now);
         }
         if action == TELL || !self.may_end(number, action) {
@@ -262,9 +271,9 @@ impl Transacting<'_> {
         }
         let intent = self.books.transactions.intents.get_mut(number);
         let intent = intent.expect("the caller has found it");
-        let decision = (head.decision()).unwrap_or_else(|| head.decide(asked, &intent.events));
+        let decision = (head.decision()).unwrap_or_else(|| head.decide(request, &intent.events));
         // A void that adds no visible row cannot disturb the order of a request's events.
-        if (asked.has(Resolve::DEFERS) || self.is_queued) && decision != Decision::Void {
+        if (request.has(Resolve::DEFERS) || self.is_queued) && decision != Decision::Void {
             intent.head = head;
             self.at = self.at.after(1);
             return head.answer(now);
@@ -275,7 +284,9 @@ impl Transacting<'_> {
             waiters.remove(chain_id(head.context.fingerprint.get()));
         }
         let Intent {
-            events, mut ruling, ..
+            events,
+            mut rule_decision,
+            ..
         } = self.books.close_intent(number);
         let mut record = head.record();
         let mut ending = Ending {
@@ -287,7 +298,7 @@ impl Transacting<'_> {
             self.post(
                 &head,
                 &events,
-                ruling.as_ref().map_or(&[], |one| &one.counted),
+                rule_decision.as_ref().map_or(&[], |one| &one.counted),
             );
         } else {
             record.refusal = Some((head.reason[0].get(), head.reason[1].get()));
@@ -301,14 +312,28 @@ impl Transacting<'_> {
         self.at = self.at.after(events.len().max(1));
         record.ending = Some(ending);
         // A refusal must follow its spent id, and the record of a post must follow its events.
-        if let Some(ruling) = ruling.as_mut().filter(|_| decision != Decision::Post) {
-            self.books.void_ruling(self.digest, &head, ruling, now);
+        if let Some(rule_decision) = rule_decision
+            .as_mut()
+            .filter(|_| decision != Decision::Post)
+        {
+            self.books
+                .void_rule_decision(self.digest, &head, rule_decision, now);
         }
         self.note(number, record);
-        if let Some(ruling) = ruling {
-            (self.books).record_outgoing(self.digest, &ruling, decision == Decision::Post, now);
+        if let Some(rule_decision) = rule_decision {
+            (self.books).record_outgoing(
+                self.digest,
+                &rule_decision,
+                decision == Decision::Post,
+                now,
+            );
             if decision == Decision::Post {
-                (self.books).append_releases(self.digest, ruling.releases, &ruling.caller, now);
+                (self.books).append_releases(
+                    self.digest,
+                    rule_decision.releases,
+                    &rule_decision.caller,
+                    now,
+                );
             }
         }
         record.answer(ending)
@@ -324,10 +349,10 @@ impl Transacting<'_> {
 
     fn post(&mut self, head: &IntentHead, events: &[Transfer], counted: &[(Facts, Counted)]) {
         if head.context.has(Context::ACCOUNTS) {
-            for (place, event) in as_accounts(events).enumerate() {
+            for (index, event) in as_accounts(events).enumerate() {
                 let timestamp = match head.context.has(Context::IMPORTS) {
                     true => event.timestamp.get(),
-                    false => self.at.at(place),
+                    false => self.at.at(index),
                 };
                 let account = AccountState::open(&event, timestamp);
                 self.digest.touched(&account);
@@ -371,21 +396,21 @@ fn kind_of(context: &Context, status: u32) -> (bool, bool) {
 impl IntentHead {
     /// Records the decision that follows from a request to post, void or withdraw. `held` are the
     /// events that the intent holds.
-    fn decide(&mut self, asked: &Resolve, held: &[Transfer]) -> Decision {
+    fn decide(&mut self, request: &Resolve, held: &[Transfer]) -> Decision {
         let is_blamed =
-            || asked.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
-        let is_own_cause = asked.status == CONCEALED && self.objects() && is_blamed();
+            || request.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
+        let is_own_cause = request.status == CONCEALED && self.objects() && is_blamed();
         let status = if is_own_cause {
             self.objection[1]
         } else {
-            asked.status
+            request.status
         };
         let spends = self.objects() && !held.is_empty() && status == self.objection[1];
         // If the fingerprints differ, the decider has posted a different chain under this number.
-        let is_other = differ(asked.fingerprint(), self.context.fingerprint.get());
+        let is_other = differ(request.fingerprint(), self.context.fingerprint.get());
         let expired = CreateTransferStatus::PendingTransferExpired.number();
-        let given = [asked.event.get(), status.get().max(1)];
-        let (decision, reason) = match asked.posts.get() {
+        let given = [request.event.get(), status.get().max(1)];
+        let (decision, reason) = match request.posts.get() {
             1 if is_other => (Decision::Void, [0, expired]),
             1 if self.objects() => (Decision::Void, [0, self.objection[1].get()]),
             1 => (Decision::Post, [0, 0]),
@@ -393,8 +418,8 @@ impl IntentHead {
             _ => (Decision::Void, given),
         };
         (self.decision, self.reason) = ((decision as u32).into(), reason.map(U32::new));
-        if asked.posts != 1 {
-            self.culprit.set(asked.fingerprint());
+        if request.posts != 1 {
+            self.culprit.set(request.fingerprint());
         }
         decision
     }
@@ -482,25 +507,28 @@ impl Books {
         &mut self,
         head: IntentHead,
         events: Vec<Transfer>,
-        ruling: Option<Box<Ruling>>,
+        rule_decision: Option<Box<RuleDecision>>,
     ) {
-        for sum in ruling.iter().flat_map(|ruling| &ruling.sums) {
+        for sum in rule_decision
+            .iter()
+            .flat_map(|rule_decision| &rule_decision.sums)
+        {
             *self.rules.totals.of_intents.entry(*sum).or_default() += 1;
         }
         let mut intent = Intent {
             head,
             events,
-            claims: Vec::new(),
-            ruling,
+            escrows: Vec::new(),
+            rule_decision,
         };
-        let alone = Claim {
+        let alone = AccountEscrow {
             intents: 1,
             exclusive: 1,
-            ..Claim::default()
+            ..AccountEscrow::default()
         };
-        intent.claims = match head.context.has(Context::ACCOUNTS) {
+        intent.escrows = match head.context.has(Context::ACCOUNTS) {
             true => Vec::from_iter(intent.events.iter().map(|event| (event.id.get(), alone))),
-            false => self.claims_of(intent.transfers()),
+            false => self.escrows_of(intent.transfers()),
         };
         let [accounts, transfers, pendings] = rows_for(&head.context, &intent.events);
         self.accounts.kept += accounts;
@@ -512,7 +540,11 @@ impl Books {
 
     fn close_intent(&mut self, number: u128) -> Intent {
         let intent = self.transactions.remove_intent(number);
-        for sum in intent.ruling.iter().flat_map(|ruling| &ruling.sums) {
+        for sum in intent
+            .rule_decision
+            .iter()
+            .flat_map(|rule_decision| &rule_decision.sums)
+        {
             count_down(&mut self.rules.totals.of_intents, *sum, 1);
         }
         let [accounts, transfers, pendings] = rows_for(&intent.head.context, &intent.events);

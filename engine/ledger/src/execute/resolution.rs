@@ -118,7 +118,7 @@ fn matches(
     if !pending.flags().has(TransferFlags::PENDING) || pending.pending_id.get() != 0 {
         return Err(S::PendingTransferNotPending);
     }
-    let differs_id = |asked: u128, is: u128| asked != 0 && asked != is;
+    let differs_id = |requested: u128, is: u128| requested != 0 && requested != is;
     if differs_id(event.debit_account_id.get(), pending.debit_account_id.get()) {
         return Err(S::PendingTransferHasDifferentDebitAccountId);
     }
@@ -135,7 +135,7 @@ fn matches(
         return Err(S::PendingTransferHasDifferentCode);
     }
     let voids = flags.has(TransferFlags::VOID_PENDING_TRANSFER);
-    let amount = asked_amount(event, voids, pending);
+    let amount = requested_amount(event, voids, pending);
     if amount > pending.amount.get() {
         return Err(S::ExceedsPendingTransferAmount);
     }
@@ -147,13 +147,13 @@ fn matches(
 
 /// Returns the amount that the event requests. The full pending amount is written as 2^128 - 1 in a
 /// post, and as 0 in a void.
-fn asked_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
+fn requested_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
     let all = if voids { 0 } else { u128::MAX };
-    let asked = event.amount.get();
-    if asked == all {
+    let requested = event.amount.get();
+    if requested == all {
         pending.amount.get()
     } else {
-        asked
+        requested
     }
 }
 
@@ -187,11 +187,11 @@ pub(crate) fn compare(
     pending: &Transfer,
 ) -> CreateTransferStatus {
     use CreateTransferStatus as S;
-    let differs_id = |asked: u128, is: u128| asked != 0 && asked != is;
+    let differs_id = |requested: u128, is: u128| requested != 0 && requested != is;
     let voids = event.flags().has(TransferFlags::VOID_PENDING_TRANSFER);
     // A field that is zero stands for the pending transfer's value, as it did in the original
     // request.
-    let or = |asked: u128, inherited: u128| if asked == 0 { inherited } else { asked };
+    let or = |requested: u128, inherited: u128| if requested == 0 { inherited } else { requested };
     let user_data_64 = or(
         event.user_data_64.get().into(),
         pending.user_data_64.get().into(),
@@ -210,7 +210,7 @@ pub(crate) fn compare(
         existing.credit_account_id.get(),
     ) {
         S::ExistsWithDifferentCreditAccountId
-    } else if asked_amount(event, voids, pending) != existing.amount.get() {
+    } else if requested_amount(event, voids, pending) != existing.amount.get() {
         S::ExistsWithDifferentAmount
     } else if or(event.user_data_128.get(), pending.user_data_128.get())
         != existing.user_data_128.get()

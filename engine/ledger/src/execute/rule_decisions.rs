@@ -17,15 +17,20 @@ use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transaction::{Answer, Context, State, hash_of, reservation_id};
 use crate::records::transfer::Transfer;
-use crate::tables::active_rules::{Regime, Ruling};
+use crate::tables::active_rules::{ActiveRules, RuleDecision};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::intents::IntentHead;
 
-impl Regime {
+impl ActiveRules {
     /// Begins to collect the rule decision for this group's part of a transaction, if the group has
     /// rules. `is_strict` is true at level 6.
-    pub(super) fn begin_ruling(&mut self, context: &Context, has_outgoing: bool, is_strict: bool) {
+    pub(super) fn begin_rule_decision(
+        &mut self,
+        context: &Context,
+        has_outgoing: bool,
+        is_strict: bool,
+    ) {
         let version = self.version();
         let Some(acting) = &mut self.acting else {
             return;
@@ -41,11 +46,11 @@ impl Regime {
             .take_while(|_| is_blind)
             .filter(|rule| rule.is_outgoing);
         self.sites = outgoing.map(|rule| rule.sites).max().unwrap_or(0);
-        acting.pays_abroad = is_strict && (has_outgoing || is_blind);
-        acting.ruling = Some(Box::new(Ruling {
+        acting.pays_remote = is_strict && (has_outgoing || is_blind);
+        acting.rule_decision = Some(Box::new(RuleDecision {
             caller: acting.caller.as_str().to_owned(),
             version,
-            ..Ruling::default()
+            ..RuleDecision::default()
         }));
     }
 
@@ -55,8 +60,12 @@ impl Regime {
     pub(super) fn undo_releases(&mut self, kept: usize) {
         if self.releases.len() > kept {
             let undone = self.releases.split_off(kept);
-            if let Some(ruling) = self.acting.as_mut().and_then(|one| one.ruling.as_mut()) {
-                ruling.releases = undone;
+            if let Some(rule_decision) = self
+                .acting
+                .as_mut()
+                .and_then(|one| one.rule_decision.as_mut())
+            {
+                rule_decision.releases = undone;
             }
         }
     }
@@ -76,10 +85,10 @@ impl Books {
             .as_ref()
             .filter(|_| !is_planted(Mutant::OutgoingNotJudged))?;
         let payer = self.party(self.accounts.row(self.accounts.find(payer)?));
-        outgoing.iter().enumerate().find_map(|(place, event)| {
+        outgoing.iter().enumerate().find_map(|(index, event)| {
             let mut facts = own_facts(event);
             (facts.foreign_debit, facts.debit) = (Some(facts.debit.id), payer);
-            Some((place, self.judge_one_outgoing(&facts, at).err()?.number()))
+            Some((index, self.judge_one_outgoing(&facts, at).err()?.number()))
         })
     }
 
@@ -104,50 +113,65 @@ impl Books {
         }
         let verdict = (self.rules).judge_transfer(&mut Digest::default(), facts, at);
         self.rules.note_verdict(verdict, facts, at)?;
-        let ruling = self
+        let rule_decision = self
             .rules
             .acting
             .as_mut()
-            .and_then(|acting| acting.ruling.as_mut());
-        ruling.expect("a rehearsal has begun").outgoing.push(*facts);
+            .and_then(|acting| acting.rule_decision.as_mut());
+        rule_decision
+            .expect("a rehearsal has begun")
+            .outgoing
+            .push(*facts);
         Ok(())
     }
 
     /// Notes the sums that a rehearsal has changed, before it is rolled back.
     pub(super) fn note_changed_sums(&mut self) {
-        if let Some(ruling) = self
+        if let Some(rule_decision) = self
             .rules
             .acting
             .as_mut()
-            .and_then(|acting| acting.ruling.as_mut())
+            .and_then(|acting| acting.rule_decision.as_mut())
         {
-            ruling.sums.extend(self.rules.totals.changed_by_chain());
-            ruling.sums.sort_unstable();
-            ruling.sums.dedup();
+            rule_decision
+                .sums
+                .extend(self.rules.totals.changed_by_chain());
+            rule_decision.sums.sort_unstable();
+            rule_decision.sums.dedup();
         }
     }
 
     /// Returns the rule decision of a rehearsal, in which this event has failed if one is given.
-    pub(super) fn end_ruling(&mut self, failed: Option<&Transfer>) -> Option<Box<Ruling>> {
+    pub(super) fn end_rule_decision(
+        &mut self,
+        failed: Option<&Transfer>,
+    ) -> Option<Box<RuleDecision>> {
         let acting = self.rules.acting.as_mut()?;
-        let (mut ruling, refusal) = (acting.ruling.take()?, acting.refusal.take());
-        (acting.pays_abroad, ruling.sites) = (false, self.rules.sites);
+        let (mut rule_decision, refusal) = (acting.rule_decision.take()?, acting.refusal.take());
+        (acting.pays_remote, rule_decision.sites) = (false, self.rules.sites);
         if let Some(failed) = failed {
-            ruling.has_new_key = refusal
+            rule_decision.has_new_key = refusal
                 .as_ref()
                 .is_some_and(|refusal| self.is_new_key(refusal));
-            ruling.refusal =
+            rule_decision.refusal =
                 refusal.map(|refusal| (*refusal, hash_of(std::slice::from_ref(failed))));
-            (ruling.counted, ruling.sums, ruling.outgoing) = Default::default();
-            ruling.releases.clear();
+            (
+                rule_decision.counted,
+                rule_decision.sums,
+                rule_decision.outgoing,
+            ) = Default::default();
+            rule_decision.releases.clear();
         }
-        Some(ruling)
+        Some(rule_decision)
     }
 
     /// Returns whether a rule decision refuses a transfer for a sum that depends on another open intent.
-    pub(super) fn is_provisional(&self, ruling: &Ruling) -> bool {
+    pub(super) fn is_provisional(&self, rule_decision: &RuleDecision) -> bool {
         let is_open = || {
-            let ((refusal, _), edition) = (ruling.refusal.as_ref()?, self.rules.in_force.as_ref()?);
+            let ((refusal, _), edition) = (
+                rule_decision.refusal.as_ref()?,
+                self.rules.in_force.as_ref()?,
+            );
             let rule = usize::from(
                 refusal
                     .rule
@@ -164,22 +188,29 @@ impl Books {
     }
 
     /// Gives back the totals of an intent that is voided, and records the refusal that caused the void.
-    pub(super) fn void_ruling(
+    pub(super) fn void_rule_decision(
         &mut self,
         digest: &mut Digest,
         head: &IntentHead,
-        ruling: &mut Ruling,
+        rule_decision: &mut RuleDecision,
         at: u64,
     ) {
-        for (facts, counted) in &ruling.counted {
+        for (facts, counted) in &rule_decision.counted {
             self.rules.totals.give_back(counted, facts, None);
         }
-        if let Some((refusal, fingerprint)) = ruling.refusal.take()
+        if let Some((refusal, fingerprint)) = rule_decision.refusal.take()
             && (head.reason[1], head.culprit.get()) == (head.objection[1], fingerprint)
         {
-            let (caller, version) = (ruling.caller.as_str(), ruling.version);
+            let (caller, version) = (rule_decision.caller.as_str(), rule_decision.version);
             let refusal = Box::new(refusal);
-            self.append_refusal(digest, at, caller, version, refusal, ruling.has_new_key);
+            self.append_refusal(
+                digest,
+                at,
+                caller,
+                version,
+                refusal,
+                rule_decision.has_new_key,
+            );
         }
     }
 
@@ -187,19 +218,19 @@ impl Books {
     pub(super) fn record_outgoing(
         &mut self,
         digest: &mut Digest,
-        ruling: &Ruling,
+        rule_decision: &RuleDecision,
         is_posted: bool,
         at: u64,
     ) {
-        for transfer in ruling.outgoing.iter().map(|facts| Box::new(*facts)) {
+        for transfer in rule_decision.outgoing.iter().map(|facts| Box::new(*facts)) {
             let entry = Entry::new(
-                &ruling.caller,
+                &rule_decision.caller,
                 Event::Outgoing {
                     transfer,
                     is_posted,
                 },
             );
-            self.append_record(digest, ruling.version, at, &entry);
+            self.append_record(digest, rule_decision.version, at, &entry);
         }
     }
 }
@@ -213,9 +244,8 @@ impl Transacting<'_> {
             return true;
         };
         match books.transactions.intents.get(number) {
-            Some(intent) => {
-                (intent.ruling.as_ref()).is_none_or(|one| one.caller == acting.caller.as_str())
-            }
+            Some(intent) => (intent.rule_decision.as_ref())
+                .is_none_or(|one| one.caller == acting.caller.as_str()),
             None => (books.open_pending(reservation_id(number, 0)))
                 .is_none_or(|first| acting.permit.allows(Right::Pay, first.ledger.get())),
         }
@@ -238,7 +268,7 @@ impl Transacting<'_> {
                     .transactions
                     .intents
                     .get(number)?
-                    .ruling
+                    .rule_decision
                     .as_ref()?
                     .sites,
             )

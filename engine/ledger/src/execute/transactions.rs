@@ -71,29 +71,29 @@ impl Transacting<'_> {
 
     /// Executes one resolve request, which posts, voids, delegates or withdraws a transaction, or
     /// only reports its state.
-    pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
-        self.is_queued &= asked.has(Resolve::FOLLOWS);
-        let answer = match self.is_callers(asked.number.get()) {
-            true => self.with_sites(asked.number.get(), |this| this.answer_resolve(asked)),
+    pub(crate) fn resolve(&mut self, request: &Resolve) -> Answer {
+        self.is_queued &= request.has(Resolve::FOLLOWS);
+        let answer = match self.is_callers(request.number.get()) {
+            true => self.with_sites(request.number.get(), |this| this.answer_resolve(request)),
             false => Answer::new(State::Busy, self.at.first),
         };
-        let is_overruled = answer.state == State::Void as u32 && answer.status != asked.status;
+        let is_overruled = answer.state == State::Void as u32 && answer.status != request.status;
         self.is_queued |= is_overruled || answer.is_deferred();
         answer
     }
 
-    fn answer_resolve(&mut self, asked: &Resolve) -> Answer {
-        let number = asked.number.get();
+    fn answer_resolve(&mut self, request: &Resolve) -> Answer {
+        let number = request.number.get();
         if let Some(intent) = self.books.transactions.intents.get(number) {
-            return self.resolve_intent(asked, intent.head);
+            return self.resolve_intent(request, intent.head);
         }
-        let action = match asked.posts.get() {
+        let action = match request.posts.get() {
             DELEGATE | WITHDRAW if !self.books.features.intents => TELL,
             action => action,
         };
         let Some(record) = self.books.record_of(number) else {
             return match action {
-                0 | WITHDRAW => self.forbid(asked),
+                0 | WITHDRAW => self.forbid(request),
                 _ => Answer::new(State::Unknown, self.at.first),
             };
         };
@@ -106,18 +106,18 @@ impl Transacting<'_> {
         if !is_open || action >= TELL {
             return answer;
         }
-        let broken = (action == 0).then(|| (asked.event.get(), asked.status.get()));
+        let broken = (action == 0).then(|| (request.event.get(), request.status.get()));
         self.end_reservations(number, &record, broken)
     }
 
     /// Voids a transaction that this group has never seen. The record acts as a tombstone, which
     /// refuses any reserve request that arrives later.
-    fn forbid(&mut self, asked: &Resolve) -> Answer {
-        let is_held = self.books.transactions.intents.holds(asked.number.get());
+    fn forbid(&mut self, request: &Resolve) -> Answer {
+        let is_held = self.books.transactions.intents.holds(request.number.get());
         if self.books.transfers.full() || is_held {
             return Answer::new(State::Busy, self.at.first);
         }
-        let (event, status) = (asked.event.get(), asked.status.get().max(1));
+        let (event, status) = (request.event.get(), request.status.get().max(1));
         let record = Record {
             refusal: Some((event, status)),
             ending: self.books.features.intents.then_some(Ending {
@@ -127,7 +127,7 @@ impl Transacting<'_> {
             ..Record::default()
         };
         if !is_planted(Mutant::NoFence) {
-            self.note(asked.number.get(), record);
+            self.note(request.number.get(), record);
         }
         Answer::new(State::Void, self.at.first).because(event, status)
     }
@@ -168,7 +168,7 @@ impl Books {
         let of_part = |(_, own): &(&Reserve, &[Transfer])| {
             let start = end;
             end += 1 + own.len();
-            match (start..end).all(|place| sieve.of(place) == Sifted::No) {
+            match (start..end).all(|index| sieve.of(index) == Sifted::No) {
                 true => Sifted::No,
                 false => Sifted::Maybe,
             }

@@ -13,7 +13,7 @@ use rules::version::{Rejection, Version};
 
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::status::{CreateResult, PutRulesStatus};
-use crate::tables::active_rules::{Edition, Regime};
+use crate::tables::active_rules::{ActiveRules, Edition};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 
@@ -154,7 +154,7 @@ impl Books {
     }
 }
 
-impl Regime {
+impl ActiveRules {
     fn entry(&self, event: Event) -> Entry {
         let acting = self.acting.as_ref();
         Entry::new(acting.map_or("", |acting| acting.caller.as_str()), event)

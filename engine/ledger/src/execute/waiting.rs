@@ -54,15 +54,15 @@ impl Books {
         is_barred: bool,
         now: u64,
     ) -> Answer {
-        let claim = line.and_then(|account| self.transactions.intents.claim(account));
-        let stands_behind = is_barred || claim.is_some_and(|claim| claim.exclusive > 0);
+        let escrow = line.and_then(|account| self.transactions.intents.escrow(account));
+        let stands_behind = is_barred || escrow.is_some_and(|escrow| escrow.exclusive > 0);
         let is_plain = is_plain(context, own);
         let is_passive = context.gate != 0 && is_plain && stands_behind;
-        let place = line
+        let queue_entry = line
             .zip(context.waits_since(now))
             .filter(|_| self.features.fair_waiting);
         let waiters = &mut self.transactions.waiters;
-        let position = place.map_or(0, |(account, since)| {
+        let position = queue_entry.map_or(0, |(account, since)| {
             let chain = chain_id(context.fingerprint.get());
             let is_moving = waiters.add(account, chain, since, is_passive, now);
             u32::from(is_moving) * (1 + waiters.ahead(account, chain, since, is_plain, now) as u32)

@@ -58,7 +58,7 @@ impl Ledger {
         command: Command<'_>,
         reply: &mut Vec<u8>,
     ) {
-        let is_first = self.marks.changed_at.get() < self.marks.marked_at.get();
+        let is_first = self.barriers.changed_at.get() < self.barriers.marked_at.get();
         let first = is_first.then(|| self.first_timestamp_of(request, command.time));
         let rows = self.books.transfers.len();
         self.write(request, command, reply);
@@ -69,25 +69,30 @@ impl Ledger {
             _ => true,
         };
         if has_changed {
-            self.marks.changed_at.set(command.index.0);
-            self.marks.first_change = first.map_or(self.marks.first_change, Into::into);
+            self.barriers.changed_at.set(command.index.0);
+            self.barriers.first_change = first.map_or(self.barriers.first_change, Into::into);
         }
     }
 
     /// Applies a barrier.
-    pub(super) fn mark(&mut self, wants_snapshot: bool, command: Command<'_>, reply: &mut Vec<u8>) {
+    pub(super) fn apply_barrier(
+        &mut self,
+        wants_snapshot: bool,
+        command: Command<'_>,
+        reply: &mut Vec<u8>,
+    ) {
         let (index, digest) = (command.index.0, self.digest());
         let rows = self.books.transfers.len();
         self.timestamp = self.begin(command.time).first;
         // An earlier barrier covers neither the expiries of this one, nor changes that are unknown.
-        if self.marks.marked_at == 0 || self.books.transfers.len() > rows {
-            self.marks.changed_at.set(index.saturating_sub(1));
+        if self.barriers.marked_at == 0 || self.books.transfers.len() > rows {
+            self.barriers.changed_at.set(index.saturating_sub(1));
         }
-        self.marks.marked_at.set(index);
-        self.marks.marked_time.set(self.timestamp);
-        self.marks.marked_digest.set(digest);
+        self.barriers.marked_at.set(index);
+        self.barriers.marked_time.set(self.timestamp);
+        self.barriers.marked_digest.set(digest);
         if wants_snapshot {
-            self.marks.snapshot_at.set(index);
+            self.barriers.snapshot_at.set(index);
         }
         let marked = Marked {
             index: index.into(),
@@ -97,16 +102,19 @@ impl Ledger {
         reply.extend_from_slice(marked.as_bytes());
     }
 
-    pub(super) fn marks(&self) -> Marks {
+    pub(super) fn barrier_status(&self) -> Marks {
         Marks {
             level: u64::from(self.level()).into(),
-            ..self.marks
+            ..self.barriers
         }
     }
 
-    pub(super) fn newest_mark(&self) -> Option<BackupMark> {
+    pub(super) fn newest_barrier(&self) -> Option<BackupMark> {
         let known = |index: u64| (index > 0).then_some(Index(index));
-        let index = known(self.marks.marked_at.get())?;
-        Some(BackupMark::new(index, known(self.marks.snapshot_at.get())))
+        let index = known(self.barriers.marked_at.get())?;
+        Some(BackupMark::new(
+            index,
+            known(self.barriers.snapshot_at.get()),
+        ))
     }
 }

@@ -16,7 +16,10 @@ use crate::volumes::losses::Losses;
 impl Ledger {
     /// Returns the state of this replica's search for lost rows, and the rows that it has found.
     fn search_for_losses(&self) -> (LossReport, Losses) {
-        let search = self.keeper.as_ref().map(|keeper| keeper.found_losses());
+        let search = self
+            .maintenance
+            .as_ref()
+            .map(|maintenance| maintenance.found_losses());
         search.unwrap_or_default()
     }
 
@@ -46,7 +49,7 @@ impl Ledger {
 
     pub(super) fn accept_loss(&mut self, records: &[LostRows], index: Index) {
         // Only a state after this entry tells the readers of the backup which files they do not need.
-        self.marks.snapshot_at.set(index.0);
+        self.barriers.snapshot_at.set(index.0);
         let old = self.books.transfers.rows_mut().old_mut();
         let end = old.chapters();
         for record in records.iter().filter(|_| self.books.features.origins) {

@@ -10,10 +10,10 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::instruction::Request;
 use crate::ledger::row_prefetch::{self, Search};
 use crate::ledger::{Ledger, reads};
-use crate::tables::horizon::{Horizon, MOVE_HORIZON, Origin, RECALL, Recalled, SET_ORIGIN};
+use crate::tables::horizon::{Horizon, MOVE_HORIZON, Origin, PrefetchedRow, RECALL, SET_ORIGIN};
 use crate::volumes::PageCache;
 use crate::volumes::inventory::ChapterOrder;
-use crate::volumes::maintenance::Keeper;
+use crate::volumes::maintenance::VolumeMaintenance;
 use crate::volumes::names::{CHILD_BITS, CHILDREN};
 use crate::volumes::reader::Reader;
 
@@ -34,7 +34,7 @@ impl Ledger {
     pub fn read_through(&mut self, cache: PageCache) {
         let row_bits = self.limits.chapter_row_bits().unwrap_or(0);
         self.books.transfers.rows_mut().old_mut().reader = Reader::new(cache.clone(), row_bits);
-        (self.cache, self.keeper) = (Some(cache), None);
+        (self.cache, self.maintenance) = (Some(cache), None);
     }
 
     /// Returns the order of the chapters. A restore knows it once it has read the horizon, and the
@@ -98,17 +98,17 @@ impl Ledger {
             (RECALL, [adds, rows @ ..]) => {
                 let old = self.books.transfers.rows_mut().old_mut();
                 if *adds == 0 {
-                    old.forget_recalled();
+                    old.forget_prefetched();
                 }
-                let rows = <[Recalled]>::ref_from_bytes(rows).unwrap_or_default();
-                rows.iter().for_each(|row| old.recall(row));
+                let rows = <[PrefetchedRow]>::ref_from_bytes(rows).unwrap_or_default();
+                rows.iter().for_each(|row| old.add_prefetched(row));
             }
             _ => {}
         }
     }
 
-    /// Performs one step of prefetching old rows for a write; see `StateMachine::recall`.
-    pub(super) fn recall_rows(
+    /// Performs one step of prefetching old rows for a write; see `StateMachine::add_prefetched`.
+    pub(super) fn prefetch_old_rows(
         &self,
         operation: u8,
         payload: &[u8],
@@ -133,9 +133,9 @@ impl Ledger {
         }
         let mut search = search.unwrap_or_else(|| Box::new(Search::new(&request, &self.books)));
         let advance = || self.reading(|| search.advance(&self.books, &horizon));
-        let recall = table.old().reader.skipping_losses(advance);
+        let prefetch = table.old().reader.skipping_losses(advance);
         *progress = Some(search);
-        recall
+        prefetch
     }
 
     /// Runs a function that sees the old history itself, and not only the prefetched rows.
@@ -149,29 +149,31 @@ impl Ledger {
 }
 
 impl OldHistory for Ledger {
-    fn advance(&mut self, conditions: &Conditions, orders: &mut Vec<(u64, u64, FileOrder)>) {
+    fn advance(&mut self, conditions: &Conditions, requests: &mut Vec<(u64, u64, FileOrder)>) {
         let volume_rows = self.volume_rows();
         self.origin_in = conditions.origin_in;
         let (chapters, old) = self.books.transfers.rows_mut().chapters_and_old();
         if volume_rows == 0 || chapters.rows() < volume_rows || self.restore.is_some() {
             return;
         }
-        let keeper = self.keeper.get_or_insert_with(|| Keeper::new(&old.reader));
+        let maintenance = self
+            .maintenance
+            .get_or_insert_with(|| VolumeMaintenance::new(&old.reader));
         let horizon = ((old.rows() / volume_rows) as u64, old.horizon.seal.get());
-        keeper.advance(
+        maintenance.advance(
             chapters,
             horizon,
             &old.losses,
             &mut old.reader,
             conditions,
-            orders,
+            requests,
         );
         self.books.transfers.unmap();
     }
 
     fn answer(&mut self, token: u64, answer: FileAnswer) {
-        if let Some(keeper) = &mut self.keeper {
-            keeper.answer(
+        if let Some(maintenance) = &mut self.maintenance {
+            maintenance.answer(
                 &mut self.books.transfers.rows_mut().old_mut().reader,
                 token,
                 answer,
@@ -210,8 +212,8 @@ impl OldHistory for Ledger {
 
     fn wait_of(&self, progress: &QueryProgress) -> Wait {
         let missed = progress.as_deref().and_then(|any| {
-            let of_recall = any.downcast_ref::<Search>().map(|search| &search.missed);
-            of_recall.or_else(|| reads::missed(any))
+            let of_prefetch = any.downcast_ref::<Search>().map(|search| &search.missed);
+            of_prefetch.or_else(|| reads::missed(any))
         });
         let reader = &self.books.transfers.rows().old().reader;
         missed.map_or(Wait::None, |missed| reader.wait_of(missed))
@@ -233,8 +235,8 @@ impl OldHistory for Ledger {
         report.lacks_rows = self.first_chapter() > 0;
         report.rows_given_up = table.old().losses.chapters() * self.limits.chapter_rows as u64;
         report.origin = (table.old().origin).map(|it| (it.cluster.get(), it.time.get()));
-        if let Some(keeper) = &self.keeper {
-            keeper.report(&table.old().reader, &mut report);
+        if let Some(maintenance) = &self.maintenance {
+            maintenance.report(&table.old().reader, &mut report);
         }
         report
     }

@@ -65,7 +65,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::GetMarked(_), _) => (MARKED_PAGE_ROWS + 1) * size_of::<Marked>(),
         (Read::GetTotals(_), _) => RULES_MAX * size_of::<TotalUsage>(),
         (Read::TracePayment(_), _) => 1,
-        (Read::GetTransactionStates(asked), _) => asked.len(),
+        (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
         (Read::FindUsedIds(ids) | Read::CheckAccountIds(ids), _) => ids.len(),
         (Read::GetPartnerPayments(()) | Read::GetLostRows(()) | Read::GetResidency(()), _)
@@ -142,7 +142,7 @@ impl Ledger {
             Read::CheckAccountIds(_) => accounts::check_ids(),
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),
-            Read::GetMarks(()) => known(self.marks().as_bytes().to_vec()),
+            Read::GetMarks(()) => known(self.barrier_status().as_bytes().to_vec()),
             Read::GetLostRows(()) => known(self.lost_rows()),
             Read::GetLimits(()) => known(books.capacity().as_bytes().to_vec()),
             Read::GetPartnerPayments(()) => {

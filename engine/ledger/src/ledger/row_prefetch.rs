@@ -27,7 +27,7 @@ use crate::records::row::TransferRow;
 use crate::records::transaction::{Context, Part, id};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
-use crate::tables::horizon::{Horizon, RECALL, Recalled};
+use crate::tables::horizon::{Horizon, PrefetchedRow, RECALL};
 use crate::tables::outcomes::Ended;
 use crate::volumes::loader::Missed;
 use crate::volumes::sift::Verdict;
@@ -82,11 +82,11 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         Write::SetCreditLimits(events) => events
             .iter()
             .for_each(|event| need(Need::Id(event.id.get()))),
-        Write::Reserve(asked) => {
-            for (head, own) in asked {
+        Write::Reserve(parts) => {
+            for (head, own) in parts {
                 let (number, context) = (head.number.get(), head.context());
                 need(Need::Id(number));
-                for (place, event) in own[..head.own_events()].iter().enumerate() {
+                for (index, event) in own[..head.own_events()].iter().enumerate() {
                     if context.has(Context::ACCOUNTS) {
                         of_account(zerocopy::transmute_ref!(event), &mut need);
                     }
@@ -94,15 +94,15 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
                         of_transfer(event, &mut need);
                     }
                     if context.fingerprint == 0 {
-                        need(Need::Id(id(number, Part::Reservation, place)));
-                        need(Need::Id(id(number, Part::Void, place)));
+                        need(Need::Id(id(number, Part::Reservation, index)));
+                        need(Need::Id(id(number, Part::Void, index)));
                     }
                 }
             }
         }
-        Write::Resolve(asked) => {
+        Write::Resolve(parts) => {
             // The record of an intent that is open now will lie above the horizon.
-            let numbers = asked.iter().map(|one| one.number.get());
+            let numbers = parts.iter().map(|one| one.number.get());
             let ended = numbers.filter(|number| books.transactions.intents.get(*number).is_none());
             ended.for_each(|number| need(Need::Id(number)));
         }
@@ -127,8 +127,8 @@ fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
             .iter()
             .for_each(|one| key(Subject::CreditLimit, one.id)),
         Write::AmendAccounts(events) => events.iter().for_each(|one| key(Subject::Mark, one.id)),
-        Write::Reserve(asked) => {
-            for (head, events) in asked {
+        Write::Reserve(parts) => {
+            for (head, events) in parts {
                 let (subject, first) = match head.context().has(Context::ACCOUNTS) {
                     true => (Subject::Account, 0),
                     false => (Subject::Outgoing, head.own_events()),
@@ -182,7 +182,7 @@ pub(super) struct Search {
     items: Vec<Item>,
     /// The ids that rows have led to.
     followed: BTreeSet<(u128, bool)>,
-    found: BTreeMap<usize, Recalled>,
+    found: BTreeMap<usize, PrefetchedRow>,
     /// The number of rows below the horizon in the previous step.
     end: usize,
     pub(super) missed: Missed,
@@ -224,8 +224,8 @@ impl Search {
             && record.refusal.is_none()
         {
             self.follow(id(number, Part::Void, 0), false);
-            for place in 0..record.events as usize {
-                self.follow(id(number, Part::Reservation, place), place == 0);
+            for index in 0..record.events as usize {
+                self.follow(id(number, Part::Reservation, index), index == 0);
             }
         }
     }
@@ -324,18 +324,18 @@ impl Search {
     }
 
     fn note(&mut self, row: usize, event: EventRow, outcome: u64) {
-        let recalled = self.found.entry(row).or_insert(Recalled {
+        let prefetched = self.found.entry(row).or_insert(PrefetchedRow {
             row: (row as u64).into(),
             outcome: 0.into(),
             event,
         });
-        recalled.outcome = recalled.outcome.get().max(outcome).into();
+        prefetched.outcome = prefetched.outcome.get().max(outcome).into();
         self.follow_row(&event);
     }
 
     /// Settles the ids that no volume has, and returns the items that must be looked up.
     fn sift(&mut self, books: &Books, open: Vec<usize>) -> Vec<usize> {
-        let (mut maybe, mut places, mut ids) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut maybe, mut indexes, mut ids) = (Vec::new(), Vec::new(), Vec::new());
         for at in open {
             match &self.items[at] {
                 Item {
@@ -344,14 +344,14 @@ impl Search {
                     row: None,
                     searched,
                 } => {
-                    places.push(at);
+                    indexes.push(at);
                     ids.push((*id, *searched));
                 }
                 _ => maybe.push(at),
             }
         }
         let verdicts = books.transfers.rows().old().reader.sift(&ids, self.end);
-        for (at, verdict) in places.into_iter().zip(verdicts) {
+        for (at, verdict) in indexes.into_iter().zip(verdicts) {
             match verdict {
                 Verdict::Absent => self.items[at].searched = self.end,
                 Verdict::Unknown => {}
@@ -384,7 +384,7 @@ impl Search {
             (Need::Id(id) | Need::Pending(id), _) => reader.find_id(id, *searched..self.end),
             (Need::Timestamp(timestamp), _) => {
                 reader.first_since(timestamp, self.end).and_then(|row| {
-                    let event = reader.home(row)?.row(row)?;
+                    let event = reader.chapter_of_row(row)?.row(row)?;
                     (event.fields().timestamp == timestamp && reader.misses() == misses)
                         .then_some((row, event))
                 })
@@ -420,7 +420,7 @@ impl Search {
     fn entries(&self) -> Vec<(u8, Vec<u8>)> {
         let rows = Vec::from_iter(self.found.values().copied());
         let entries = rows.chunks(ENTRY_ROWS).enumerate();
-        let entry = |(nth, rows): (usize, &[Recalled])| {
+        let entry = |(nth, rows): (usize, &[PrefetchedRow])| {
             (RECALL, [&[u8::from(nth > 0)], rows.as_bytes()].concat())
         };
         entries.map(entry).collect()

@@ -23,19 +23,19 @@ pub(crate) struct Collisions {
     /// The ids, in the order in which `sort` needs them.
     ids: Vec<u128>,
     /// The number of ids that `sort` has consumed.
-    asked: usize,
+    consumed: usize,
 }
 
 /// The tier-0 chapters that hold the rows of an index that is being merged.
 #[derive(Clone, Copy)]
-pub(crate) struct Homes<'a> {
+pub(crate) struct RowChapters<'a> {
     chapters: &'a [Chapter],
     row_bits: u32,
     /// The layout of the merged index.
     shape: Shape,
 }
 
-impl<'a> Homes<'a> {
+impl<'a> RowChapters<'a> {
     pub(crate) const fn new(chapters: &'a [Chapter], row_bits: u32, shape: Shape) -> Self {
         Self {
             chapters,
@@ -44,16 +44,17 @@ impl<'a> Homes<'a> {
         }
     }
 
-    fn home(&self, place: usize) -> &Chapter {
-        &self.chapters[place >> self.row_bits]
+    fn chapter_of(&self, position: usize) -> &Chapter {
+        &self.chapters[position >> self.row_bits]
     }
 
-    pub(crate) fn row(&self, place: usize) -> EventRow {
-        self.home(place).row(place & ((1 << self.row_bits) - 1))
+    pub(crate) fn row(&self, position: usize) -> EventRow {
+        self.chapter_of(position)
+            .row(position & ((1 << self.row_bits) - 1))
     }
 
-    fn id(&self, place: usize) -> u128 {
-        self.row(place).fields().id.get()
+    fn id(&self, position: usize) -> u128 {
+        self.row(position).fields().id.get()
     }
 
     /// Returns whether ids increase from chapter to chapter. The id ranges of adjacent chapters may
@@ -66,10 +67,13 @@ impl<'a> Homes<'a> {
     /// Returns whether these colliding entries are known to be sorted by id, without reading any
     /// row.
     fn are_in_order(&self, same: &[u64]) -> bool {
-        let lower_bits = self.shape.place_bits - FANOUT_BITS;
+        let lower_bits = self.shape.position_bits - FANOUT_BITS;
         same.windows(2).all(|entries| {
-            let (before, after) = (self.shape.place(entries[0]), self.shape.place(entries[1]));
-            let ids = |place| self.home(place).footer();
+            let (before, after) = (
+                self.shape.position(entries[0]),
+                self.shape.position(entries[1]),
+            );
+            let ids = |position| self.chapter_of(position).footer();
             before >> lower_bits == after >> lower_bits
                 || ids(before).id_max.get() < ids(after).id_min.get()
         })
@@ -78,40 +82,43 @@ impl<'a> Homes<'a> {
 
 impl Collisions {
     /// Schedules reads for the ids of these colliding entries, unless their order is already known.
-    pub(crate) fn want(&mut self, homes: Homes<'_>, same: &[u64]) {
-        if homes.are_in_order(same) {
+    pub(crate) fn want(&mut self, row_chapters: RowChapters<'_>, same: &[u64]) {
+        if row_chapters.are_in_order(same) {
             return;
         }
-        self.wanted.resize_with(homes.chapters.len(), Vec::new);
-        for place in same.iter().map(|entry| homes.shape.place(*entry)) {
-            let in_home = place as u64 & ((1 << homes.row_bits) - 1);
-            self.wanted[place >> homes.row_bits].push(in_home << 32 | self.ids.len() as u64);
+        self.wanted
+            .resize_with(row_chapters.chapters.len(), Vec::new);
+        for position in same.iter().map(|entry| row_chapters.shape.position(*entry)) {
+            let in_chapter = position as u64 & ((1 << row_chapters.row_bits) - 1);
+            self.wanted[position >> row_chapters.row_bits]
+                .push(in_chapter << 32 | self.ids.len() as u64);
             self.ids.push(0);
         }
     }
 
     /// Performs the scheduled reads of one tier-0 chapter, in row order.
-    pub(crate) fn read(&mut self, homes: Homes<'_>, home: usize) {
+    pub(crate) fn read(&mut self, row_chapters: RowChapters<'_>, chapter: usize) {
         let mut wanted = self
             .wanted
-            .get_mut(home)
+            .get_mut(chapter)
             .map_or_else(Vec::new, core::mem::take);
         wanted.sort_unstable();
         for one in wanted {
-            let place = home << homes.row_bits | (one >> 32) as usize;
-            self.ids[one as u32 as usize] = homes.id(place);
+            let position = chapter << row_chapters.row_bits | (one >> 32) as usize;
+            self.ids[one as u32 as usize] = row_chapters.id(position);
         }
     }
 
     /// Sorts entries with one hash by their ids.
-    pub(crate) fn sort(&mut self, homes: Homes<'_>, same: &mut [u64]) {
-        if homes.are_in_order(same) {
+    pub(crate) fn sort(&mut self, row_chapters: RowChapters<'_>, same: &mut [u64]) {
+        if row_chapters.are_in_order(same) {
             return;
         }
-        let known = self.ids.get(self.asked..self.asked + same.len());
-        self.asked += same.len();
+        let known = self.ids.get(self.consumed..self.consumed + same.len());
+        self.consumed += same.len();
         let Some(ids) = known else {
-            return same.sort_by_cached_key(|entry| homes.id(homes.shape.place(*entry)));
+            return same
+                .sort_by_cached_key(|entry| row_chapters.id(row_chapters.shape.position(*entry)));
         };
         if let ([first, second], [one, other]) = (ids, &mut *same) {
             if first > second {

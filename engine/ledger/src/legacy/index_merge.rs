@@ -3,7 +3,7 @@
 use crate::chapter::hash_index::Shape;
 use crate::chapter::index_slice::IndexSlice;
 use crate::chapter::{Chapter, Name};
-use crate::legacy::collisions::{Collisions, Homes};
+use crate::legacy::collisions::{Collisions, RowChapters};
 use crate::records::limits::FANOUT_BITS;
 use crate::tables::event_rows::EventRows;
 
@@ -13,7 +13,7 @@ pub(crate) struct IndexMerge {
     /// The chapters whose indexes are merged.
     pub(crate) lower: Vec<Chapter>,
     /// The tier-0 chapters that hold the rows. A part of a split index reads no rows, and has none.
-    homes: Vec<Chapter>,
+    row_chapters: Vec<Chapter>,
     row_bits: u32,
     /// True if the chapter is a sparse index, and if it omits ids; see [`Chapter::is_sparse`] and
     /// [`Chapter::omits_ids`].
@@ -39,7 +39,7 @@ impl IndexMerge {
             _ => lower.iter().any(Chapter::is_sparse),
         };
         Self {
-            homes: name.part().map_or_else(|| covered(0), |_| Vec::new()),
+            row_chapters: name.part().map_or_else(|| covered(0), |_| Vec::new()),
             row_bits: chapters.row_bits().unwrap_or(0),
             is_sparse,
             omits_ids: match name.tier {
@@ -53,21 +53,21 @@ impl IndexMerge {
 
     /// Returns whether ids increase from chapter to chapter, so that hardly any must be read.
     pub(crate) fn ids_rise(&self, shape: Shape) -> bool {
-        Homes::new(&self.homes, self.row_bits, shape).rise()
+        RowChapters::new(&self.row_chapters, self.row_bits, shape).rise()
     }
 
     /// Takes one step of reading ahead the ids of colliding entries, and returns false if none was left.
     /// The first steps find the collisions, one index slice each. The later steps read the ids, one
     /// tier-0 chapter each.
     pub(crate) fn read_ids(&mut self, shape: Shape, step: usize, entries: &mut IndexSlice) -> bool {
-        let homes = Homes::new(&self.homes, self.row_bits, shape);
+        let row_chapters = RowChapters::new(&self.row_chapters, self.row_bits, shape);
         match step.checked_sub(shape.slices()) {
-            Some(home) if home == self.homes.len() => return false,
-            Some(home) => self.collisions.read(homes, home),
+            Some(chapter) if chapter == self.row_chapters.len() => return false,
+            Some(chapter) => self.collisions.read(row_chapters, chapter),
             None => {
                 entries.join(shape, step, self.lower.iter().map(Chapter::ids), None);
                 entries.sort(shape);
-                entries.each_collision(shape, |same| self.collisions.want(homes, same));
+                entries.each_collision(shape, |same| self.collisions.want(row_chapters, same));
             }
         }
         true
@@ -92,7 +92,7 @@ impl IndexMerge {
 
     /// Sorts entries with one hash by their ids.
     pub(crate) fn sort_collision(&mut self, shape: Shape, same: &mut [u64]) {
-        let homes = Homes::new(&self.homes, self.row_bits, shape);
-        self.collisions.sort(homes, same);
+        let row_chapters = RowChapters::new(&self.row_chapters, self.row_bits, shape);
+        self.collisions.sort(row_chapters, same);
     }
 }

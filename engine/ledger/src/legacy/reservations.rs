@@ -73,8 +73,8 @@ impl Transacting<'_> {
         let (books, open) = (&*self.books, &self.books.transactions);
         let busy = Answer::new(State::Busy, self.at.first);
         let mut escrow = Escrow::of_batch(books);
-        let is_held = |(place, event): (usize, &Transfer)| {
-            let rows = [Part::Reservation, Part::Void].map(|part| id(number, part, place));
+        let is_held = |(index, event): (usize, &Transfer)| {
+            let rows = [Part::Reservation, Part::Void].map(|part| id(number, part, index));
             open.has_promised(event.id.get())
                 || escrow.holds(event)
                 || rows.into_iter().any(|id| open.intents.holds(id))
@@ -103,12 +103,12 @@ impl Transacting<'_> {
     /// Returns the first event that could not be voided later, because a client has already used
     /// the id that its void needs.
     fn taken(&self, number: u128, events: usize) -> Option<(usize, CreateTransferStatus)> {
-        let is_taken = |place: &usize| {
-            let void = id(number, Part::Void, *place);
+        let is_taken = |index: &usize| {
+            let void = id(number, Part::Void, *index);
             self.books.transfers.find(void).is_some()
         };
-        let place = (0..events).find(is_taken)?;
-        Some((place, CreateTransferStatus::IdAlreadyFailed))
+        let index = (0..events).find(is_taken)?;
+        Some((index, CreateTransferStatus::IdAlreadyFailed))
     }
 
     /// Creates the reservations as one linked chain. If an event violates a rule, it returns that
@@ -118,16 +118,16 @@ impl Transacting<'_> {
         number: u128,
         own: &[Transfer],
     ) -> Option<(usize, CreateTransferStatus)> {
-        let reserve = |(place, event): (usize, &Transfer)| {
+        let reserve = |(index, event): (usize, &Transfer)| {
             let flags = TransferFlags::PENDING | TransferFlags::PROMISE;
-            let is_linked = place + 1 < own.len();
+            let is_linked = index + 1 < own.len();
             let linked = if is_linked {
                 TransferFlags::LINKED
             } else {
                 TransferFlags::NONE
             };
             Transfer {
-                id: id(number, Part::Reservation, place).into(),
+                id: id(number, Part::Reservation, index).into(),
                 pending_id: event.id,
                 flags: flags.with(linked).0.into(),
                 timeout: u32::from(is_planted(Mutant::PromiseExpires)).into(),
@@ -149,8 +149,8 @@ impl Transacting<'_> {
             .enumerate()
             .find(|(_, status)| !matches!(status, S::Created | S::LinkedEventFailed));
         if broken.is_none() {
-            for (place, mut event) in events.into_iter().enumerate() {
-                event.timestamp = results[place].timestamp;
+            for (index, mut event) in events.into_iter().enumerate() {
+                event.timestamp = results[index].timestamp;
                 self.books.transactions.add(&event);
             }
             self.books.transfers.keep(own.len());
@@ -168,14 +168,14 @@ impl Transacting<'_> {
         broken: Option<(u32, u32)>,
     ) -> Answer {
         let mut events = Vec::with_capacity(record.events as usize);
-        for place in 0..record.events as usize {
-            let reservation_id = id(number, Part::Reservation, place);
+        for index in 0..record.events as usize {
+            let reservation_id = id(number, Part::Reservation, index);
             let hash = self.books.hasher.hash(reservation_id);
             let slot = self.books.pendings.find(reservation_id, hash);
             let slot = slot.expect("only resolving ends a reservation, and all of them");
             let reservation = self.books.pendings.reservation(slot).transfer;
             self.books.transactions.remove(&reservation);
-            events.push(resolving(&reservation, broken, place));
+            events.push(resolving(&reservation, broken, index));
         }
         self.books.transfers.let_go(events.len());
         let (first, next) = (self.at.first, self.at.at(1));
@@ -217,8 +217,8 @@ impl Books {
 
     /// Returns whether the reservations of a transaction were made for these events.
     pub(crate) fn are_reserved(&self, number: u128, own: &[Transfer]) -> bool {
-        own.iter().enumerate().all(|(place, event)| {
-            let (_, reservation) = self.stored(id(number, Part::Reservation, place));
+        own.iter().enumerate().all(|(index, event)| {
+            let (_, reservation) = self.stored(id(number, Part::Reservation, index));
             reservation.pending_id == event.id
                 && new_transfer::compare(event, &reservation) == CreateTransferStatus::Exists
         })
@@ -296,7 +296,7 @@ fn posted(first: u64, second: Option<u64>) -> Answer {
 
 /// Builds the transfer that posts a reservation, or that voids it if `broken` gives a failed event
 /// and its status.
-fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -> Transfer {
+fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, index: usize) -> Transfer {
     let Some((event, status)) = broken else {
         return Transfer {
             id: reservation.pending_id,
@@ -308,7 +308,7 @@ fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -
     };
     let number = number_of(reservation.id.get());
     Transfer {
-        id: id(number, Part::Void, place).into(),
+        id: id(number, Part::Void, index).into(),
         pending_id: reservation.id,
         amount: reservation.amount,
         flags: TransferFlags::VOID_PENDING_TRANSFER.0.into(),
@@ -325,7 +325,7 @@ fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -
 fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus)> {
     use CreateTransferStatus as S;
     let mut ids = BTreeMap::new();
-    own.iter().enumerate().find_map(|(place, event)| {
+    own.iter().enumerate().find_map(|(index, event)| {
         let others = TransferFlags(!TransferFlags::LINKED.0);
         let former = ids.insert(event.id.get(), event);
         let status = if event.flags().has(others) {
@@ -349,6 +349,6 @@ fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus
         } else {
             return None;
         };
-        Some((place, status))
+        Some((index, status))
     })
 }

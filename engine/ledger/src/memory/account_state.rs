@@ -176,7 +176,7 @@ mod tests {
         let later = AccountState::open(&Account::default(), 7);
         let (posted, pending) = (u128::from(u64::MAX), (1 << PENDING_BITS) - 1);
         let bounds = [pending, posted, pending, posted];
-        for (place, bound) in bounds.into_iter().enumerate() {
+        for (index, bound) in bounds.into_iter().enumerate() {
             for (sum, flags) in [
                 (bound, 0x0180),
                 (5, u16::MAX),
@@ -184,7 +184,7 @@ mod tests {
                 (1 << 127, 0),
             ] {
                 let mut sums = [1, 2, 3, 4];
-                sums[place] = sum;
+                sums[index] = sum;
                 let earlier = AccountState {
                     debits_pending: sums[0],
                     debits_posted: sums[1],

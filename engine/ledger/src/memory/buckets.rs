@@ -62,10 +62,10 @@ impl Bucket {
 
     /// Removes an entry and moves the last entry into the gap, so that the used entries stay at the
     /// front.
-    pub(crate) fn remove(&mut self, place: usize) {
+    pub(crate) fn remove(&mut self, slot: usize) {
         let last = self.len() - 1;
-        self.tags[place] = self.tags[last];
-        self.rows[place] = self.rows[last];
+        self.tags[slot] = self.tags[last];
+        self.rows[slot] = self.rows[last];
         self.tags[last] = 0;
         self.rows[last] = 0;
     }

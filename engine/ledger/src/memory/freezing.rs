@@ -160,11 +160,11 @@ impl<T: Freeze> Freezing<T> {
             prefetch(self.narrow.get(*copy as usize / 2));
         }
         for (row, copy) in (self.taken..).zip(copies) {
-            let place = *copy as usize / 2;
+            let index = *copy as usize / 2;
             match *copy {
                 AS_IT_WAS => take(self.rows.get(row)),
-                odd if odd % 2 == 1 => take(&self.rows.get(row).as_it_was(self.narrow.get(place))),
-                _ => take(self.whole.get(place - 1)),
+                odd if odd % 2 == 1 => take(&self.rows.get(row).as_it_was(self.narrow.get(index))),
+                _ => take(self.whole.get(index - 1)),
             }
         }
         let any = end > self.taken;
@@ -223,15 +223,17 @@ mod tests {
             }
             rows.freeze();
             let mut taken = Vec::new();
-            let mut dice = 5_u64;
+            let mut random = 5_u64;
             while rows.take_frozen(step, |row| taken.push(*row)) {
                 for _ in 0..40 {
-                    dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    *rows.get_mut((dice >> 33) as usize % rows.len()) = dice;
+                    random = random
+                        .wrapping_mul(6_364_136_223_846_793_005)
+                        .wrapping_add(1);
+                    *rows.get_mut((random >> 33) as usize % rows.len()) = random;
                 }
-                rows.push(dice);
-                rows.push(dice);
-                assert_eq!(rows.pop(), Some(dice));
+                rows.push(random);
+                rows.push(random);
+                assert_eq!(rows.pop(), Some(random));
             }
             assert_eq!(taken, (0..1_000).collect::<Vec<u64>>(), "step {step}");
             rows.thaw();

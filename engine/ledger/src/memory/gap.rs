@@ -6,7 +6,7 @@
 #[derive(Clone, Copy)]
 pub(crate) struct Gap {
     /// The list index of the smaller id, `after`.
-    pub(crate) place: usize,
+    pub(crate) index: usize,
     pub(crate) after: u128,
     pub(crate) before: u128,
 }
@@ -14,7 +14,7 @@ pub(crate) struct Gap {
 impl Gap {
     /// An empty cursor that matches no id.
     pub(crate) const NONE: Self = Self {
-        place: 0,
+        index: 0,
         after: u128::MAX,
         before: 0,
     };

@@ -95,7 +95,7 @@ impl Part {
     /// Returns the bucket at which probing for a tag starts. The tag's lowest bit is always set, so
     /// it is ignored.
     #[inline]
-    fn home(&self, tag: u32) -> usize {
+    fn first_bucket(&self, tag: u32) -> usize {
         self.first + ((tag >> 1) as usize & self.mask)
     }
 
@@ -111,8 +111,8 @@ impl Part {
     }
 
     #[inline]
-    fn place(&self, tag: u32, row: u32, buckets: &mut Buckets) {
-        let mut at = self.home(tag);
+    fn insert_entry(&self, tag: u32, row: u32, buckets: &mut Buckets) {
+        let mut at = self.first_bucket(tag);
         while buckets.get(at).full() {
             at = self.next(at);
         }
@@ -129,34 +129,34 @@ impl Part {
             let bucket = *buckets.get(bucket);
             for (tag, row) in bucket.tags.iter().zip(&bucket.rows) {
                 if *tag != 0 {
-                    self.place(*tag, *row, buckets);
+                    self.insert_entry(*tag, *row, buckets);
                 }
             }
         }
         buckets.give(old, count);
     }
 
-    /// Removes entry `place` from bucket `hole`. It then moves overflowed entries back
+    /// Removes entry `slot` from bucket `hole`. It then moves overflowed entries back
     /// (backward-shift deletion), so that probing still finds them.
-    fn take(&self, mut hole: usize, place: usize, buckets: &mut Buckets) {
+    fn take(&self, mut hole: usize, slot: usize, buckets: &mut Buckets) {
         let mut was_full = buckets.get(hole).full();
-        buckets.get_mut(hole).remove(place);
+        buckets.get_mut(hole).remove(slot);
         let mut at = hole;
         while was_full {
             at = self.next(at);
             let bucket = *buckets.get(at);
             was_full = bucket.full();
-            let strayed = (0..bucket.len()).find(|place| {
+            let strayed = (0..bucket.len()).find(|slot| {
                 // An entry may move into the hole only if its probe sequence starts at or before
                 // the hole.
-                let home = self.home(bucket.tags[*place]);
-                self.distance(home, at) >= self.distance(hole, at)
+                let first_bucket = self.first_bucket(bucket.tags[*slot]);
+                self.distance(first_bucket, at) >= self.distance(hole, at)
             });
-            if let Some(place) = strayed {
+            if let Some(slot) = strayed {
                 buckets
                     .get_mut(hole)
-                    .push(bucket.tags[place], bucket.rows[place]);
-                buckets.get_mut(at).remove(place);
+                    .push(bucket.tags[slot], bucket.rows[slot]);
+                buckets.get_mut(at).remove(slot);
                 hole = at;
             }
         }
@@ -223,7 +223,7 @@ impl IdIndex {
             return;
         }
         if let Some(part) = self.parts.get(self.part(hash)) {
-            prefetch(self.buckets.get(part.home(Self::tag(hash))));
+            prefetch(self.buckets.get(part.first_bucket(Self::tag(hash))));
         }
     }
 
@@ -235,7 +235,7 @@ impl IdIndex {
         }
         let part = self.parts.get(self.part(hash))?;
         let tag = Self::tag(hash);
-        let mut at = part.home(tag);
+        let mut at = part.first_bucket(tag);
         loop {
             let bucket = self.buckets.get(at);
             let mut matches = bucket.matches(tag);
@@ -264,7 +264,7 @@ impl IdIndex {
         if part.entries == part.entries_max {
             part.double(&mut self.buckets);
         }
-        part.place(Self::tag(hash), row, &mut self.buckets);
+        part.insert_entry(Self::tag(hash), row, &mut self.buckets);
         part.entries += 1;
         self.len += 1;
     }
@@ -274,12 +274,12 @@ impl IdIndex {
         let at = self.part(hash);
         let part = &mut self.parts[at];
         let tag = Self::tag(hash);
-        let mut bucket = part.home(tag);
+        let mut bucket = part.first_bucket(tag);
         loop {
             let entries = self.buckets.get(bucket);
             let found = (0..WIDTH).find(|i| entries.tags[*i] == tag && entries.rows[*i] == row);
-            if let Some(place) = found {
-                part.take(bucket, place, &mut self.buckets);
+            if let Some(slot) = found {
+                part.take(bucket, slot, &mut self.buckets);
                 part.entries -= 1;
                 self.len -= 1;
                 return;
@@ -305,12 +305,12 @@ mod tests {
     fn drive(rows_max: usize, steps: u32, hash_of: impl Fn(u32) -> u64) {
         let mut index = IdIndex::new(rows_max);
         let mut model: BTreeMap<u32, u64> = BTreeMap::new();
-        let mut dice = 0x1234_5678_u64;
+        let mut random = 0x1234_5678_u64;
         for step in 0..steps {
-            dice = dice
+            random = random
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
-            let row = (dice >> 40) as u32 % (steps / 3);
+            let row = (random >> 40) as u32 % (steps / 3);
             let hash = hash_of(row);
             assert_eq!(
                 index.find(hash, |r| r == row).is_some(),

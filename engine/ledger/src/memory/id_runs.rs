@@ -32,7 +32,7 @@ const SAMPLED: usize = 16;
 
 /// The number of consecutive out-of-order ids after which short runs are dissolved. It is also the
 /// maximum length of a run that counts as short.
-const PATIENCE: usize = 4_096;
+const STRAYS_MAX: usize = 4_096;
 
 /// The number of row numbers in one chunk of a run, which takes 128 KiB.
 const CHUNK: usize = 1 << 14;
@@ -45,7 +45,7 @@ const SAMPLES: usize = CHUNK / SAMPLED;
 const STEPS: usize = 4;
 
 /// A list of row numbers whose ids increase strictly.
-struct Run {
+struct IdRun {
     rows: Rows<u64, CHUNK>,
     samples: Rows<u128, SAMPLES>,
     /// The position of the first entry that was not released. The rows of earlier ones may be gone.
@@ -57,7 +57,7 @@ struct Run {
     gap: Cell<Gap>,
 }
 
-impl Run {
+impl IdRun {
     fn new() -> Self {
         Self {
             rows: Rows::new(),
@@ -107,15 +107,15 @@ impl Run {
             if id < gap.before {
                 self.gap.set(gap);
                 let is_first = id == gap.after;
-                return Some(is_first.then(|| *self.rows.get(gap.place)));
+                return Some(is_first.then(|| *self.rows.get(gap.index)));
             }
-            if gap.place + 2 >= self.rows.len() {
+            if gap.index + 2 >= self.rows.len() {
                 return None;
             }
             gap = Gap {
-                place: gap.place + 1,
+                index: gap.index + 1,
                 after: gap.before,
-                before: id_of(*self.rows.get(gap.place + 2)),
+                before: id_of(*self.rows.get(gap.index + 2)),
             };
         }
         None
@@ -154,7 +154,7 @@ impl Run {
         let after = id_of(row);
         if low + 1 < self.rows.len() {
             self.gap.set(Gap {
-                place: low,
+                index: low,
                 after,
                 before: id_of(*self.rows.get(low + 1)),
             });
@@ -211,7 +211,7 @@ pub(crate) enum Recorded {
 
 /// The sorted runs of ids of one transfer table.
 pub(crate) struct IdRuns {
-    runs: [Run; RUNS],
+    runs: [IdRun; RUNS],
     /// The largest id that was ever recorded, including out-of-order ids.
     highest: u128,
     /// The number of out-of-order ids since a run last accepted an id.
@@ -230,7 +230,7 @@ pub(crate) struct IdRuns {
 impl IdRuns {
     pub(crate) fn new() -> Self {
         Self {
-            runs: core::array::from_fn(|_| Run::new()),
+            runs: core::array::from_fn(|_| IdRun::new()),
             highest: 0,
             strays: 0,
             falls: 0,
@@ -258,10 +258,10 @@ impl IdRuns {
     #[inline]
     pub(crate) fn coming(&self, id: u128, searches: usize, mut hint: impl FnMut(u64)) {
         for run in &self.runs {
-            let place = run.gap.get().place + 1 + searches;
-            let is_asked = id >= run.first && id <= run.last;
-            if is_asked && place >= run.live && place < run.rows.len() {
-                hint(*run.rows.get(place));
+            let index = run.gap.get().index + 1 + searches;
+            let is_in_range = id >= run.first && id <= run.last;
+            if is_in_range && index >= run.live && index < run.rows.len() {
+                hint(*run.rows.get(index));
             }
         }
     }
@@ -293,8 +293,8 @@ impl IdRuns {
         if entries == 0 || id(0) <= run.last || last > self.nearest_until {
             return false;
         }
-        for place in (entries.next_multiple_of(SAMPLED) - entries..count).step_by(SAMPLED) {
-            run.samples.push(id(place));
+        for index in (entries.next_multiple_of(SAMPLED) - entries..count).step_by(SAMPLED) {
+            run.samples.push(id(index));
         }
         run.rows.extend(first..first + count as u64);
         (run.last, self.highest, self.strays) = (last, self.highest.max(last), 0);
@@ -303,21 +303,21 @@ impl IdRuns {
 
     fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
         let mut nearest: Option<usize> = None;
-        for (place, run) in self.runs.iter().enumerate() {
+        for (index, run) in self.runs.iter().enumerate() {
             let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);
             if run.last < id && nearer && !(self.is_scattered && run.len() == 0) {
-                nearest = Some(place);
+                nearest = Some(index);
             }
         }
         match nearest {
-            Some(place) => {
-                self.runs[place].push(id, row);
+            Some(index) => {
+                self.runs[index].push(id, row);
                 let above = self
                     .runs
                     .iter()
                     .map(|run| run.last)
                     .filter(|last| *last > id);
-                (self.current, self.nearest_until) = (place, above.min().unwrap_or(u128::MAX));
+                (self.current, self.nearest_until) = (index, above.min().unwrap_or(u128::MAX));
                 self.strays = 0;
                 Recorded::InRun
             }
@@ -336,17 +336,17 @@ impl IdRuns {
     /// caller must insert into the hash index.
     pub(crate) fn dissolve(&mut self) -> Vec<u64> {
         let mut rows = Vec::new();
-        if self.strays < PATIENCE {
+        if self.strays < STRAYS_MAX {
             return rows;
         }
         (self.strays, self.nearest_until) = (0, 0);
-        self.is_scattered = self.falls > PATIENCE / 4;
-        self.runs.sort_unstable_by_key(Run::len);
+        self.is_scattered = self.falls > STRAYS_MAX / 4;
+        self.runs.sort_unstable_by_key(IdRun::len);
         let count = if self.is_scattered { RUNS } else { 1 };
         for run in &mut self.runs[..count] {
-            if run.len() <= PATIENCE {
-                rows.extend((run.live..run.rows.len()).map(|place| *run.rows.get(place)));
-                *run = Run::new();
+            if run.len() <= STRAYS_MAX {
+                rows.extend((run.live..run.rows.len()).map(|index| *run.rows.get(index)));
+                *run = IdRun::new();
             }
         }
         rows

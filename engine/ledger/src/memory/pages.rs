@@ -189,18 +189,18 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             one / Self::CHUNK - self.given_up,
             other / Self::CHUNK - self.given_up,
         ];
-        let places = [one % Self::CHUNK, other % Self::CHUNK];
+        let indexes = [one % Self::CHUNK, other % Self::CHUNK];
         if chunks[0] == chunks[1] {
             return self.chunks[chunks[0]]
                 .rows_mut()
-                .get_disjoint_mut(places)
+                .get_disjoint_mut(indexes)
                 .ok()
                 .map(Into::into);
         }
         let [one, other] = self.chunks.get_disjoint_mut(chunks).ok()?;
         Some((
-            &mut one.rows_mut()[places[0]],
-            &mut other.rows_mut()[places[1]],
+            &mut one.rows_mut()[indexes[0]],
+            &mut other.rows_mut()[indexes[1]],
         ))
     }
 

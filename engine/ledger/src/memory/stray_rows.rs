@@ -21,12 +21,12 @@ pub(crate) struct StrayRows {
 
 impl StrayRows {
     /// Returns the index of a row's word, and the mask of its bit.
-    const fn place(row: usize) -> (usize, u64) {
+    const fn word_and_mask(row: usize) -> (usize, u64) {
         (row / WORD, 1 << (row % WORD / TOGETHER))
     }
 
     pub(crate) fn add(&mut self, row: usize) {
-        let (word, bit) = Self::place(row);
+        let (word, bit) = Self::word_and_mask(row);
         if self.words.is_empty() {
             self.given_up = word;
         }
@@ -34,18 +34,18 @@ impl StrayRows {
             self.words.push_front(0);
             self.given_up -= 1;
         }
-        let place = word - self.given_up;
-        if place >= self.words.len() {
-            self.words.resize(place + 1, 0);
+        let index = word - self.given_up;
+        if index >= self.words.len() {
+            self.words.resize(index + 1, 0);
         }
-        self.words[place] |= bit;
+        self.words[index] |= bit;
     }
 
     /// Returns whether the hash index may contain this row or another row that shares its bit.
     pub(crate) fn may_have(&self, row: usize) -> bool {
-        let (word, bit) = Self::place(row);
-        let place = word.checked_sub(self.given_up);
-        let word = place.and_then(|place| self.words.get(place));
+        let (word, bit) = Self::word_and_mask(row);
+        let index = word.checked_sub(self.given_up);
+        let word = index.and_then(|index| self.words.get(index));
         word.is_some_and(|word| word & bit != 0)
     }
 

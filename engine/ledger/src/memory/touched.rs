@@ -31,7 +31,7 @@ impl Touched {
     /// Marks a row's page as used. Returns true if it was not marked before.
     #[inline]
     pub(crate) fn touch(&mut self, row: usize) -> bool {
-        let (word, bit) = place(row);
+        let (word, bit) = word_and_mask(row);
         if word >= self.bits.len() {
             self.bits.resize(word + 1, 0);
         }
@@ -48,12 +48,12 @@ impl Touched {
     /// Returns whether a row's page is marked as recently used.
     #[inline]
     pub(crate) fn has(&self, row: usize) -> bool {
-        let (word, bit) = place(row);
+        let (word, bit) = word_and_mask(row);
         self.bits.get(word).is_some_and(|bits| bits & bit != 0)
     }
 }
 
-fn place(row: usize) -> (usize, u64) {
+fn word_and_mask(row: usize) -> (usize, u64) {
     let page = row / PAGE;
     (page / 64, 1 << (page % 64))
 }

@@ -46,7 +46,7 @@ macro_rules! operation_table {
                 /// ignored.
                 207 CLOSE_TIME CloseTime {Seen} => (U64) {} by [Client Auditor];
                 /// Closes the group's time, and has its log uploaded for a backup.
-                224 MARK_MOMENT MarkMoment {MarkBody} => (Marked) {} by [];
+                224 MARK_MOMENT MarkMoment {BarrierBody} => (Marked) {} by [];
                 /// Sets the credit limits of accounts.
                 208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)
                     {set_credit_limits, quorate_set_credit_limits} by [Client] once [248 249];

@@ -20,7 +20,7 @@ use crate::chapter::hash_index::{Shape, write_directory};
 use crate::chapter::packed_rows::PackedRows;
 use crate::chapter::{
     CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE,
-    FOOTER_BYTES, Footer, MAGIC, Name, Section, place_bits,
+    FOOTER_BYTES, Footer, MAGIC, Name, Section, position_bits,
 };
 use crate::persist::gathering::{Buffers, Gathered, Pool};
 
@@ -59,7 +59,7 @@ pub(crate) struct ChapterWriter {
     stage: ChapterStage,
     footer: Footer,
     /// Receives the finished footer, which the ledger and the next chapter's writer need.
-    told: Arc<OnceLock<Footer>>,
+    finished_footer: Arc<OnceLock<Footer>>,
     /// The number of bytes produced so far.
     written: u64,
     hasher: Xxh3,
@@ -118,12 +118,16 @@ impl ChapterWriter {
         self.from.name
     }
 
-    /// Creates a writer for the collected input. The writer stores the finished footer in `told`,
+    /// Creates a writer for the collected input. The writer stores the finished footer in `finished_footer`,
     /// and returns its buffers to `pool` when it is dropped.
-    pub(crate) fn new(mut from: Gathered, told: Arc<OnceLock<Footer>>, pool: Pool) -> Self {
+    pub(crate) fn new(
+        mut from: Gathered,
+        finished_footer: Arc<OnceLock<Footer>>,
+        pool: Pool,
+    ) -> Self {
         let (name, row_bits) = (from.name, from.row_bits);
         let shape = Shape {
-            place_bits: place_bits(row_bits, name.tier),
+            position_bits: position_bits(row_bits, name.tier),
         };
         let version = if from.is_packed {
             CHAPTER_VERSION
@@ -157,7 +161,7 @@ impl ChapterWriter {
             stage,
             from,
             footer,
-            told,
+            finished_footer,
             written: 0,
             hasher: Xxh3::new(),
             handed: 0,
@@ -168,7 +172,7 @@ impl ChapterWriter {
 
     fn step(&mut self) {
         self.stage = match self.stage {
-            ChapterStage::Keys(place) => self.gather_keys(place),
+            ChapterStage::Keys(position) => self.gather_keys(position),
             ChapterStage::Collisions(step) => self.read_ids(step),
             ChapterStage::Rows(byte) => self.write_rows(byte),
             ChapterStage::Balances(byte) => self.write_balances(byte),
@@ -197,12 +201,12 @@ impl ChapterWriter {
         }
     }
 
-    /// Returns the collected row at index `place` of a tier-0 chapter.
-    fn row(&self, place: usize) -> EventRow {
+    /// Returns the collected row at index `position` of a tier-0 chapter.
+    fn row(&self, position: usize) -> EventRow {
         let gathered = if self.from.is_packed {
-            self.packed().row(place)
+            self.packed().row(position)
         } else {
-            let start = place * size_of::<EventRow>();
+            let start = position * size_of::<EventRow>();
             EventRow::read_from_prefix(&self.from.buffers.rows[start..])
                 .ok()
                 .map(|(row, _)| row)
@@ -304,9 +308,8 @@ impl ChapterWriter {
         entries.sort(shape);
         if index == Index::Ids && self.from.name.part().is_none() {
             entries.each_collision(shape, |same| match self.from.name.tier {
-                0 => {
-                    same.sort_by_cached_key(|entry| self.row(shape.place(*entry)).fields().id.get())
-                }
+                0 => same
+                    .sort_by_cached_key(|entry| self.row(shape.position(*entry)).fields().id.get()),
                 _ => self.from.merge.sort_collision(shape, same),
             });
         }
@@ -347,7 +350,7 @@ impl ChapterWriter {
             footer.id_min = footer.id_min.get().min(lower.id_min.get()).into();
             footer.id_max = footer.id_max.get().max(lower.id_max.get()).into();
         }
-        let time = |place| self.row(place).fields().timestamp;
+        let time = |position| self.row(position).fields().timestamp;
         (self.footer.timestamp_first, self.footer.timestamp_last) = match &self.from.merge.lower[..]
         {
             [first, .., last] => (first.footer().timestamp_first, last.footer().timestamp_last),
@@ -359,7 +362,7 @@ impl ChapterWriter {
         let out = &mut self.from.buffers.writing.out;
         out.extend_from_slice(self.footer.as_bytes());
         debug_assert_eq!(out.len(), FOOTER_BYTES);
-        self.told.get_or_init(|| self.footer);
+        self.finished_footer.get_or_init(|| self.footer);
         ChapterStage::Done
     }
 }

@@ -155,9 +155,9 @@ impl Gathered {
             buffers.pack(block);
             return self.has_taken(end);
         }
-        for place in first..end {
-            let row = TransferRow::new(start + place);
-            rows.prefetch(TransferRow::new(start + place + AHEAD));
+        for index in first..end {
+            let row = TransferRow::new(start + index);
+            rows.prefetch(TransferRow::new(start + index + AHEAD));
             let event = rows.get(row);
             if self.is_packed {
                 buffers.block.push(event.to_bytes());
@@ -166,7 +166,7 @@ impl Gathered {
             }
             balance_stream::append(
                 &rows.balances(row),
-                place,
+                index,
                 &mut buffers.balances,
                 &mut buffers.starts,
             );

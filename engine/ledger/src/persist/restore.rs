@@ -28,10 +28,10 @@ use crate::records::account::Account;
 use crate::records::limits::EVENT_ROWS_MAX;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
-use crate::tables::active_rules::Ruling;
+use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::horizon::{Origin, Recalled};
+use crate::tables::horizon::{Origin, PrefetchedRow};
 use crate::tables::intents::IntentHead;
 use crate::tables::partners::PartnerPayment;
 use crate::tables::waiters::Waiter;
@@ -141,7 +141,7 @@ impl Restore {
         let is_long = self
             .head
             .is_some_and(|head| head.version.get() >= LONG_BOOKS_VERSION);
-        let in_order = section.place() >= self.section.place()
+        let in_order = section.position() >= self.section.position()
             && (section == Section::LongBooks) == (is_long && self.section == Section::Head)
             && (self.head.is_some() || section == Section::Head);
         if !in_order || !elements.len().is_multiple_of(section.element()) {
@@ -149,7 +149,7 @@ impl Restore {
         }
         let elements = elements.to_vec();
         self.section = section;
-        if section.place() > Section::Horizon.place()
+        if section.position() > Section::Horizon.position()
             && !core::mem::replace(&mut self.has_begun_rows, true)
         {
             if !self.rules_archive.is_empty() {
@@ -182,7 +182,7 @@ impl Restore {
             }
             Section::Horizon => return self.take_horizon(books, elements).ok_or(malformed),
             Section::PackedAccounts => return unpack_accounts(books, elements, malformed),
-            Section::Recalled | Section::Origin | Section::LostRows => {
+            Section::Prefetched | Section::Origin | Section::LostRows => {
                 return restore_old_rows(books, section, elements).ok_or(malformed);
             }
             Section::Waiters => return restore_waiters(books, elements).ok_or(malformed),
@@ -398,9 +398,9 @@ fn restore_waiters(books: &mut Books, elements: &[u8]) -> Option<()> {
 fn restore_old_rows(books: &mut Books, section: Section, elements: &[u8]) -> Option<()> {
     let old = books.transfers.rows_mut().old_mut();
     match section {
-        Section::Recalled => {
-            let rows = <[Recalled]>::ref_from_bytes(elements).ok()?;
-            rows.iter().for_each(|row| old.recall(row));
+        Section::Prefetched => {
+            let rows = <[PrefetchedRow]>::ref_from_bytes(elements).ok()?;
+            rows.iter().for_each(|row| old.add_prefetched(row));
         }
         _ if !books.features.origins => return None,
         Section::Origin => old.origin = Some(Origin::read_from_bytes(elements).ok()?),
@@ -455,15 +455,15 @@ fn restore_intents(books: &mut Books, mut section: &[u8]) -> Option<()> {
         let held = head.held.get() as usize;
         let (events, rest) = <[Transfer]>::ref_from_prefix_with_elems(rest, held).ok()?;
         books.is_sound(&head, events).then_some(())?;
-        let size = head.ruling_bytes.get();
-        let bytes = Ruling::bytes_of(size);
+        let size = head.decision_bytes.get();
+        let bytes = RuleDecision::bytes_of(size);
         let (archive, rest) =
             rest.split_at_checked(bytes.next_multiple_of(size_of::<Transfer>()))?;
-        let ruling = match bytes {
+        let rule_decision = match bytes {
             0 => None,
-            _ => Some(Box::new(Ruling::decode(&archive[..bytes], size)?)),
+            _ => Some(Box::new(RuleDecision::decode(&archive[..bytes], size)?)),
         };
-        books.open_intent(head, events.to_vec(), ruling);
+        books.open_intent(head, events.to_vec(), rule_decision);
         section = rest;
     }
     Some(())

@@ -10,7 +10,7 @@ use rules::limits::MARKS_MAX;
 use rules::policy::Policy;
 use rules::trail::Hash;
 
-use crate::tables::active_rules::{Edition, Regime};
+use crate::tables::active_rules::{ActiveRules, Edition};
 use crate::tables::books::Books;
 use crate::tables::trail::TrailEnd;
 
@@ -42,8 +42,8 @@ pub(crate) struct SavedRules {
 impl SavedRules {
     /// Returns the archive of a group's rules, which is empty if it has none.
     pub(crate) fn encode(books: &Books) -> Vec<u8> {
-        let regime = &books.rules;
-        if !regime.exists() {
+        let active_rules = &books.rules;
+        if !active_rules.exists() {
             return Vec::new();
         }
         let save = |edition: &Arc<Edition>| SavedEdition {
@@ -52,12 +52,13 @@ impl SavedRules {
             serials: edition.serials.clone(),
         };
         let saved = Self {
-            editions: [&regime.in_force, &regime.waiting].map(|edition| edition.as_ref().map(save)),
-            marks: regime.marks.clone(),
-            trail: regime.trail,
+            editions: [&active_rules.in_force, &active_rules.waiting]
+                .map(|edition| edition.as_ref().map(save)),
+            marks: active_rules.marks.clone(),
+            trail: active_rules.trail,
             trail_rows: books.transfers.counts().trail,
-            serial_last: regime.totals.serial_last,
-            sizes: regime.totals.sizes(),
+            serial_last: active_rules.totals.serial_last,
+            sizes: active_rules.totals.sizes(),
         };
         rkyv::to_bytes::<Failure>(&saved)
             .expect("it is far below 2 GiB")
@@ -65,7 +66,7 @@ impl SavedRules {
     }
 
     /// Restores the rules from an archive, with empty tables of sums. Returns `None` if it is malformed.
-    pub(crate) fn restore(archive: &[u8], regime: &mut Regime) -> Option<Self> {
+    pub(crate) fn restore(archive: &[u8], active_rules: &mut ActiveRules) -> Option<Self> {
         let saved = rkyv::from_bytes::<Self, Failure>(archive).ok()?;
         let mut editions = [None, None];
         for (edition, one) in editions.iter_mut().zip(&saved.editions) {
@@ -80,7 +81,7 @@ impl SavedRules {
                 (rule.total.is_some() == (*serial != 0) && *serial <= saved.serial_last)
                     .then_some(())?;
                 rule.total
-                    .inspect(|total| regime.totals.add_table(*serial, total.sum));
+                    .inspect(|total| active_rules.totals.add_table(*serial, total.sum));
             }
             *edition = Some(Arc::new(Edition::new(
                 policy,
@@ -89,15 +90,15 @@ impl SavedRules {
                 one.serials.clone(),
             )));
         }
-        [regime.in_force, regime.waiting] = editions;
-        (regime.marks, regime.trail) = (saved.marks.clone(), saved.trail);
-        regime.totals.serial_last = saved.serial_last;
+        [active_rules.in_force, active_rules.waiting] = editions;
+        (active_rules.marks, active_rules.trail) = (saved.marks.clone(), saved.trail);
+        active_rules.totals.serial_last = saved.serial_last;
         let has_whole_rings = |(serial, rows): &(u32, u64)| {
-            let table = regime.totals.table(*serial);
+            let table = active_rules.totals.table(*serial);
             table.is_some_and(|one| rows.is_multiple_of(one.sum.calendar.periods_summed().into()))
         };
         let is_sound =
             saved.serial_last < u32::MAX / 2 && saved.sizes.0.iter().all(has_whole_rings);
-        (regime.exists() && is_sound).then_some(saved)
+        (active_rules.exists() && is_sound).then_some(saved)
     }
 }

@@ -46,10 +46,10 @@ use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
-use crate::tables::active_rules::Ruling;
+use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::horizon::{Horizon, Origin, Recalled};
+use crate::tables::horizon::{Horizon, Origin, PrefetchedRow};
 use crate::tables::intents::IntentHead;
 use crate::tables::limit_table::LIMIT_BYTES;
 use crate::tables::outcomes::Form;
@@ -114,7 +114,7 @@ pub(crate) enum Section {
     Horizon = 13,
     PackedAccounts = 14,
     DatedOutcomes = 15,
-    Recalled = 16,
+    Prefetched = 16,
     Rules = 17,
     Sums = 18,
     PendingTotals = 19,
@@ -145,7 +145,7 @@ impl Section {
         Self::Undelegated,
         Self::Intents,
         Self::Waiters,
-        Self::Recalled,
+        Self::Prefetched,
         Self::Origin,
         Self::LostRows,
         Self::Rows,
@@ -153,9 +153,9 @@ impl Section {
     ];
 
     /// Returns the section's position in `ALL`.
-    pub(crate) fn place(self) -> usize {
-        let place = Self::ALL.iter().position(|section| *section == self);
-        place.expect("all are there")
+    pub(crate) fn position(self) -> usize {
+        let position = Self::ALL.iter().position(|section| *section == self);
+        position.expect("all are there")
     }
 
     /// Returns the size of one element of this section, in bytes.
@@ -172,7 +172,7 @@ impl Section {
             Self::PackedAccounts | Self::Rules => 1,
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
-            Self::Recalled => size_of::<Recalled>(),
+            Self::Prefetched => size_of::<PrefetchedRow>(),
             Self::Origin => size_of::<Origin>(),
             Self::LostRows => size_of::<LostRows>(),
             Self::Waiters => size_of::<Waiter>(),
@@ -207,8 +207,8 @@ pub(crate) struct FrameHead {
 /// section and the length, so a missing, repeated or reordered frame is detected.
 #[must_use]
 pub fn frame_checksum(frame: u64, section: u32, elements: &[u8]) -> u64 {
-    let place = frame << 8 | u64::from(section);
-    xxh3_64_with_seed(elements, place ^ (elements.len() as u64) << 48)
+    let position = frame << 8 | u64::from(section);
+    xxh3_64_with_seed(elements, position ^ (elements.len() as u64) << 48)
 }
 
 /// The content of a snapshot's first frame.
@@ -306,7 +306,7 @@ pub(crate) struct Snapshot {
     partner_payments: IntoIter<PartnerPayment>,
     undelegated: IntoIter<u128>,
     intents: IntoIter<Transfer>,
-    recalled: IntoIter<Recalled>,
+    prefetched: IntoIter<PrefetchedRow>,
     origin: core::option::IntoIter<Origin>,
     losses: IntoIter<LostRows>,
     waiters: IntoIter<Waiter>,
@@ -366,7 +366,7 @@ impl Snapshot {
             horizon: horizon(books),
             origin: old.origin.into_iter(),
             losses: Vec::from_iter(old.losses.all().copied()).into_iter(),
-            recalled: Vec::from_iter(old.all_recalled().copied()).into_iter(),
+            prefetched: Vec::from_iter(old.all_prefetched().copied()).into_iter(),
             sparse_from,
             partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
             undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),
@@ -418,7 +418,7 @@ impl Snapshot {
             self.out.clear();
         }
         if !any {
-            self.section = Section::ALL.get(section.place() + 1).copied();
+            self.section = Section::ALL.get(section.position() + 1).copied();
         }
     }
 
@@ -440,7 +440,7 @@ impl Snapshot {
                 out.extend_from_slice(account.as_bytes());
             }),
             Section::PackedAccounts => pack_accounts(books, out),
-            Section::Recalled => take(&mut self.recalled, count, out),
+            Section::Prefetched => take(&mut self.prefetched, count, out),
             Section::Origin => take(&mut self.origin, count, out),
             Section::LostRows => take(&mut self.losses, count, out),
             Section::Rules => take(&mut self.rules, count, out),
@@ -562,13 +562,13 @@ fn intents(books: &Books) -> Vec<Transfer> {
     let (open, mut elements) = (&books.transactions, Vec::new());
     for intent in open.since.keys().filter_map(|one| open.intents.get(*one)) {
         let (archive, size) = intent
-            .ruling
+            .rule_decision
             .as_deref()
-            .map(Ruling::encode)
+            .map(RuleDecision::encode)
             .unwrap_or_default();
-        let ruling_bytes = size.into();
+        let decision_bytes = size.into();
         elements.push(zerocopy::transmute!(IntentHead {
-            ruling_bytes,
+            decision_bytes,
             ..intent.head
         }));
         elements.extend_from_slice(&intent.events);

@@ -34,7 +34,7 @@ pub(crate) fn check_ids() -> Box<dyn Cursor> {
     crate::query::each_id(|books, id| {
         Some(match books.accounts.find(id) {
             Some(_) => ID_EXISTS,
-            None if books.transactions.intents.claim(id).is_some() => ID_INTENDED,
+            None if books.transactions.intents.escrow(id).is_some() => ID_INTENDED,
             None => 0,
         })
     })

@@ -67,8 +67,8 @@ pub(crate) fn totals(
     let Some(edition) = &books.rules.in_force else {
         return Vec::new();
     };
-    let usage = |place: &usize| {
-        let rule = &edition.policy().rules[*place];
+    let usage = |index: &usize| {
+        let rule = &edition.policy().rules[*index];
         let (total, ledgers) = (rule.total.as_ref()?, rule.customer_ledgers());
         let (per, calendar) = (total.sum.per, &total.sum.calendar);
         let codes = match per.is_of_credit() {
@@ -87,7 +87,7 @@ pub(crate) fn totals(
         };
         let is_withheld = per.is_of_owner() && !permit.shows_each(&ledgers);
         (!is_withheld || permit.shows_any(&ledgers)).then_some(())?;
-        let table = books.rules.totals.table(edition.serials[*place])?;
+        let table = books.rules.totals.table(edition.serials[*index])?;
         let first_ledger = *ledgers.ranges().next()?.start();
         Some(TotalUsage {
             rule: Name::new(&rule.name)?,

@@ -10,7 +10,7 @@ use crate::records::filter::Period;
 use crate::records::limits::{EVENTS_MAX, TIMESTAMP_MAX};
 use crate::records::payment::{PaymentPart, PaymentTrace, PostedFilter};
 use crate::records::row::{Record, TransferRow};
-use crate::records::transaction::{State, is_first, number_of, place_of, reservation_id};
+use crate::records::transaction::{State, event_index_of, is_first, number_of, reservation_id};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::cursors::Cursor;
@@ -175,22 +175,22 @@ pub(crate) fn transfers(books: &Books) -> Box<dyn Cursor> {
 /// Returns the reservation with this id, or an intent's transfer in the form of that reservation.
 /// Its amount is what the transfer posts. Reservations count only in the first `rows` rows.
 fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
-    let (number, place) = (number_of(id), place_of(id));
+    let (number, index) = (number_of(id), event_index_of(id));
     let record = books.record_of(number);
-    let record = record.filter(|_| id == reservation_id(number, place))?;
+    let record = record.filter(|_| id == reservation_id(number, index))?;
     if !record.is_of_intent() {
         let row = books.transfers.find_transfer(id)?;
         return ((row.0 as usize) < rows).then(|| books.transfers.row(row));
     }
     let transfer = match books.transactions.intents.get(number) {
-        Some(intent) => *intent.transfers().get(place)?,
+        Some(intent) => *intent.transfers().get(index)?,
         // The rows before the record of a chain of accounts belong to others.
         None if record.first_group >> 32 == 0 => return None,
-        None if record.refusal.is_some() || place >= record.events as usize => return None,
+        None if record.refusal.is_some() || index >= record.events as usize => return None,
         None => {
             let end = books.transfers.row_of(number)?.0 as usize;
             let first = end.checked_sub(record.events as usize)?;
-            let row = TransferRow::new(first + place);
+            let row = TransferRow::new(first + index);
             let is_transfer = books.transfers.event(row).kind() == RowKind::Transfer;
             is_transfer.then(|| books.transfers.row(row))?
         }

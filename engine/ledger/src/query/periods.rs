@@ -23,14 +23,14 @@ pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let (accounts, rows) = (books.accounts.len(), books.transfers.len());
     let (mut done, mut search) = (0, None);
     cursor(move |slice| {
-        let moments = <[Moment]>::ref_from_bytes(slice.body).unwrap_or_default();
-        for moment in moments.iter().skip(done) {
+        let instants = <[Moment]>::ref_from_bytes(slice.body).unwrap_or_default();
+        for instant in instants.iter().skip(done) {
             search = search
                 .take()
-                .or_else(|| LastChange::of(slice.books, moment, accounts, rows, &permit));
+                .or_else(|| LastChange::of(slice.books, instant, accounts, rows, &permit));
             if search
                 .as_mut()
-                .is_some_and(|one| !one.advance(slice, moment))
+                .is_some_and(|one| !one.advance(slice, instant))
             {
                 return false;
             }
@@ -39,7 +39,7 @@ pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
                 break;
             }
         }
-        done >= moments.len()
+        done >= instants.len()
     })
 }
 
@@ -59,19 +59,21 @@ impl LastChange {
     /// request is invalid, or the account is hidden or did not exist at the requested time.
     fn of(
         books: &Books,
-        moment: &Moment,
+        instant: &Moment,
         accounts: usize,
         rows: usize,
         permit: &Permit,
     ) -> Option<Self> {
-        let row = books.accounts.find(moment.account_id.get())?;
+        let row = books.accounts.find(instant.account_id.get())?;
         permit.shows(books.accounts.row(row).ledger).then_some(())?;
         let created = books.accounts.row(row).timestamp;
-        let last = match moment.timestamp.get() {
+        let last = match instant.timestamp.get() {
             0 => TIMESTAMP_MAX,
             timestamp => timestamp.min(TIMESTAMP_MAX),
         };
-        if moment.reserved > Moment::WITHOUT_CHANGED || row.0 as usize >= accounts || created > last
+        if instant.reserved > Moment::WITHOUT_CHANGED
+            || row.0 as usize >= accounts
+            || created > last
         {
             return None;
         }
@@ -83,7 +85,7 @@ impl LastChange {
         let (table, account) = (books.transfers.rows(), books.accounts.row(row));
         let is_near = walk.rows.end >= table.chapter_set().first_row()
             || table.old().is_after_all_losses(walk.rows.end);
-        let later = (moment.reserved == Moment::WITHOUT_CHANGED && is_near).then(|| {
+        let later = (instant.reserved == Moment::WITHOUT_CHANGED && is_near).then(|| {
             // The search includes the rows since the read began, because the balances do.
             let (rows, reversed) = (walk.rows.end..books.transfers.len(), true);
             (
@@ -104,8 +106,8 @@ impl LastChange {
     }
 
     /// Continues the search. Returns true once it has appended the balances to the reply.
-    fn advance(&mut self, slice: &mut Slice<'_>, moment: &Moment) -> bool {
-        let (transfers, account) = (&slice.books.transfers, moment.account_id.get());
+    fn advance(&mut self, slice: &mut Slice<'_>, instant: &Moment) -> bool {
+        let (transfers, account) = (&slice.books.transfers, instant.account_id.get());
         let (mut sums, mut changed) = ([0; 4], self.created);
         let key = Key::new(Field::Account, account);
         if let Some((walk, current)) = &mut self.later {
@@ -134,12 +136,12 @@ impl LastChange {
         });
         if is_done {
             let balance = BalanceAt {
-                account_id: moment.account_id,
+                account_id: instant.account_id,
                 debits_pending: sums[0].into(),
                 debits_posted: sums[1].into(),
                 credits_pending: sums[2].into(),
                 credits_posted: sums[3].into(),
-                timestamp: moment.timestamp,
+                timestamp: instant.timestamp,
                 changed: changed.into(),
             };
             slice.reply.extend_from_slice(balance.as_bytes());

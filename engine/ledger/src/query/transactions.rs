@@ -15,8 +15,8 @@ use crate::tables::cursors::{Cursor, Slice, Table, View};
 pub(crate) fn states(books: &Books, now: u64) -> Box<dyn Cursor> {
     let (end, mut done) = (books.transfers.len(), 0);
     cursor(move |slice| {
-        let asked = <[Resolve]>::ref_from_bytes(slice.body).unwrap_or_default();
-        for one in asked.iter().skip(done) {
+        let requests = <[Resolve]>::ref_from_bytes(slice.body).unwrap_or_default();
+        for one in requests.iter().skip(done) {
             let answer = slice.books.state_before(one.number.get(), end, now);
             slice.reply.extend_from_slice(answer.as_bytes());
             done += 1;
@@ -24,7 +24,7 @@ pub(crate) fn states(books: &Books, now: u64) -> Box<dyn Cursor> {
                 break;
             }
         }
-        done >= asked.len()
+        done >= requests.len()
     })
 }
 

@@ -198,7 +198,7 @@ impl BlockWalk {
         if rows.start >= table.attached() {
             queue(rows.clone());
         } else if let Some(row) = chapters.first_wanted(rows.clone(), &self.wanted, reversed) {
-            rows = walk.within(chapters.home(row).0.rows());
+            rows = walk.within(chapters.locate_row(row).0.rows());
             chapters.wanted_blocks(rows.clone(), &self.wanted, reversed, queue);
         }
         walk.pass(&rows);

@@ -155,21 +155,21 @@ impl Limits {
     /// Fails if a table's limit is above [`ROWS_MAX`], if `chapter_rows` is invalid, or if
     /// `unshelved_max` is smaller than two chapters.
     pub fn check(&self) -> Result<(), LimitsError> {
-        for asked in [self.accounts_max, self.transfers_max, self.pendings_max] {
-            if asked > ROWS_MAX {
-                return Err(LimitsError::TooManyRows { asked });
+        for requested in [self.accounts_max, self.transfers_max, self.pendings_max] {
+            if requested > ROWS_MAX {
+                return Err(LimitsError::TooManyRows { asked: requested });
             }
         }
         if self.chapter_rows == 0 {
             return Ok(());
         }
-        let asked = self.chapter_rows;
-        if !asked.is_power_of_two() || !CHAPTER_ROW_BITS.contains(&asked.trailing_zeros()) {
-            return Err(LimitsError::ChapterRows { asked });
+        let requested = self.chapter_rows;
+        if !requested.is_power_of_two() || !CHAPTER_ROW_BITS.contains(&requested.trailing_zeros()) {
+            return Err(LimitsError::ChapterRows { asked: requested });
         }
-        let asked = self.unshelved_max;
-        if asked < 2 * self.chapter_rows {
-            return Err(LimitsError::FewUnshelved { asked });
+        let requested = self.unshelved_max;
+        if requested < 2 * self.chapter_rows {
+            return Err(LimitsError::FewUnshelved { asked: requested });
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The body of `mark_moment` (224): its lowest bit requests a snapshot as well. By the other bits
 /// the sender recognizes its entry in the stored log.
-pub(crate) type MarkBody<'a> = &'a U64;
+pub(crate) type BarrierBody<'a> = &'a U64;
 
 /// The reply to `mark_moment` (224).
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]

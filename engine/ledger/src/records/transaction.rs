@@ -96,7 +96,7 @@ pub(crate) const fn number_of(reservation: u128) -> u128 {
 }
 
 /// Returns the index among the group's events of the event to which a reservation's id belongs.
-pub(crate) const fn place_of(reservation: u128) -> usize {
+pub(crate) const fn event_index_of(reservation: u128) -> usize {
     ((reservation - number_of(reservation)) >> EVENT_SHIFT) as usize
 }
 

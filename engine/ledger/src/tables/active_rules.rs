@@ -119,14 +119,14 @@ pub(crate) struct Acting {
     /// The explanation for the event that has just been refused, if a rule or a right was the cause.
     pub(crate) refusal: Option<Box<Refusal>>,
     /// The rule decision that a rehearsal is making.
-    pub(crate) ruling: Option<Box<Ruling>>,
+    pub(crate) rule_decision: Option<Box<RuleDecision>>,
     /// True if the chain of that rehearsal pays another region.
-    pub(crate) pays_abroad: bool,
+    pub(crate) pays_remote: bool,
 }
 
 /// The result of judging an intent's events by the rules, which is kept until the intent ends.
 #[derive(Clone, Debug, Default, Archive, Serialize, Deserialize)]
-pub(crate) struct Ruling {
+pub(crate) struct RuleDecision {
     /// The only client that may resolve the intent.
     pub(crate) caller: String,
     /// The number of the version that has judged the events, or 0.
@@ -151,7 +151,7 @@ pub(crate) struct Ruling {
 /// decision and its releases.
 const HAS_RELEASES: u32 = 1 << 31;
 
-impl Ruling {
+impl RuleDecision {
     /// Returns the rule decision as a snapshot has it, and the size for its intent's head.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let (archive, flag) = match self.releases.is_empty() {
@@ -175,13 +175,17 @@ impl Ruling {
         if size & HAS_RELEASES == 0 {
             return rkyv::from_bytes::<Self, Failure>(archive).ok();
         }
-        let (ruling, releases) = rkyv::from_bytes::<(Self, Vec<Change>), Failure>(archive).ok()?;
-        Some(Self { releases, ..ruling })
+        let (rule_decision, releases) =
+            rkyv::from_bytes::<(Self, Vec<Change>), Failure>(archive).ok()?;
+        Some(Self {
+            releases,
+            ..rule_decision
+        })
     }
 }
 
 /// The rules of one group.
-pub(crate) struct Regime {
+pub(crate) struct ActiveRules {
     pub(crate) in_force: Option<Arc<Edition>>,
     pub(crate) waiting: Option<Arc<Edition>>,
     /// The name of each bit of an account's marks.
@@ -197,7 +201,7 @@ pub(crate) struct Regime {
     pub(crate) sites: u8,
 }
 
-impl Regime {
+impl ActiveRules {
     pub(crate) fn new(hasher: IdHasher) -> Self {
         Self {
             in_force: None,
@@ -278,8 +282,8 @@ impl Regime {
             permit: self.permit(Some(caller)),
             memo: Memo::default(),
             refusal: None,
-            ruling: None,
-            pays_abroad: false,
+            rule_decision: None,
+            pays_remote: false,
         });
     }
 

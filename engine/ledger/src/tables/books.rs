@@ -20,7 +20,7 @@ use crate::records::limits::{EXPIRIES_MAX, Limits};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountTable;
-use crate::tables::active_rules::Regime;
+use crate::tables::active_rules::ActiveRules;
 use crate::tables::cursors::{Parked, Table};
 use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
@@ -41,7 +41,7 @@ pub(crate) struct Books {
     /// The open cross-group transactions.
     pub(crate) transactions: OpenTransactions,
     pub(crate) partners: Partners,
-    pub(crate) rules: Regime,
+    pub(crate) rules: ActiveRules,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
     /// The features of the group's level.
@@ -58,7 +58,7 @@ impl Books {
             hasher,
             transactions: OpenTransactions::new(hasher),
             partners: Partners::default(),
-            rules: Regime::new(hasher),
+            rules: ActiveRules::new(hasher),
             blocks: FindBlocks::default(),
             features: Features::default(),
         }
@@ -142,7 +142,7 @@ impl Books {
             self.pendings.outcomes_mut().date_all(rows);
         }
         old.horizon = horizon;
-        old.forget_recalled();
+        old.forget_prefetched();
         self.pendings.outcomes_mut().drop_before(old.rows());
         self.transfers.forget();
     }
@@ -152,7 +152,7 @@ impl Books {
         let old = self.transfers.rows().old();
         match old.reading() {
             Some(_) => self.outcome_before(row, &self.transfers.row(row), old.rows()),
-            None => (self.pendings.outcome(row)).or_else(|| old.recalled_outcome(row.0 as usize)),
+            None => (self.pendings.outcome(row)).or_else(|| old.prefetched_outcome(row.0 as usize)),
         }
     }
 
@@ -185,12 +185,12 @@ impl Books {
         if chapter.name().tier > 0 || rows.end > self.transfers.len() {
             return Ok(());
         }
-        let (mut place, mut wrong) = (0, None);
+        let (mut index, mut wrong) = (0, None);
         chapter.read(0..rows.len(), |stored| {
-            if *stored != *self.transfers.event(TransferRow::new(rows.start + place)) {
-                wrong.get_or_insert(RestoreError::Malformed(place as u64 * 128));
+            if *stored != *self.transfers.event(TransferRow::new(rows.start + index)) {
+                wrong.get_or_insert(RestoreError::Malformed(index as u64 * 128));
             }
-            place += 1;
+            index += 1;
         });
         wrong.map_or(Ok(()), Err)
     }

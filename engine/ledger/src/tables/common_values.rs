@@ -93,7 +93,7 @@ impl Wanted {
         &self,
         set: &ChapterSet,
         chapter: &Chapter,
-        places: Range<usize>,
+        positions: Range<usize>,
         reversed: bool,
         mut visit: impl FnMut(Range<usize>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
@@ -102,14 +102,14 @@ impl Wanted {
             row_bits => block_rows(row_bits),
         };
         let window_rows = rows * WINDOW;
-        let windows = places.start / window_rows..places.end.div_ceil(window_rows);
+        let windows = positions.start / window_rows..positions.end.div_ceil(window_rows);
         each(windows, reversed, |window| {
             let start = window * window_rows;
             let blocks = self.blocks(set, chapter, start, rows);
-            let count = WINDOW.min((places.end - start).div_ceil(rows));
+            let count = WINDOW.min((positions.end - start).div_ceil(rows));
             each(0..count, reversed, |block| {
-                let first = (start + block * rows).max(places.start);
-                let end = (start + (block + 1) * rows).min(places.end);
+                let first = (start + block * rows).max(positions.start);
+                let end = (start + (block + 1) * rows).min(positions.end);
                 if blocks[block / 64] >> (block % 64) & 1 == 0 || first >= end {
                     return ControlFlow::Continue(());
                 }
@@ -124,15 +124,15 @@ impl Wanted {
         if !chapter.has_common_values() {
             return all;
         }
-        let places = start as u32..(start + rows * WINDOW) as u32;
+        let positions = start as u32..(start + rows * WINDOW) as u32;
         for keys in &self.0 {
             let mut having = [0; WINDOW / 64];
             for key in keys {
                 let index = set.having(chapter, *key).fields();
-                for entry in index.find(*key, places.clone()) {
+                for entry in index.find(*key, positions.clone()) {
                     // A corrupt entry may point outside the window, so it is bounds-checked.
-                    let place = (index.place(entry.get()) as usize).checked_sub(start);
-                    let block = place.map_or(WINDOW, |place| place / rows);
+                    let position = (index.position(entry.get()) as usize).checked_sub(start);
+                    let block = position.map_or(WINDOW, |position| position / rows);
                     if let Some(having) = having.get_mut(block / 64) {
                         *having |= 1_u64 << (block % 64);
                     }
@@ -156,9 +156,9 @@ impl ChapterSet {
         reversed: bool,
     ) -> Option<usize> {
         let mut found = None;
-        _ = self.each_within(range, None, reversed, |chapter, places| {
-            wanted.visit(self, chapter, places, reversed, |places| {
-                found = Some(chapter.rows().start + places.start);
+        _ = self.each_within(range, None, reversed, |chapter, positions| {
+            wanted.visit(self, chapter, positions, reversed, |positions| {
+                found = Some(chapter.rows().start + positions.start);
                 ControlFlow::Break(())
             })
         });
@@ -174,10 +174,10 @@ impl ChapterSet {
         reversed: bool,
         mut take: impl FnMut(Range<usize>),
     ) {
-        let (home, place) = self.home(range.start);
-        let (first, places) = (home.rows().start, place..place + range.len());
-        _ = wanted.visit(self, home, places, reversed, |places| {
-            take(first + places.start..first + places.end);
+        let (holder, position) = self.locate_row(range.start);
+        let (first, positions) = (holder.rows().start, position..position + range.len());
+        _ = wanted.visit(self, holder, positions, reversed, |positions| {
+            take(first + positions.start..first + positions.end);
             ControlFlow::Continue(())
         });
     }

@@ -112,13 +112,13 @@ impl Parked {
         Some(self.0.swap_remove(at).1)
     }
 
-    /// Calls `tell` for each cursor whose read is still in progress, and drops the others.
+    /// Calls `notify` for each cursor whose read is still in progress, and drops the others.
     #[inline(never)]
-    pub(crate) fn each(&mut self, mut tell: impl FnMut(&mut dyn Cursor)) {
+    pub(crate) fn each(&mut self, mut notify: impl FnMut(&mut dyn Cursor)) {
         self.0.retain_mut(|(owner, cursor)| {
             let is_wanted = owner.strong_count() > 0;
             if is_wanted {
-                tell(&mut **cursor);
+                notify(&mut **cursor);
             }
             is_wanted
         });

@@ -142,8 +142,8 @@ impl Digest {
     pub(crate) fn value(self, numbers: &[u64]) -> u128 {
         let mut bytes = [0; 128];
         bytes[..16].copy_from_slice(&self.state.to_le_bytes());
-        for (place, number) in bytes[16..].chunks_exact_mut(8).zip(numbers) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (field, number) in bytes[16..].chunks_exact_mut(8).zip(numbers) {
+            field.copy_from_slice(&number.to_le_bytes());
         }
         xxh3_128(&bytes)
     }

@@ -218,9 +218,9 @@ impl EventRows {
     /// Returns the balances of both accounts after a row.
     pub(crate) fn balances(&self, row: TransferRow) -> Both {
         if (row.0 as usize) < self.chapter_set.first_row() {
-            let home = self.old.reader.home(row.0 as usize);
-            return home
-                .and_then(|home| home.balances(row.0 as usize))
+            let chapter = self.old.reader.chapter_of_row(row.0 as usize);
+            return chapter
+                .and_then(|chapter| chapter.balances(row.0 as usize))
                 .unwrap_or_default();
         }
         if (row.0 as usize) < self.attached {
@@ -234,9 +234,9 @@ impl EventRows {
     pub(crate) fn read_whole(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow, Both)) {
         let (mut next, border) = (rows.start, self.attached.min(rows.end));
         while next < border {
-            let (chapter, place) = self.chapter_set.home(next);
+            let (chapter, index) = self.chapter_set.locate_row(next);
             let count = border.min(chapter.rows().end) - next;
-            chapter.read_whole(place..place + count, &mut take);
+            chapter.read_whole(index..index + count, &mut take);
             next += count;
         }
         for row in (next..rows.end).map(TransferRow::new) {
@@ -266,7 +266,7 @@ impl EventRows {
             flags = flags.with(TransferFlags::CREDIT_CLOSED);
         }
         if flags.0 != 0 {
-            self.rows.get_mut(self.rows.len() - 1).0.mark(flags);
+            self.rows.get_mut(self.rows.len() - 1).0.add_flags(flags);
         }
     }
 
@@ -282,9 +282,9 @@ impl EventRows {
             events.len(),
             #[inline(always)]
             |first, rows| {
-                for ((row, event), place) in rows.iter_mut().zip(&events[first..]).zip(first..) {
+                for ((row, event), index) in rows.iter_mut().zip(&events[first..]).zip(first..) {
                     row.0 = EventRow::of(event);
-                    row.0.stamp(times.at(place));
+                    row.0.stamp(times.at(index));
                 }
             },
         );
@@ -328,21 +328,21 @@ impl EventRows {
         self.first_since(period.first)..self.first_since(period.last + 1)
     }
 
-    /// Returns the number of the first row whose timestamp is at least `moment`.
-    fn first_since(&self, moment: u64) -> usize {
+    /// Returns the number of the first row whose timestamp is at least `timestamp`.
+    fn first_since(&self, timestamp: u64) -> usize {
         let unmapped = self.chapter_set.first_row();
         if unmapped > 0
-            && moment <= self.old.horizon.timestamp_last.get()
+            && timestamp <= self.old.horizon.timestamp_last.get()
             && let Some(row) =
-                (self.old.reading()).and_then(|reader| reader.first_since(moment, unmapped))
+                (self.old.reading()).and_then(|reader| reader.first_since(timestamp, unmapped))
         {
             return row;
         }
-        let in_chapters = self.chapter_set.first_since(moment);
+        let in_chapters = self.chapter_set.first_since(timestamp);
         if in_chapters < self.attached {
             return in_chapters;
         }
-        let before = |row: &Aligned| row.0.fields().timestamp.get() < moment;
+        let before = |row: &Aligned| row.0.fields().timestamp.get() < timestamp;
         self.rows.partition_point(self.attached, before)
     }
 

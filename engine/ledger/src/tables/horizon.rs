@@ -64,7 +64,7 @@ pub(crate) struct Horizon {
 /// A row from below the horizon, as a log entry with prefetched rows and a snapshot hold it.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-pub(crate) struct Recalled {
+pub(crate) struct PrefetchedRow {
     pub(crate) row: U64,
     /// For a pending transfer that has ended, the number of an [`Ended`], and otherwise 0.
     pub(crate) outcome: U64,
@@ -80,7 +80,7 @@ pub(crate) struct OldRows {
     pub(crate) origin: Option<Origin>,
     /// The rows whose loss an operator has accepted.
     pub(crate) losses: Arc<Losses>,
-    recalled: BTreeMap<usize, Recalled>,
+    prefetched: BTreeMap<usize, PrefetchedRow>,
     ids: BTreeMap<u128, usize>,
     /// The timestamps of the prefetched transfers.
     timestamps: BTreeMap<u64, usize>,
@@ -96,7 +96,7 @@ impl OldRows {
             promised_at: 0,
             origin: None,
             losses: Arc::default(),
-            recalled: BTreeMap::new(),
+            prefetched: BTreeMap::new(),
             ids: BTreeMap::new(),
             timestamps: BTreeMap::new(),
             reader: Reader::new(PageCache::new(0), row_bits.unwrap_or(0)),
@@ -133,49 +133,51 @@ impl OldRows {
         self.is_reading.get().then_some(&self.reader)
     }
 
-    pub(crate) fn forget_recalled(&mut self) {
-        self.recalled.clear();
+    pub(crate) fn forget_prefetched(&mut self) {
+        self.prefetched.clear();
         self.ids.clear();
         self.timestamps.clear();
     }
 
     /// Adds a row. One that is not below the horizon is ignored, because the table has it.
-    pub(crate) fn recall(&mut self, recalled: &Recalled) {
-        let (row, fields) = (recalled.row.get() as usize, recalled.event.fields());
+    pub(crate) fn add_prefetched(&mut self, prefetched: &PrefetchedRow) {
+        let (row, fields) = (prefetched.row.get() as usize, prefetched.event.fields());
         if row < self.rows() {
-            self.recalled.insert(row, *recalled);
-            if recalled.event.has_id() {
+            self.prefetched.insert(row, *prefetched);
+            if prefetched.event.has_id() {
                 self.ids.insert(fields.id.get(), row);
             }
-            if recalled.event.kind() == RowKind::Transfer {
+            if prefetched.event.kind() == RowKind::Transfer {
                 self.timestamps.insert(fields.timestamp.get(), row);
             }
         }
     }
 
-    pub(crate) fn all_recalled(&self) -> impl Iterator<Item = &Recalled> {
-        self.recalled.values()
+    pub(crate) fn all_prefetched(&self) -> impl Iterator<Item = &PrefetchedRow> {
+        self.prefetched.values()
     }
 
     #[inline]
-    pub(crate) fn recalled_id(&self, id: u128) -> Option<usize> {
+    pub(crate) fn prefetched_id(&self, id: u128) -> Option<usize> {
         self.ids.get(&id).copied()
     }
 
-    pub(crate) fn has_recalled_timestamp(&self, timestamp: u64) -> bool {
+    pub(crate) fn has_prefetched_timestamp(&self, timestamp: u64) -> bool {
         self.timestamps.contains_key(&timestamp)
     }
 
-    pub(crate) fn recalled_outcome(&self, row: usize) -> Option<Ended> {
-        Ended::from_number(self.recalled.get(&row)?.outcome.get())
+    pub(crate) fn prefetched_outcome(&self, row: usize) -> Option<Ended> {
+        Ended::from_number(self.prefetched.get(&row)?.outcome.get())
     }
 
     /// Returns a row that is in no mapped chapter. A reader that misses it gets an empty spent id.
     #[cold]
     pub(crate) fn row(&self, row: usize) -> EventRow {
         let found = match self.reading() {
-            Some(reader) => reader.home(row).and_then(|chapter| chapter.row(row)),
-            None => self.recalled.get(&row).map(|recalled| recalled.event),
+            Some(reader) => reader
+                .chapter_of_row(row)
+                .and_then(|chapter| chapter.row(row)),
+            None => self.prefetched.get(&row).map(|prefetched| prefetched.event),
         };
         found.unwrap_or_else(|| EventRow::spent(0, 0))
     }

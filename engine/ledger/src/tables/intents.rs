@@ -13,7 +13,7 @@ use crate::memory::prefetch::prefetch;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
-use crate::tables::active_rules::Ruling;
+use crate::tables::active_rules::RuleDecision;
 
 /// The facts about an intent. A snapshot stores them as they are, followed by the intent's events
 /// and its rule decision.
@@ -43,8 +43,8 @@ pub(crate) struct IntentHead {
     pub(crate) reason: [U32; 2],
     /// The fingerprint of that event, or 0.
     pub(crate) culprit: U64,
-    /// The size that [`Ruling::encode`] gives for the intent's rule decision in a snapshot, or 0 if it has none.
-    pub(crate) ruling_bytes: U32,
+    /// The size that [`RuleDecision::encode`] gives for the intent's rule decision in a snapshot, or 0 if it has none.
+    pub(crate) decision_bytes: U32,
     pub(crate) reserved: [u8; 12],
 }
 
@@ -88,7 +88,7 @@ impl IntentHead {
 
 /// The escrow on one account: the effects that open intents may have on it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Claim {
+pub(crate) struct AccountEscrow {
     /// The number of intents that name the account.
     pub(crate) intents: u32,
     /// The number of those that need the account to stay exactly as it is.
@@ -105,9 +105,9 @@ pub(crate) struct Intent {
     /// The events as they will be stored, apart from their timestamps. Accounts have the same size,
     /// and are kept in this form too.
     pub(crate) events: Vec<Transfer>,
-    pub(crate) claims: Vec<(u128, Claim)>,
+    pub(crate) escrows: Vec<(u128, AccountEscrow)>,
     /// It is `None` if the group had no rules when it made the intent.
-    pub(crate) ruling: Option<Box<Ruling>>,
+    pub(crate) rule_decision: Option<Box<RuleDecision>>,
 }
 
 /// The open intents of a group.
@@ -115,7 +115,7 @@ pub(crate) struct Intents {
     open: IdMap<Intent>,
     /// The ids that no other event may take or resolve.
     ids: IdMap<()>,
-    claims: IdMap<Claim>,
+    escrows: IdMap<AccountEscrow>,
     /// The sum of the intents' weights.
     pub(crate) events: usize,
     /// True while an intent has imported events. Their timestamps are in the past, so no other row
@@ -128,7 +128,7 @@ impl Intents {
         Self {
             open: IdMap::with_hasher(hasher),
             ids: IdMap::with_hasher(hasher),
-            claims: IdMap::with_hasher(hasher),
+            escrows: IdMap::with_hasher(hasher),
             events: 0,
             has_imports: false,
         }
@@ -152,7 +152,7 @@ impl Intents {
         if let Some(intent) = self.open.get(&number) {
             prefetch(&intent.head);
             intent.events.iter().take(2).for_each(prefetch);
-            intent.claims.iter().take(2).for_each(prefetch);
+            intent.escrows.iter().take(2).for_each(prefetch);
         }
     }
 
@@ -167,18 +167,18 @@ impl Intents {
         open.find_map(|(number, intent)| intent.ids().any(|one| one == id).then_some(*number))
     }
 
-    pub(crate) fn claim(&self, account: u128) -> Option<&Claim> {
-        self.claims.get(&account)
+    pub(crate) fn escrow(&self, account: u128) -> Option<&AccountEscrow> {
+        self.escrows.get(&account)
     }
 
     pub(crate) fn insert(&mut self, intent: Intent) {
         self.ids.extend(intent.ids().map(|id| (id, ())));
-        for (account, own) in &intent.claims {
-            let claim = self.claims.entry(*account).or_default();
-            claim.intents += own.intents;
-            claim.exclusive += own.exclusive;
-            claim.taken += own.taken;
-            claim.given += own.given;
+        for (account, own) in &intent.escrows {
+            let escrow = self.escrows.entry(*account).or_default();
+            escrow.intents += own.intents;
+            escrow.exclusive += own.exclusive;
+            escrow.taken += own.taken;
+            escrow.given += own.given;
         }
         self.events += intent.weight();
         self.has_imports |= intent.imports();
@@ -190,14 +190,14 @@ impl Intents {
         for id in intent.ids() {
             self.ids.remove(&id);
         }
-        for (account, own) in &intent.claims {
-            let claim = self.claims.get_mut(account).expect("it was inserted");
-            claim.intents -= own.intents;
-            claim.exclusive -= own.exclusive;
-            claim.taken -= own.taken;
-            claim.given -= own.given;
-            if claim.intents == 0 {
-                self.claims.remove(account);
+        for (account, own) in &intent.escrows {
+            let escrow = self.escrows.get_mut(account).expect("it was inserted");
+            escrow.intents -= own.intents;
+            escrow.exclusive -= own.exclusive;
+            escrow.taken -= own.taken;
+            escrow.given -= own.given;
+            if escrow.intents == 0 {
+                self.escrows.remove(account);
             }
         }
         self.events -= intent.weight();

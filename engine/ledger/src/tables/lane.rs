@@ -60,8 +60,8 @@ impl Lane {
 
 impl Timestamps {
     #[inline]
-    pub(crate) const fn at(self, place: usize) -> u64 {
-        self.first + place as u64 * self.step
+    pub(crate) const fn at(self, index: usize) -> u64 {
+        self.first + index as u64 * self.step
     }
 
     /// Returns the timestamps that follow the first `count`.

@@ -48,8 +48,8 @@ impl CreditLimits {
 
     #[inline]
     pub(crate) fn of(&self, account: &AccountState) -> Option<&LimitState> {
-        let place = (account.credit_limit as usize).checked_sub(1)?;
-        Some(self.rows.get(place))
+        let index = (account.credit_limit as usize).checked_sub(1)?;
+        Some(self.rows.get(index))
     }
 
     /// Returns whether the credit limit covers a debit of `amount`. Call it only if the debit would

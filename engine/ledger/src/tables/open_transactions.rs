@@ -145,7 +145,7 @@ impl OpenTransactions {
         let Some(intent) = self.intents.get(number) else {
             return;
         };
-        let accounts = intent.claims.iter().map(|(account, _)| *account);
+        let accounts = intent.escrows.iter().map(|(account, _)| *account);
         // While a payment was stuck, no waiter blocked other chains. Its end therefore counts for all of them.
         let opened_at = if is_stuck(intent, now) {
             0
@@ -166,7 +166,8 @@ impl OpenTransactions {
         let mut stuck = old
             .filter_map(|(number, _)| self.intents.get(*number))
             .filter(|one| is_stuck(one, now));
-        stuck.any(|one| account == WHOLE_GROUP || one.claims.iter().any(|(own, _)| *own == account))
+        stuck
+            .any(|one| account == WHOLE_GROUP || one.escrows.iter().any(|(own, _)| *own == account))
     }
 
     /// Makes an open intent count as open since `now`.

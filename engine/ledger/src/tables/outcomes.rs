@@ -43,12 +43,12 @@ const PER_LINE: usize = 256;
 const PAGE: usize = 1 << 6;
 
 /// One cache line of outcomes. Each byte holds four, with the first in the lowest bits.
-pub(crate) type Line = [u8; 64];
+pub(crate) type OutcomeLine = [u8; 64];
 
-const EMPTY: Line = [0; 64];
+const EMPTY: OutcomeLine = [0; 64];
 
 /// A line, and a row number that is above those of all rows that set its outcomes.
-type Dated = (Line, u64);
+type Dated = (OutcomeLine, u64);
 
 /// The form of the lines in a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,13 +111,13 @@ pub(crate) struct ReservationOutcomes {
 
 impl ReservationOutcomes {
     pub(crate) fn get(&self, row: TransferRow) -> Option<Ended> {
-        let (line, byte, shift) = place(row);
+        let (line, byte, shift) = locate(row);
         Ended::from_number((self.lines.get(line).0[byte] >> shift & 3).into())
     }
 
     /// Sets or clears an outcome. `rows` must be above the number of the row that does so.
     pub(crate) fn set(&mut self, row: TransferRow, outcome: Option<Ended>, rows: usize) {
-        let (line, byte, shift) = place(row);
+        let (line, byte, shift) = locate(row);
         let (line, date) = self.lines.get_mut(line);
         line[byte] =
             line[byte] & !(3 << shift) | outcome.map_or(0, |outcome| outcome as u8) << shift;
@@ -210,7 +210,7 @@ impl ReservationOutcomes {
 
 /// Returns the line, the byte within the line, and the bit shift at which a row's outcome is
 /// stored.
-fn place(row: TransferRow) -> (usize, usize, u32) {
+fn locate(row: TransferRow) -> (usize, usize, u32) {
     let row = row.0 as usize;
     let in_line = row % PER_LINE;
     (row / PER_LINE, in_line / 4, (in_line % 4) as u32 * 2)

@@ -179,7 +179,7 @@ impl Partners {
     }
 
     /// Marks a payment as missing, or dismisses its partner's payments.
-    pub(crate) fn mark(&mut self, marked: &PartnerPayment) {
+    pub(crate) fn set_status(&mut self, marked: &PartnerPayment) {
         let address = marked.partner.get();
         if marked.mark.get() == PartnerPayment::DISMISSED {
             self.0.remove(&address);
@@ -261,14 +261,14 @@ mod tests {
         let mut partners = Partners::default();
         partners.posted(US, 1, 0);
         let payment = *partners.all().next().expect("it was posted");
-        partners.mark(&payment.marked(PartnerPayment::MISSING));
+        partners.set_status(&payment.marked(PartnerPayment::MISSING));
         (2..1_000).for_each(|number| partners.posted(US, number, number as u64 * PERIOD_NS));
         assert_eq!(numbers(&partners).len(), PERIODS_MAX + 1);
         assert_eq!(numbers(&partners).last(), Some(&(1, true)));
 
-        partners.mark(&payment.marked(PartnerPayment::DISMISSED));
+        partners.set_status(&payment.marked(PartnerPayment::DISMISSED));
         partners.posted(US, 1_000, 1_000 * PERIOD_NS);
-        partners.mark(&payment.marked(PartnerPayment::MISSING));
+        partners.set_status(&payment.marked(PartnerPayment::MISSING));
         assert_eq!(numbers(&partners), [(1_000, false)]);
     }
 }

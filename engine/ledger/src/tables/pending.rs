@@ -26,19 +26,19 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::outcomes::{Ended, ReservationOutcomes};
 
-/// The value of [`Place::next`] for an occupied slot whose transfer has a row number below 2^32.
+/// The value of [`SlotRows::next`] for an occupied slot whose transfer has a row number below 2^32.
 const TAKEN: u32 = u32::MAX;
 
-/// The bit in [`Place::next`] that marks an occupied slot whose row number is 2^32 or more. The
+/// The bit in [`SlotRows::next`] that marks an occupied slot whose row number is 2^32 or more. The
 /// other bits hold the upper half of the row number. No slot number has this bit.
 const TAKEN_HIGH: u32 = 1 << 31;
 
 const _: () = assert!(ROWS_MAX < TAKEN_HIGH as usize);
 
-/// The value of [`Place::next`] that ends the list of free slots.
+/// The value of [`SlotRows::next`] that ends the list of free slots.
 const NONE: u32 = u32::MAX - 1;
 
-/// The value in `heap_places` for a slot that is not in the expiry heap.
+/// The value in `heap_positions` for a slot that is not in the expiry heap.
 const NEVER: u32 = u32::MAX;
 
 /// The size of one slot in a snapshot, in bytes.
@@ -61,13 +61,13 @@ impl Slot {
 pub(crate) struct Reserved(Transfer);
 
 impl Freeze for Reserved {}
-impl Freeze for Place {}
+impl Freeze for SlotRows {}
 
 /// The row numbers of a slot's transfer and of its two accounts, and the slot's link in the free
 /// list.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
-pub(crate) struct Place {
+pub(crate) struct SlotRows {
     row: u32,
     debit: u32,
     credit: u32,
@@ -76,7 +76,7 @@ pub(crate) struct Place {
     next: u32,
 }
 
-impl Place {
+impl SlotRows {
     const fn is_taken(&self) -> bool {
         self.next > TAKEN_HIGH && self.next != NONE
     }
@@ -112,11 +112,11 @@ struct Waiting {
 /// The pending transfers of one group.
 pub(crate) struct Pendings {
     reserved: Freezing<Reserved>,
-    places: Freezing<Place>,
+    slot_rows: Freezing<SlotRows>,
     free: u32,
     heap: Vec<Waiting>,
     /// The position of each slot's entry in `heap`.
-    heap_places: Vec<u32>,
+    heap_positions: Vec<u32>,
     ids: IdIndex,
     outcomes: ReservationOutcomes,
     open: usize,
@@ -129,10 +129,10 @@ impl Pendings {
     pub(crate) fn new(open_max: usize) -> Self {
         Self {
             reserved: Freezing::new(),
-            places: Freezing::new(),
+            slot_rows: Freezing::new(),
             free: NONE,
             heap: Vec::new(),
-            heap_places: Vec::new(),
+            heap_positions: Vec::new(),
             ids: IdIndex::new(open_max),
             outcomes: ReservationOutcomes::default(),
             open: 0,
@@ -167,7 +167,7 @@ impl Pendings {
 
     /// Returns the open pending transfers that are reservations of cross-group transactions.
     pub(crate) fn promises(&self) -> impl Iterator<Item = &Transfer> {
-        let taken = (0..self.places.len()).filter(|slot| self.places.get(*slot).is_taken());
+        let taken = (0..self.slot_rows.len()).filter(|slot| self.slot_rows.get(*slot).is_taken());
         let transfers = taken.map(|slot| &self.reserved.get(slot).0);
         transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
     }
@@ -187,7 +187,7 @@ impl Pendings {
         let slot = self.take_slot();
         *self.reserved.get_mut(slot.0 as usize) = Reserved(reservation.transfer);
         let (row, upper) = reservation.row.halves();
-        *self.places.get_mut(slot.0 as usize) = Place {
+        *self.slot_rows.get_mut(slot.0 as usize) = SlotRows {
             row,
             debit: reservation.debit.0,
             credit: reservation.credit.0,
@@ -210,10 +210,10 @@ impl Pendings {
 
     /// Adds a slot that is not in the expiry heap to it, if its transfer has a timeout.
     pub(crate) fn schedule(&mut self, slot: Slot) {
-        let place = slot.0 as usize;
-        self.heap_places[place] = NEVER;
-        if let Some(expires_at) = self.reserved.get(place).0.expires_at() {
-            let row = self.places.get(place).row();
+        let position = slot.0 as usize;
+        self.heap_positions[position] = NEVER;
+        if let Some(expires_at) = self.reserved.get(position).0.expires_at() {
+            let row = self.slot_rows.get(position).row();
             self.heap.push(Waiting {
                 expires_at,
                 row,
@@ -226,25 +226,25 @@ impl Pendings {
     fn take_slot(&mut self) -> Slot {
         if self.free != NONE {
             let slot = Slot(self.free);
-            self.free = self.places.get(slot.0 as usize).next;
+            self.free = self.slot_rows.get(slot.0 as usize).next;
             return slot;
         }
-        let slot = Slot(u32::try_from(self.places.len()).expect("slots are limited to 32 bits"));
+        let slot = Slot(u32::try_from(self.slot_rows.len()).expect("slots are limited to 32 bits"));
         self.reserved.push(Reserved(Transfer::default()));
-        self.places.push(Place {
+        self.slot_rows.push(SlotRows {
             row: 0,
             debit: 0,
             credit: 0,
             next: NONE,
         });
-        self.heap_places.push(NEVER);
+        self.heap_positions.push(NEVER);
         slot
     }
 
     /// Frees the slot of a pending transfer and records its outcome. `rows` is the number of rows
     /// including the one that ends it.
     pub(crate) fn resolve(&mut self, slot: Slot, hash: u64, outcome: Ended, rows: usize) {
-        let row = self.places.get(slot.0 as usize).row();
+        let row = self.slot_rows.get(slot.0 as usize).row();
         self.close(slot, hash);
         self.outcomes.set(row, Some(outcome), rows);
     }
@@ -280,7 +280,7 @@ impl Pendings {
     pub(crate) fn prefetch_slot(&self, hash: u64) {
         self.ids.find(hash, |slot| {
             prefetch(self.reserved.get(slot as usize));
-            prefetch(self.places.get(slot as usize));
+            prefetch(self.slot_rows.get(slot as usize));
             true
         });
     }
@@ -297,12 +297,12 @@ impl Pendings {
     /// Returns the pending transfer in a slot, with its row numbers.
     #[inline]
     pub(crate) fn reservation(&self, slot: Slot) -> Reservation {
-        let place = self.places.get(slot.0 as usize);
+        let slot_rows = self.slot_rows.get(slot.0 as usize);
         Reservation {
             transfer: self.reserved.get(slot.0 as usize).0,
-            row: place.row(),
-            debit: AccountRow(place.debit),
-            credit: AccountRow(place.credit),
+            row: slot_rows.row(),
+            debit: AccountRow(slot_rows.debit),
+            credit: AccountRow(slot_rows.credit),
         }
     }
 
@@ -317,8 +317,8 @@ impl Pendings {
     /// Returns the slots that are due by `now`, in no particular order, for prefetching. It stops
     /// at about `most` slots, which need not be the earliest ones.
     pub(crate) fn all_due(&self, now: u64, most: usize) -> Vec<Slot> {
-        let is_due = |place: &usize| {
-            let waiting = self.heap.get(*place);
+        let is_due = |position: &usize| {
+            let waiting = self.heap.get(*position);
             waiting.is_some_and(|waiting| waiting.expires_at <= now)
         };
         let mut due: Vec<usize> = Some(0).filter(is_due).into_iter().collect();
@@ -330,7 +330,9 @@ impl Pendings {
             due.extend([below, below + 1].into_iter().filter(is_due));
             next += 1;
         }
-        due.iter().map(|&place| self.heap[place].slot).collect()
+        due.iter()
+            .map(|&position| self.heap[position].slot)
+            .collect()
     }
 
     /// Returns the time at which the next pending transfer expires.
@@ -341,47 +343,47 @@ impl Pendings {
     fn close(&mut self, slot: Slot, hash: u64) {
         self.open -= 1;
         self.ids.remove(hash, slot.0);
-        let place = self.places.get_mut(slot.0 as usize);
-        assert!(place.is_taken(), "only an open reservation resolves");
-        place.next = self.free;
+        let slot_rows = self.slot_rows.get_mut(slot.0 as usize);
+        assert!(slot_rows.is_taken(), "only an open reservation resolves");
+        slot_rows.next = self.free;
         self.free = slot.0;
         self.unschedule(slot);
     }
 
     /// Takes a slot out of the expiry heap, so that its transfer does not expire.
     pub(crate) fn unschedule(&mut self, slot: Slot) {
-        let place = core::mem::replace(&mut self.heap_places[slot.0 as usize], NEVER);
-        if place == NEVER {
+        let position = core::mem::replace(&mut self.heap_positions[slot.0 as usize], NEVER);
+        if position == NEVER {
             return;
         }
-        let place = place as usize;
-        debug_assert_eq!(self.heap[place].slot, slot);
-        self.heap.swap_remove(place);
-        if place < self.heap.len() {
-            self.rise(place);
-            self.sink(place);
+        let position = position as usize;
+        debug_assert_eq!(self.heap[position].slot, slot);
+        self.heap.swap_remove(position);
+        if position < self.heap.len() {
+            self.rise(position);
+            self.sink(position);
         }
     }
 
     /// Sifts a heap entry up to its correct position.
-    fn rise(&mut self, mut place: usize) {
-        let entry = self.heap[place];
-        while place > 0 {
-            let above = (place - 1) / 2;
+    fn rise(&mut self, mut position: usize) {
+        let entry = self.heap[position];
+        while position > 0 {
+            let above = (position - 1) / 2;
             if self.heap[above] <= entry {
                 break;
             }
-            self.settle(place, self.heap[above]);
-            place = above;
+            self.settle(position, self.heap[above]);
+            position = above;
         }
-        self.settle(place, entry);
+        self.settle(position, entry);
     }
 
     /// Sifts a heap entry down to its correct position.
-    fn sink(&mut self, mut place: usize) {
-        let entry = self.heap[place];
+    fn sink(&mut self, mut position: usize) {
+        let entry = self.heap[position];
         loop {
-            let mut below = 2 * place + 1;
+            let mut below = 2 * position + 1;
             if below >= self.heap.len() {
                 break;
             }
@@ -391,16 +393,16 @@ impl Pendings {
             if entry <= self.heap[below] {
                 break;
             }
-            self.settle(place, self.heap[below]);
-            place = below;
+            self.settle(position, self.heap[below]);
+            position = below;
         }
-        self.settle(place, entry);
+        self.settle(position, entry);
     }
 
-    fn settle(&mut self, place: usize, entry: Waiting) {
-        self.heap[place] = entry;
-        let number = u32::try_from(place).expect("there are no more places than slots");
-        self.heap_places[entry.slot.0 as usize] = number;
+    fn settle(&mut self, position: usize, entry: Waiting) {
+        self.heap[position] = entry;
+        let number = u32::try_from(position).expect("there are no more places than slots");
+        self.heap_positions[entry.slot.0 as usize] = number;
     }
 
     pub(crate) const fn outcomes(&self) -> &ReservationOutcomes {
@@ -413,7 +415,7 @@ impl Pendings {
 
     /// Returns the number of slots, both occupied and free.
     pub(crate) fn slots(&self) -> usize {
-        self.places.len()
+        self.slot_rows.len()
     }
 
     /// Returns the head of the list of free slots.
@@ -424,14 +426,14 @@ impl Pendings {
     /// Begins a copy-on-write snapshot of the slots and the outcomes.
     pub(crate) fn freeze(&mut self) {
         self.reserved.freeze();
-        self.places.freeze();
+        self.slot_rows.freeze();
         self.outcomes.freeze();
     }
 
     /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.reserved.thaw();
-        self.places.thaw();
+        self.slot_rows.thaw();
         self.outcomes.thaw();
     }
 
@@ -440,8 +442,13 @@ impl Pendings {
     /// free-list link and the transfer.
     pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
         let first = out.len();
-        let any = self.places.take_frozen(count, |place| {
-            for number in [place.row, place.debit, place.credit, place.next] {
+        let any = self.slot_rows.take_frozen(count, |slot_rows| {
+            for number in [
+                slot_rows.row,
+                slot_rows.debit,
+                slot_rows.credit,
+                slot_rows.next,
+            ] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
             out.extend_from_slice(&[0; size_of::<Transfer>()]);
@@ -466,18 +473,18 @@ impl Pendings {
     ) -> Result<(), RestoreError> {
         let (numbers, transfer) = <[U32; 4]>::read_from_prefix(slot).map_err(|_| malformed)?;
         let transfer = Transfer::read_from_bytes(transfer).map_err(|_| malformed)?;
-        if self.places.len() >= self.open_max {
+        if self.slot_rows.len() >= self.open_max {
             return Err(RestoreError::Full);
         }
         let [row, debit, credit, next] = numbers.map(U32::get);
         self.reserved.push(Reserved(transfer));
-        self.places.push(Place {
+        self.slot_rows.push(SlotRows {
             row,
             debit,
             credit,
             next,
         });
-        self.heap_places.push(NEVER);
+        self.heap_positions.push(NEVER);
         Ok(())
     }
 
@@ -491,16 +498,16 @@ impl Pendings {
         accounts: usize,
         hasher: IdHasher,
     ) -> bool {
-        for slot in 0..self.places.len() {
-            let place = *self.places.get(slot);
-            if !place.is_taken() {
+        for slot in 0..self.slot_rows.len() {
+            let slot_rows = *self.slot_rows.get(slot);
+            if !slot_rows.is_taken() {
                 continue;
             }
             let transfer = self.reserved.get(slot).0;
-            let (id, row) = (transfer.id.get(), place.row());
+            let (id, row) = (transfer.id.get(), slot_rows.row());
             let known = |account: u32| (account as usize) < accounts;
-            let sound = known(place.debit)
-                && known(place.credit)
+            let sound = known(slot_rows.debit)
+                && known(slot_rows.credit)
                 && row < TransferRow::new(rows)
                 && transfer.timestamp.get() <= TIMESTAMP_MAX
                 && self.outcomes.get(row).is_none()
@@ -513,21 +520,21 @@ impl Pendings {
         }
         self.free = free;
         let (mut next, mut free_slots) = (free, 0);
-        while next != NONE && free_slots <= self.places.len() {
-            if next as usize >= self.places.len() {
+        while next != NONE && free_slots <= self.slot_rows.len() {
+            if next as usize >= self.slot_rows.len() {
                 return false;
             }
-            next = self.places.get(next as usize).next;
+            next = self.slot_rows.get(next as usize).next;
             free_slots += 1;
         }
-        self.open as u64 == open && free_slots + self.open == self.places.len()
+        self.open as u64 == open && free_slots + self.open == self.slot_rows.len()
     }
 
     /// Returns the bytes of memory that the slots, their indexes and the outcomes use.
     pub(crate) fn bytes(&self) -> usize {
         self.reserved.bytes()
-            + self.places.bytes()
-            + self.heap_places.capacity() * size_of::<u32>()
+            + self.slot_rows.bytes()
+            + self.heap_positions.capacity() * size_of::<u32>()
             + self.heap.capacity() * size_of::<Waiting>()
             + self.ids.bytes()
             + self.outcomes.bytes()
@@ -565,16 +572,18 @@ mod tests {
     fn expires_in_order_whatever_is_taken_out_between() {
         let mut pendings = Pendings::new(10_000);
         let mut model: BTreeSet<(u64, u64)> = BTreeSet::new();
-        let mut dice = 7_u64;
+        let mut random = 7_u64;
         for row in (1 << 32) - 2_500..(1 << 32) + 2_500 {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let timeout = 1 + (dice >> 33) as u32 % 700;
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            let timeout = 1 + (random >> 33) as u32 % 700;
             pendings.open(&reservation(row, timeout), hash(row));
             model.insert((u64::from(timeout) * NANOS_PER_SECOND, row));
-            if dice >> 40 & 1 == 1 {
+            if random >> 40 & 1 == 1 {
                 let victim = *model
                     .iter()
-                    .nth((dice >> 41) as usize % model.len())
+                    .nth((random >> 41) as usize % model.len())
                     .unwrap();
                 model.remove(&victim);
                 let slot = pendings.find(victim.1.into(), hash(victim.1)).unwrap();
@@ -592,7 +601,7 @@ mod tests {
         }
         assert!(model.is_empty());
         assert_eq!(pendings.open_count(), 0);
-        assert!(pendings.places.len() < 4_000, "slots serve again");
+        assert!(pendings.slot_rows.len() < 4_000, "slots serve again");
     }
 
     #[test]

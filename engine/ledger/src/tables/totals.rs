@@ -85,7 +85,7 @@ impl Counted {
             at,
             ..Self::default()
         };
-        (counted.serials.iter_mut().zip(serials)).for_each(|(place, serial)| *place = serial);
+        (counted.serials.iter_mut().zip(serials)).for_each(|(slot, serial)| *slot = serial);
         counted
     }
 
@@ -151,11 +151,11 @@ impl SumTable {
     }
 
     fn push(&mut self, row: Row) {
-        let place = self.rows.len() as u32;
+        let index = self.rows.len() as u32;
         self.rows.push(row);
-        if place.is_multiple_of(self.ring) {
-            self.index.insert(self.hasher.hash(row.key), place);
-            self.hints.fit((place / self.ring) as usize + 1);
+        if index.is_multiple_of(self.ring) {
+            self.index.insert(self.hasher.hash(row.key), index);
+            self.hints.fit((index / self.ring) as usize + 1);
         }
     }
 
@@ -256,7 +256,7 @@ impl Totals {
     }
 
     #[inline(always)]
-    fn place(&self, serial: u32) -> Option<usize> {
+    fn table_index(&self, serial: u32) -> Option<usize> {
         // The serial numbers have no gaps until a version drops a total.
         let guess = serial.wrapping_sub(self.tables.first()?.serial) as usize;
         match self.tables.get(guess) {
@@ -278,12 +278,12 @@ impl Totals {
 
     #[inline(always)]
     pub(crate) fn table(&self, serial: u32) -> Option<&SumTable> {
-        Some(&self.tables[self.place(serial)?])
+        Some(&self.tables[self.table_index(serial)?])
     }
 
     /// Adds an empty table, unless there is one with this serial number.
     pub(crate) fn add_table(&mut self, serial: u32, sum: Sum) {
-        if let Err(place) = self
+        if let Err(index) = self
             .tables
             .binary_search_by_key(&serial, |table| table.serial)
         {
@@ -297,15 +297,15 @@ impl Totals {
                 hasher: self.hasher,
                 period: Cell::default(),
             };
-            self.tables.insert(place, table);
+            self.tables.insert(index, table);
         }
     }
 
     /// Gives a table the calendar of the version that comes into force at the time `at`. Its time zone may
     /// still be in the period before, which then takes over the sums, because no row may be ahead of the time.
     pub(crate) fn set_sum(&mut self, serial: u32, sum: Sum, at: u64) {
-        let place = self.place(serial).expect("the version has it");
-        let table = &mut self.tables[place];
+        let index = self.table_index(serial).expect("the version has it");
+        let table = &mut self.tables[index];
         let before = table.period(at);
         (table.sum, table.period) = (sum, Cell::default());
         let now = table.period(at);
@@ -333,10 +333,10 @@ impl Totals {
         at: u64,
         new: impl Fn(u128) -> u128,
     ) -> u128 {
-        let Some(place) = self.place(serial) else {
+        let Some(index) = self.table_index(serial) else {
             return 0;
         };
-        let table = &mut self.tables[place];
+        let table = &mut self.tables[index];
         let period = table.period(at);
         let account = self.sides[usize::from(table.sum.per.is_of_credit())];
         let mut row = match table.hinted(key, account) {
@@ -349,7 +349,7 @@ impl Totals {
         let packed = &mut table.rows.get_mut(row as usize).packed;
         if self.is_in_chain {
             self.undo.push(Undo::Sum {
-                table: place,
+                table: index,
                 row,
                 packed: *packed,
             });
@@ -502,8 +502,8 @@ impl Totals {
 
     /// Restores the next row of a table. Returns `None` if there is no such table, or the row is out of order.
     pub(crate) fn restore_sum(&mut self, serial: u32, element: &[u8]) -> Option<()> {
-        let place = self.place(serial)?;
-        let table = &mut self.tables[place];
+        let index = self.table_index(serial)?;
+        let table = &mut self.tables[index];
         let [key, packed] = <[[u8; 16]; 2]>::read_from_bytes(element)
             .ok()?
             .map(u128::from_le_bytes);

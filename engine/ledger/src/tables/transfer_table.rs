@@ -219,7 +219,7 @@ impl TransferTable {
             return found;
         }
         let Some(reader) = old.reading() else {
-            return old.recalled_id(id).map(TransferRow::new);
+            return old.prefetched_id(id).map(TransferRow::new);
         };
         let unmapped = 0..self.rows.chapter_set().first_row();
         found.or_else(|| Some(TransferRow::new(reader.find_id(id, unmapped)?.0)))
@@ -371,8 +371,8 @@ impl TransferTable {
             return;
         };
         debug_assert!(self.has_room(events.len()) && self.last_timestamp < times.first);
-        let (first, id) = (self.rows.len() as u64, |place: usize| {
-            events[place].id.get()
+        let (first, id) = (self.rows.len() as u64, |index: usize| {
+            events[index].id.get()
         });
         self.rows.push_plain(events, times, lines);
         if !self.runs.record_rising(first, events.len(), id) {
@@ -647,7 +647,7 @@ impl TransferTable {
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
         let old = self.rows.old();
         if old.rows() > 0 && timestamp <= old.horizon.timestamp_last.get() {
-            return old.has_recalled_timestamp(timestamp);
+            return old.has_prefetched_timestamp(timestamp);
         }
         let mut range = self.range_within(Period {
             first: timestamp,
@@ -677,12 +677,12 @@ mod tests {
 
     #[test]
     fn who_asked_for_no_limit_has_none_once_transfers_are_packed() {
-        for (asked, is_full_after) in [(TRANSFERS_MAX_UNSAID, false), (1_000, true)] {
-            let mut table = TransferTable::new(asked, None, IdHasher::new(0));
-            table.counts.transfers = asked as u64;
+        for (requested, is_full_after) in [(TRANSFERS_MAX_UNSAID, false), (1_000, true)] {
+            let mut table = TransferTable::new(requested, None, IdHasher::new(0));
+            table.counts.transfers = requested as u64;
             assert!(table.full());
             table.pack_from(Some(0));
-            assert_eq!(table.full(), is_full_after, "{asked}");
+            assert_eq!(table.full(), is_full_after, "{requested}");
         }
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct Waiter {
     since: U64,
     /// The id of the event, or the [`chain_id`] if it is part of a transaction.
     id: U128,
-    asked_at: U64,
+    retried_at: U64,
     bars_until: U64,
     /// 1 if it blocks no plain chain, and otherwise 0.
     is_passive: U64,
@@ -54,7 +54,7 @@ impl Waiter {
     }
 
     const fn is_present(&self, now: u64) -> bool {
-        now < self.asked_at.get().saturating_add(TURN_NS)
+        now < self.retried_at.get().saturating_add(TURN_NS)
     }
 
     const fn bars(&self, now: u64) -> bool {
@@ -88,7 +88,7 @@ impl Waiters {
     }
 
     /// Returns the index of an id's entry in a queue, unless it has been absent for too long.
-    fn place_of(&self, account: u128, id: u128, now: u64) -> Option<usize> {
+    fn index_of(&self, account: u128, id: u128, now: u64) -> Option<usize> {
         (self.line(account)).find(|at| self.0[*at].id == id && self.0[*at].is_present(now))
     }
 
@@ -102,7 +102,7 @@ impl Waiters {
         is_plain: bool,
         now: u64,
     ) -> usize {
-        let own = self.place_of(account, id, now);
+        let own = self.index_of(account, id, now);
         let since = own.map_or(since, |at| since.min(self.0[at].since.get()));
         let line = self.0[self.line(account)].iter();
         let older = line.take_while(|one| (one.since.get(), one.id.get()) < (since, id));
@@ -120,7 +120,7 @@ impl Waiters {
         is_passive: bool,
         now: u64,
     ) -> bool {
-        let mut waiter = match self.place_of(account, id, now) {
+        let mut waiter = match self.index_of(account, id, now) {
             Some(at) => self.0.remove(at),
             None => {
                 self.forget_absent(now);
@@ -128,7 +128,7 @@ impl Waiters {
                     account: account.into(),
                     since: since.into(),
                     id: id.into(),
-                    asked_at: now.into(),
+                    retried_at: now.into(),
                     bars_until: now.saturating_add(TURN_NS).into(),
                     is_passive: 0.into(),
                 }
@@ -137,7 +137,7 @@ impl Waiters {
         if self.0.len() >= WAITERS_MAX {
             return false;
         }
-        (waiter.since, waiter.asked_at) = (since.min(waiter.since.get()).into(), now.into());
+        (waiter.since, waiter.retried_at) = (since.min(waiter.since.get()).into(), now.into());
         waiter.is_passive.set(is_passive.into());
         let at = self.0.partition_point(|one| one.key() < waiter.key());
         self.0.insert(at, waiter);
@@ -164,7 +164,7 @@ impl Waiters {
     /// Lets a chain that has got its intent keep its entries, because another group may still hold it.
     pub(crate) fn keep_chain(&mut self, id: u128, now: u64) {
         for waiter in self.0.iter_mut().filter(|one| one.id == id) {
-            waiter.asked_at.set(now);
+            waiter.retried_at.set(now);
             waiter.bars_until.set(now.saturating_add(TURN_NS));
         }
     }

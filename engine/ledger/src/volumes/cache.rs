@@ -106,9 +106,9 @@ impl Cache {
     pub(super) fn put(&mut self, key: FileKey, first: usize, new: impl Iterator<Item = Box<Page>>) {
         self.change(key, |file| {
             for (number, page) in (first..).zip(new) {
-                let places = file.pages.len().max(number + 1);
-                file.bytes += (places - file.pages.len()) * size_of::<usize>();
-                file.pages.resize_with(places, || None);
+                let page_count = file.pages.len().max(number + 1);
+                file.bytes += (page_count - file.pages.len()) * size_of::<usize>();
+                file.pages.resize_with(page_count, || None);
                 if file.pages[number].replace(page).is_none() {
                     file.bytes += PAGE_BYTES;
                 }

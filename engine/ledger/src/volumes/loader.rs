@@ -24,11 +24,11 @@ const REMOTE_READS_MAX: usize = 64;
 const DISK_READS_MAX: usize = 2;
 
 /// The nanoseconds after which a reader that has got none of its pages is refused.
-const PATIENCE_NS: u64 = 5_000_000_000;
+const LOAD_TIMEOUT_NS: u64 = 5_000_000_000;
 
 /// The nanoseconds after which any wait counts as one for a store, because the volumes that a reader
 /// needs may have to come from there. It ends before a client repeats its request.
-const DISK_PATIENCE_NS: u64 = 1_000_000_000;
+const DISK_TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// The nanoseconds for which a page that no source has is not requested again.
 const REST_NS: u64 = 200_000_000;
@@ -92,8 +92,8 @@ pub(super) struct Loader {
     remote: VecDeque<Part>,
     failed: VecDeque<Part>,
     /// The part and the source of each request in flight, by token.
-    asked: BTreeMap<u64, (Part, Source)>,
-    remote_asked: usize,
+    in_flight: BTreeMap<u64, (Part, Source)>,
+    remote_in_flight: usize,
     /// A volume of which the disk has failed to provide a page.
     pub(super) suspect: Option<Volume>,
     /// The files of which the store has failed to provide a page.
@@ -135,19 +135,19 @@ impl Loader {
         match waits {
             _ if missed.is_lost => Wait::Failed,
             false => Wait::None,
-            true if waited > PATIENCE_NS => Wait::Failed,
+            true if waited > LOAD_TIMEOUT_NS => Wait::Failed,
             true if loads.clone().any(|load| load.has_failed) => Wait::Failed,
-            true if waited > DISK_PATIENCE_NS => Wait::Remote,
+            true if waited > DISK_TIMEOUT_NS => Wait::Remote,
             true if loads.clone().any(|load| load.tried > 0) => Wait::Remote,
             true => Wait::Disk,
         }
     }
 
-    /// Passes the requests that are due to `order`, which returns their tokens.
+    /// Passes the requests that are due to `submit`, which returns their tokens.
     pub(super) fn advance(
         &mut self,
         conditions: &Conditions,
-        mut order: impl FnMut(u64, FileOrder) -> u64,
+        mut submit: impl FnMut(u64, FileOrder) -> u64,
     ) {
         let now = conditions.now;
         let has_rested = |part: &mut Part| self.loads[part].since + REST_NS <= now;
@@ -158,7 +158,7 @@ impl Loader {
         while let Some(part) = self.next_part() {
             let load = self.loads.get_mut(&part).expect("queued parts have loads");
             let source = sources(conditions).nth(load.tried);
-            let Some(source) = source.filter(|_| now <= load.since + PATIENCE_NS) else {
+            let Some(source) = source.filter(|_| now <= load.since + LOAD_TIMEOUT_NS) else {
                 (load.since, load.has_failed) = (now, true);
                 self.failed.push_back(part);
                 continue;
@@ -171,33 +171,33 @@ impl Loader {
                     Wanted::Pages(count, _) => count * PAGE_BYTES,
                 },
             };
-            self.remote_asked += usize::from(source != Source::Disk);
-            self.asked.insert(order(part.0, read), (part, source));
+            self.remote_in_flight += usize::from(source != Source::Disk);
+            self.in_flight.insert(submit(part.0, read), (part, source));
         }
     }
 
     fn next_part(&mut self) -> Option<Part> {
-        let has_room = self.remote_asked < REMOTE_READS_MAX;
-        let is_disk_free = self.asked.len() - self.remote_asked < DISK_READS_MAX;
+        let has_room = self.remote_in_flight < REMOTE_READS_MAX;
+        let is_disk_free = self.in_flight.len() - self.remote_in_flight < DISK_READS_MAX;
         (self.urgent.pop())
             .or_else(|| self.local.pop_front_if(|_| is_disk_free))
             .or_else(|| self.remote.pop_front_if(|_| has_room))
     }
 
-    pub(super) fn has_asked(&self, token: u64) -> bool {
-        self.asked.contains_key(&token)
+    pub(super) fn is_in_flight(&self, token: u64) -> bool {
+        self.in_flight.contains_key(&token)
     }
 
     /// Takes the answer to one of its requests, and puts intact pages into the cache.
     pub(super) fn answer(&mut self, token: u64, answer: FileAnswer, owner: u64, cache: &mut Cache) {
-        let Some((part, source)) = self.asked.remove(&token) else {
+        let Some((part, source)) = self.in_flight.remove(&token) else {
             return;
         };
         let bytes = answer.unwrap_or_default();
         if source == Source::Disk {
             self.disk_reads += u64::from(!bytes.is_empty());
         } else {
-            self.remote_asked -= 1;
+            self.remote_in_flight -= 1;
             self.remote_reads += 1;
             self.remote_bytes += bytes.len() as u64;
         }

@@ -183,14 +183,14 @@ fn any_records_give_the_same_set_as_a_bitmap_and_come_back_from_a_snapshot() {
     use rand_core::{RngCore, SeedableRng};
 
     for seed in 0..300 {
-        let mut dice = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
+        let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
         let (mut losses, mut lost, mut gaps) = (Losses::default(), [false; 128], [false; 128]);
         for _ in 0..20 {
-            let (mut record, step) = (LostRows::default(), [1, 8][dice.next_u32() as usize % 2]);
-            let first = dice.next_u64() % 140 / step * step;
+            let (mut record, step) = (LostRows::default(), [1, 8][random.next_u32() as usize % 2]);
+            let first = random.next_u64() % 140 / step * step;
             (record.first, record.end) =
-                (first.into(), (first + dice.next_u64() % 3 * step).into());
-            record.seals[1] = (dice.next_u64() as u128 % 2).into();
+                (first.into(), (first + random.next_u64() % 3 * step).into());
+            record.seals[1] = (random.next_u64() as u128 % 2).into();
             if losses.add(record, 128) {
                 assert!(losses.includes(&record), "seed {seed}");
                 for chapter in record.chapters() {

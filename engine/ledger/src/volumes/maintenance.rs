@@ -184,8 +184,8 @@ struct Tasks {
 
 impl Tasks {
     /// Queues a request for a file at once, and returns the future of its answer.
-    fn request(&self, file: u64, order: FileOrder) -> Answer<(u64, FileOrder), FileAnswer> {
-        self.port.send((file, order))
+    fn request(&self, file: u64, command: FileOrder) -> Answer<(u64, FileOrder), FileAnswer> {
+        self.port.send((file, command))
     }
 
     /// Waits until `look` returns something.
@@ -258,14 +258,14 @@ impl Tasks {
 }
 
 /// The volume maintenance of one group.
-pub(crate) struct Keeper {
+pub(crate) struct VolumeMaintenance {
     tasks: Tasks,
     running: Procedure<'static, Infallible>,
     /// The number of resets that the reader has followed.
     resets: u64,
 }
 
-impl Keeper {
+impl VolumeMaintenance {
     pub(crate) fn new(reader: &Reader) -> Self {
         let tasks = Tasks {
             port: Port::default(),
@@ -287,7 +287,7 @@ impl Keeper {
         losses: &Arc<Losses>,
         reader: &mut Reader,
         conditions: &Conditions,
-        orders: &mut Vec<(u64, u64, FileOrder)>,
+        commands: &mut Vec<(u64, u64, FileOrder)>,
     ) {
         let mut seen = None;
         while let version = Some(self.show(chapters, horizon, losses, reader, conditions))
@@ -298,10 +298,10 @@ impl Keeper {
         }
         let tasks = &self.tasks;
         // The loader is no procedure, and recognizes its answers by their tokens.
-        let request = |file, order| tasks.request(file, order).token();
+        let request = |file, command| tasks.request(file, command).token();
         reader.loader.get_mut().advance(conditions, request);
         let requests = tasks.port.take_requests().into_iter();
-        orders.extend(requests.map(|(token, (file, order))| (token, file, order)));
+        commands.extend(requests.map(|(token, (file, command))| (token, file, command)));
     }
 
     /// Exchanges updates between the ledger and the tasks, and returns the version of their state.
@@ -353,7 +353,7 @@ impl Keeper {
 
     pub(crate) fn answer(&mut self, reader: &mut Reader, token: u64, answer: FileAnswer) {
         let loader = reader.loader.get_mut();
-        match loader.has_asked(token) {
+        match loader.is_in_flight(token) {
             true => loader.answer(token, answer, reader.owner, &mut reader.cache.lock()),
             false => self.tasks.port.answer(token, answer),
         }

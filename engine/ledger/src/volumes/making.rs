@@ -244,8 +244,8 @@ fn sample(chapter: &Chapter) -> Vec<u128> {
     let rows = chapter.rows().len();
     let step = (rows / SAMPLES).max(1);
     // The offset varies, so that the samples do not all have the same position in their chains.
-    let places = (0..rows / step).map(|nth| nth * step + nth % step);
-    Vec::from_iter(places.map(|place| chapter.row(place).fields().id.get()))
+    let positions = (0..rows / step).map(|nth| nth * step + nth % step);
+    Vec::from_iter(positions.map(|position| chapter.row(position).fields().id.get()))
 }
 
 /// Passes the id of each pending transfer that a row of the chapter ends to `take`.

@@ -66,8 +66,8 @@ impl Volume {
     }
 
     const fn file(self, kind: u64, piece: u64) -> u64 {
-        let place = self.ordinal << self.piece_bits_max() | piece;
-        INDEX_FILES | (self.height as u64) << 59 | kind << 57 | place
+        let position = self.ordinal << self.piece_bits_max() | piece;
+        INDEX_FILES | (self.height as u64) << 59 | kind << 57 | position
     }
 
     /// Returns the volume to which a head or a piece of a table belongs.
@@ -76,8 +76,8 @@ impl Volume {
         let first = (1..=HEIGHTS)
             .contains(&height)
             .then_some(Self::new(height, 0))?;
-        let place = file & ((1 << 57) - 1);
-        Some(Self::new(height, place >> first.piece_bits_max()))
+        let position = file & ((1 << 57) - 1);
+        Some(Self::new(height, position >> first.piece_bits_max()))
     }
 
     /// Returns the volume of this height that has the first chapter of this one.

@@ -66,7 +66,7 @@ impl<'a> OldChapter<'a> {
 
     const fn shape(&self) -> Shape {
         Shape {
-            place_bits: self.reader.row_bits,
+            position_bits: self.reader.row_bits,
         }
     }
 
@@ -121,13 +121,13 @@ impl<'a> OldChapter<'a> {
 
     /// Returns the row with this number, which must be one of the chapter's.
     pub(crate) fn row(&self, row: usize) -> Option<EventRow> {
-        let (place, row_bits) = (row - self.rows().start, self.reader.row_bits);
+        let (position, row_bits) = (row - self.rows().start, self.reader.row_bits);
         if self.footer().version != CHAPTER_VERSION {
-            let bytes = self.bytes(ROWS, place * ROW_BYTES..(place + 1) * ROW_BYTES)?;
+            let bytes = self.bytes(ROWS, position * ROW_BYTES..(position + 1) * ROW_BYTES)?;
             return EventRow::read_from_bytes(&bytes).ok();
         }
         let rows = block_rows(row_bits);
-        let key = (self.head.chapters[self.child].file.get(), place / rows);
+        let key = (self.head.chapters[self.child].file.get(), position / rows);
         let (known, bytes) = &mut *self.reader.block.borrow_mut();
         if *known != key || bytes.len() < HEADER_BYTES {
             let table = self
@@ -138,15 +138,15 @@ impl<'a> OldChapter<'a> {
             *known = key;
         }
         Some(EventRow::of_bytes(
-            Block::parse(bytes, rows)?.row(place % rows),
+            Block::parse(bytes, rows)?.row(position % rows),
         ))
     }
 
     /// Returns the balances of both accounts after the row with this number.
     pub(crate) fn balances(&self, row: usize) -> Option<Both> {
-        let (place, end) = (row - self.rows().start, self.section_bytes(BALANCES));
-        let part = self.between(BALANCE_STARTS, 0, place / STRIDE, end)?;
-        balance_stream::read(place % STRIDE, &self.bytes(BALANCES, part)?, &[0; 4])
+        let (position, end) = (row - self.rows().start, self.section_bytes(BALANCES));
+        let part = self.between(BALANCE_STARTS, 0, position / STRIDE, end)?;
+        balance_stream::read(position % STRIDE, &self.bytes(BALANCES, part)?, &[0; 4])
     }
 
     /// Returns the bytes of a section that hold the entries of a key's hash group.
@@ -169,7 +169,7 @@ impl<'a> OldChapter<'a> {
         let entries = <[U32]>::ref_from_bytes(&entries).ok()?.iter();
         let own = entries.filter(|entry| shape.is_entry_of(entry.get(), key.hash()));
         Some(
-            own.map(|entry| first + shape.place(entry.get().into()))
+            own.map(|entry| first + shape.position(entry.get().into()))
                 .collect(),
         )
     }
@@ -263,13 +263,13 @@ impl<'a> OldChapter<'a> {
         None
     }
 
-    /// Returns the number of the first row whose timestamp is at least `moment`.
-    pub(super) fn first_since(&self, moment: u64) -> usize {
+    /// Returns the number of the first row whose timestamp is at least `timestamp`.
+    pub(super) fn first_since(&self, timestamp: u64) -> usize {
         let Range { mut start, mut end } = self.rows();
-        while start < end && moment > self.footer().timestamp_first.get() {
+        while start < end && timestamp > self.footer().timestamp_first.get() {
             let middle = usize::midpoint(start, end);
             match self.row(middle) {
-                Some(event) if event.fields().timestamp.get() < moment => start = middle + 1,
+                Some(event) if event.fields().timestamp.get() < timestamp => start = middle + 1,
                 Some(_) => end = middle,
                 None => break,
             }

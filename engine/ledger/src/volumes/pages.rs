@@ -25,8 +25,8 @@ pub(super) fn chapter_checksum(page: &[u8]) -> u32 {
 
 /// Returns the checksum with which a page of a table ends.
 pub(super) fn table_checksum(seal: u128, file: u64, page: u64, content: &[u8]) -> [u8; 8] {
-    let place = [seal as u64, (seal >> 64) as u64, file, page].map(u64::to_le_bytes);
-    xxh3_64_with_seed(content, xxh3_64(place.as_bytes())).to_le_bytes()
+    let address = [seal as u64, (seal >> 64) as u64, file, page].map(u64::to_le_bytes);
+    xxh3_64_with_seed(content, xxh3_64(address.as_bytes())).to_le_bytes()
 }
 
 /// The way in which the pages of one file are verified.

@@ -239,7 +239,7 @@ impl Reader {
         if layout.entries == 0 {
             return 0;
         }
-        let (piece, slot) = layout.place(key);
+        let (piece, slot) = layout.locate(key);
         let (seal, file) = (summary.seal.get(), volume.piece_file(table, piece));
         let look = |number, slot| {
             let search = |page: &Page| (table::search(page, slot, key), table::page_count(page));
@@ -344,7 +344,7 @@ impl Reader {
     }
 
     /// Returns the chapter that holds a row.
-    pub(crate) fn home(&self, row: usize) -> Option<OldChapter<'_>> {
+    pub(crate) fn chapter_of_row(&self, row: usize) -> Option<OldChapter<'_>> {
         self.chapter_at(row >> self.row_bits)
     }
 
@@ -386,24 +386,24 @@ impl Reader {
         Some(OldChapter::new(self, head, child))
     }
 
-    /// Returns the number of the first row before `end` whose timestamp is at least `moment`.
-    pub(crate) fn first_since(&self, moment: u64, end: usize) -> Option<usize> {
-        if moment <= 1 {
+    /// Returns the number of the first row before `end` whose timestamp is at least `timestamp`.
+    pub(crate) fn first_since(&self, timestamp: u64, end: usize) -> Option<usize> {
+        if timestamp <= 1 {
             return Some(0);
         }
         let select = |head: &Head| {
-            let child = (0..CHILDREN).find(|child| head.timestamp_last(*child) >= moment);
+            let child = (0..CHILDREN).find(|child| head.timestamp_last(*child) >= timestamp);
             child.map_or(0, |child| 1 << child)
         };
-        let visit = &mut |chapter: OldChapter<'_>| Some(chapter.first_since(moment));
+        let visit = &mut |chapter: OldChapter<'_>| Some(chapter.first_since(timestamp));
         let mut gaps = self.losses.gaps().iter();
-        let earlier = gaps.rfind(|gap| gap.timestamp_last < moment);
+        let earlier = gaps.rfind(|gap| gap.timestamp_last < timestamp);
         let start = earlier.map_or(0, |gap| (gap.end.get() as usize) << self.row_bits);
         // Lost rows that all come later need not be read to know where they begin.
         let later = self
             .losses
             .all()
-            .filter(|lost| lost.timestamp_first >= moment);
+            .filter(|lost| lost.timestamp_first >= timestamp);
         let lost = later
             .map(|lost| (lost.first.get() as usize) << self.row_bits)
             .min()

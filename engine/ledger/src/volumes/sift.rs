@@ -33,7 +33,7 @@ pub(crate) enum Verdict {
 struct Candidate {
     key: u64,
     /// The id's position in the caller's list.
-    place: u32,
+    position: u32,
     verdict: Verdict,
     is_suspect: bool,
 }
@@ -55,15 +55,15 @@ impl Reader {
         let lists = Vec::from_iter(roots.iter().filter(matters));
         let mut verdicts = vec![Verdict::Absent; ids.len()];
         let mut candidates = Vec::new();
-        for (place, &(id, _)) in (0..).zip(ids) {
+        for (position, &(id, _)) in (0..).zip(ids) {
             if band.contains(id) && roots.iter().any(|root| root.summary.band.contains(id)) {
-                verdicts[place as usize] = Verdict::Maybe;
+                verdicts[position as usize] = Verdict::Maybe;
             } else if lists.iter().any(|root| root.summary.listed.contains(id)) {
-                verdicts[place as usize] = Verdict::Unknown;
+                verdicts[position as usize] = Verdict::Unknown;
                 let (key, verdict) = (table::id_key(id, seed), Verdict::Absent);
                 candidates.push(Candidate {
                     key,
-                    place,
+                    position,
                     verdict,
                     is_suspect: false,
                 });
@@ -107,7 +107,7 @@ impl Reader {
             }
             roots.iter().for_each(|root| self.sift_group(root, group));
             for candidate in group {
-                verdicts[candidate.place as usize] = candidate.verdict;
+                verdicts[candidate.position as usize] = candidate.verdict;
             }
         }
     }
@@ -117,26 +117,26 @@ impl Reader {
         // The bits of the candidates whose slots are not cached, or are on a later page.
         let mut left = 0_u64;
         let cache = self.cache.lock();
-        let mut places: [(Option<&Page>, usize); TOGETHER] = [(None, 0); TOGETHER];
+        let mut locations: [(Option<&Page>, usize); TOGETHER] = [(None, 0); TOGETHER];
         let mut open = (u64::MAX, None);
-        for (candidate, place) in group.iter().zip(&mut places) {
-            let (piece, slot) = layout.place(candidate.key);
+        for (candidate, location) in group.iter().zip(&mut locations) {
+            let (piece, slot) = layout.locate(candidate.key);
             if piece != open.0 {
                 open = (
                     piece,
                     cache.get((self.owner, root.volume.piece_file(Table::Ids, piece))),
                 );
             }
-            *place = (
+            *location = (
                 open.1.and_then(|file| file.page(slot / SLOTS)),
                 slot % SLOTS,
             );
-            if let Some(page) = place.0 {
-                prefetch(&page[place.1 * SLOT_BYTES]);
-                prefetch(&page[(place.1 + 8).min(SLOTS) * SLOT_BYTES]);
+            if let Some(page) = location.0 {
+                prefetch(&page[location.1 * SLOT_BYTES]);
+                prefetch(&page[(location.1 + 8).min(SLOTS) * SLOT_BYTES]);
             }
         }
-        for (at, (candidate, (page, slot))) in group.iter_mut().zip(places).enumerate() {
+        for (at, (candidate, (page, slot))) in group.iter_mut().zip(locations).enumerate() {
             match page.and_then(|page| table::search(page, slot, candidate.key)) {
                 Some(0) => {}
                 Some(_) => candidate.verdict = Verdict::Maybe,

@@ -99,7 +99,7 @@ impl Layout {
 
     /// Returns the piece of a key, and the first slot in it that may hold the key.
     #[inline]
-    pub(super) const fn place(&self, key: u64) -> (u64, usize) {
+    pub(super) const fn locate(&self, key: u64) -> (u64, usize) {
         let spread = (key as u128) << self.piece_bits.get();
         let slot = (spread as u64 as u128 * self.slots.get() as u128) >> u64::BITS;
         ((spread >> u64::BITS) as u64, slot as usize)
@@ -176,7 +176,7 @@ pub(super) struct PieceWriter {
 
 impl PieceWriter {
     pub(super) fn new(entries: Vec<Entry>, layout: Layout, seal: u128, file: u64) -> Self {
-        let taken = |end: usize, entry: &Entry| end.max(layout.place(entry.0).1) + 1;
+        let taken = |end: usize, entry: &Entry| end.max(layout.locate(entry.0).1) + 1;
         let slots = (entries.iter().fold(0, taken) + 1).max(layout.slots.get() as usize);
         Self {
             pages: slots.div_ceil(SLOTS) as u64,
@@ -209,7 +209,7 @@ impl PieceWriter {
             let (key, children) = *self.entries.get(self.next).unwrap_or(&END);
             slot[..SLOT_BYTES - 1].copy_from_slice(&key.to_le_bytes());
             slot[SLOT_BYTES - 1] = children;
-            self.next += usize::from(self.layout.place(key).1 <= number);
+            self.next += usize::from(self.layout.locate(key).1 <= number);
         }
         page[COUNT_AT..CONTENT_BYTES].copy_from_slice(&(self.pages as u32).to_le_bytes());
         let checksum = table_checksum(self.seal, self.file, self.page, &page[..CONTENT_BYTES]);
@@ -234,7 +234,7 @@ mod tests {
             let mut writer = PieceWriter::new(entries.clone(), layout, 7, 9);
             let pages = Vec::from_iter((0..writer.pages).map(|_| *writer.next_page()));
             for key in (0..count + 500).map(key) {
-                let slot = layout.place(key).1;
+                let slot = layout.locate(key).1;
                 let mut later = pages[slot / SLOTS + 1..].iter();
                 let found = search(&pages[slot / SLOTS], slot % SLOTS, key)
                     .or_else(|| later.find_map(|page| search(page, 0, key)));

@@ -225,7 +225,7 @@ pub trait OldHistory {
     /// Continues the background work, and appends new file commands, each with a token and a file. Call
     /// it after answers, after a chapter was attached, after a read or a prefetch began to wait, and
     /// several times a second.
-    fn advance(&mut self, conditions: &Conditions, orders: &mut Vec<(u64, u64, FileOrder)>);
+    fn advance(&mut self, conditions: &Conditions, commands: &mut Vec<(u64, u64, FileOrder)>);
 
     /// Takes the answer to a file command. Commands from before a restore must get none.
     fn answer(&mut self, token: u64, answer: FileAnswer);

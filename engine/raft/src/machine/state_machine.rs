@@ -149,8 +149,13 @@ pub trait StateMachine {
 
     /// Acts as [`StateMachine::admit`], but also receives the client's identity, for a state
     /// machine that tracks clients.
-    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
-        let _ = asker;
+    fn admit_for(
+        &self,
+        requester: Asker,
+        operation: u8,
+        payload: &[u8],
+    ) -> Result<Admission, Refusal> {
+        let _ = requester;
         self.admit(operation, payload)
     }
 
@@ -198,8 +203,8 @@ pub trait StateMachine {
 
     /// Acts as [`StateMachine::apply`], but also receives the client's identity, for a state
     /// machine that tracks clients.
-    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
-        let _ = asker;
+    fn apply_for(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+        let _ = requester;
         self.apply(command, reply);
     }
 

@@ -59,7 +59,7 @@ mod tests {
             rows,
             rows_max: 1_000_000,
         };
-        let told_after = |per_day: u64| {
+        let reported_after = |per_day: u64| {
             let mut filling = Filling::default();
             (0..2_000).find(|day| {
                 let now = Time(day * DAY);
@@ -68,9 +68,9 @@ mod tests {
                 filling.is_crowded(0, &table(day * per_day), now)
             })
         };
-        assert_eq!(told_after(10_000), Some(70), "full after 100 days");
-        assert_eq!(told_after(1_000), Some(900), "nine tenths come first");
-        assert_eq!(told_after(0), None);
+        assert_eq!(reported_after(10_000), Some(70), "full after 100 days");
+        assert_eq!(reported_after(1_000), Some(900), "nine tenths come first");
+        assert_eq!(reported_after(0), None);
         let mut filling = Filling::default();
         assert!(!filling.is_crowded(0, &table(0), Time(0)));
         assert!(

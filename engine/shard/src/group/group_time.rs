@@ -70,10 +70,10 @@ impl GroupTime {
         self.passed(now).max(wall)
     }
 
-    /// Estimates the wall-clock time at which the group's time will reach `moment`. The estimate
+    /// Estimates the wall-clock time at which the group's time will reach `instant`. The estimate
     /// may be early, but not late.
-    pub(crate) fn to_wall(self, moment: u64, now: Time, wall: u64) -> u64 {
-        moment.saturating_sub(self.now(now, wall) - wall)
+    pub(crate) fn to_wall(self, instant: u64, now: Time, wall: u64) -> u64 {
+        instant.saturating_sub(self.now(now, wall) - wall)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::limits;
 
 /// A write that waits until the old rows that it may need are prefetched.
 #[derive(Debug)]
-pub(crate) struct Parked {
+pub(crate) struct ParkedWrite {
     pub(crate) request: Request,
     /// Only the shard's thread uses it. The mutex keeps the public type `Replica` shareable.
     pub(crate) progress: Mutex<QueryProgress>,
@@ -19,7 +19,7 @@ pub(crate) struct Parked {
     pub(crate) was_refused: bool,
 }
 
-impl Parked {
+impl ParkedWrite {
     pub(crate) fn progress(&self) -> MutexGuard<'_, QueryProgress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -28,18 +28,18 @@ impl Parked {
 /// The writes of one group that wait for their prefetches, and its leader's knowledge of the
 /// horizon.
 #[derive(Debug, Default)]
-pub(crate) struct Recalls {
-    pub(crate) parked: VecDeque<Parked>,
+pub(crate) struct Prefetches {
+    pub(crate) parked: VecDeque<ParkedWrite>,
     pub(crate) bytes: usize,
     /// The writes that were refused while they waited for a store or a peer, the oldest first.
-    pub(crate) deferred: VecDeque<Parked>,
+    pub(crate) deferred: VecDeque<ParkedWrite>,
     /// The term and the number of restores in which the state machine was shown the log's tail.
     pub(crate) shown: (Term, u64),
     /// The term and the index of the entry with which this replica has last moved the horizon.
     pub(crate) moved: (Term, Index),
 }
 
-impl Recalls {
+impl Prefetches {
     pub(crate) fn is_empty(&self) -> bool {
         self.parked.is_empty()
     }
@@ -59,13 +59,13 @@ impl Recalls {
             .any(|parked| client(&parked.request) == client(request))
     }
 
-    pub(crate) fn park(&mut self, parked: Parked) {
+    pub(crate) fn park(&mut self, parked: ParkedWrite) {
         self.bytes += parked.request.payload.len();
         self.parked.push_back(parked);
     }
 
     /// Keeps the search of a refused write, so that it advances from one attempt to the next.
-    pub(crate) fn defer(&mut self, parked: Parked) {
+    pub(crate) fn defer(&mut self, parked: ParkedWrite) {
         if self.deferred.len() == limits::DEFERRED_MAX {
             self.deferred.pop_front();
         }
@@ -77,7 +77,7 @@ impl Recalls {
     pub(crate) fn resume(&mut self, request: &Request) -> QueryProgress {
         let age = |old: &Request| request.stamps.received.since(old.stamps.received);
         (self.deferred).retain(|old| age(&old.request) < limits::DEFERRED_NS);
-        let is_same = |Parked { request: old, .. }: &Parked| {
+        let is_same = |ParkedWrite { request: old, .. }: &ParkedWrite| {
             (old.head.operation, old.payload_crc) == (request.head.operation, request.payload_crc)
                 && old.payload == request.payload
         };

@@ -25,7 +25,7 @@ use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
-use crate::group::prefetches::Recalls;
+use crate::group::prefetches::Prefetches;
 use crate::group::refetched::Refetched;
 use crate::group::shown_terms::ShownTerms;
 use crate::group::stall::Stall;
@@ -46,7 +46,7 @@ pub struct Replica<M> {
     /// Write requests that were admitted but not yet proposed, in order of arrival.
     pub waiting: VecDeque<Request>,
     /// Write requests that wait for old history before they can be proposed.
-    pub(crate) recalls: Recalls,
+    pub(crate) prefetches: Prefetches,
     /// Write requests that were proposed but not yet answered.
     pub asked: VecDeque<Asked>,
     /// The number of requests at the front of `asked` whose `durable` timestamp is set.
@@ -241,10 +241,10 @@ impl<M: StateMachine> Replica<M> {
         self.time.now(now, wall)
     }
 
-    /// Estimates the wall-clock time at which the group's time will reach `moment`.
-    pub(crate) fn on_wall(&mut self, moment: u64, now: Time, wall: u64) -> u64 {
+    /// Estimates the wall-clock time at which the group's time will reach `instant`.
+    pub(crate) fn on_wall(&mut self, instant: u64, now: Time, wall: u64) -> u64 {
         self.time.saw(self.machine.time(), now);
-        self.time.to_wall(moment, now, wall)
+        self.time.to_wall(instant, now, wall)
     }
 }
 
@@ -286,7 +286,7 @@ impl<M> Replica<M> {
             may_be_new: false,
             warm: Vec::new(),
             first_chapters: Vec::new(),
-            recalls: Recalls::default(),
+            prefetches: Prefetches::default(),
             level: 0,
             packs: false,
             writes: 0,
@@ -348,7 +348,7 @@ impl<M> Replica<M> {
             return;
         };
         let fetched = self.base.filter(|base| base.is_fetched);
-        let mark = GroupMark {
+        let watermark = GroupMark {
             group: self.group.0,
             term: self.recorded.term.0,
             vote: self.recorded.vote.map_or(0, |node| node.0),
@@ -362,7 +362,7 @@ impl<M> Replica<M> {
                 Damage::Votes => GroupLoss::Votes,
             },
         };
-        wal.mark(slot as usize, &mark);
+        wal.mark(slot as usize, &watermark);
     }
 
     /// Returns whether the replica has a valid state and has lost no data, so that it may serve
@@ -396,11 +396,11 @@ impl<M> Replica<M> {
 
     /// Sets the `durable` timestamp of the proposed requests up to the index `upto`.
     pub fn stamp_durable(&mut self, upto: Index, now: Time) {
-        while let Some(asked) = self.asked.get_mut(self.asked_durable) {
-            if asked.index > upto {
+        while let Some(proposed) = self.asked.get_mut(self.asked_durable) {
+            if proposed.index > upto {
                 break;
             }
-            asked.stamps.durable = now;
+            proposed.stamps.durable = now;
             self.asked_durable += 1;
         }
     }
@@ -408,11 +408,11 @@ impl<M> Replica<M> {
     /// Sets the `committed` timestamp of the proposed requests up to the index `upto`.
     pub fn stamp_committed(&mut self, upto: Index, now: Time) {
         self.stamp_durable(upto, now);
-        while let Some(asked) = self.asked.get_mut(self.asked_committed) {
-            if asked.index > upto {
+        while let Some(proposed) = self.asked.get_mut(self.asked_committed) {
+            if proposed.index > upto {
                 break;
             }
-            asked.stamps.committed = now;
+            proposed.stamps.committed = now;
             self.asked_committed += 1;
         }
     }
@@ -433,15 +433,15 @@ impl<M> Replica<M> {
     pub fn abandon(&mut self) -> impl Iterator<Item = (ConnectionId, RequestHead, bool)> + use<M> {
         self.asked_durable = 0;
         self.asked_committed = 0;
-        let asked = std::mem::take(&mut self.asked);
+        let proposed = std::mem::take(&mut self.asked);
         let waiting = std::mem::take(&mut self.waiting);
-        let asked = asked
+        let proposed = proposed
             .into_iter()
-            .map(|asked| (asked.connection, asked.head, true));
-        asked.chain(
+            .map(|proposed| (proposed.connection, proposed.head, true));
+        proposed.chain(
             waiting
                 .into_iter()
-                .chain(self.recalls.take_all())
+                .chain(self.prefetches.take_all())
                 .map(|request| (request.connection, request.head, false)),
         )
     }

@@ -8,7 +8,7 @@ use raft::ids::{EntryId, Index, Term};
 
 /// A run of consecutive entries with the same term.
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct TermRun {
     first: Index,
     last: EntryId,
 }
@@ -17,7 +17,7 @@ struct Run {
 /// replica lost nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShownTerms {
-    runs: Vec<Run>,
+    runs: Vec<TermRun>,
 }
 
 impl ShownTerms {
@@ -28,7 +28,7 @@ impl ShownTerms {
             Some(run) if run.last.term == id.term && run.last.index.next() == id.index => {
                 run.last = id;
             }
-            _ => self.runs.push(Run {
+            _ => self.runs.push(TermRun {
                 first: id.index,
                 last: id,
             }),
@@ -89,8 +89,8 @@ mod tests {
         let found: Vec<u64> = found.map(|term| term.map_or(0, |term| term.0)).collect();
         assert_eq!(found, [0, 1, 1, 0, 2, 2, 3, 0, 4]);
         for superseded_or_unknown in [(8, 2), (7, 2), (9, 5), (4, 1)] {
-            let mut asked = terms(superseded_or_unknown);
-            assert!(asked.all(|(index, end)| shown.leading_to(index, end).is_none()));
+            let mut queried = terms(superseded_or_unknown);
+            assert!(queried.all(|(index, end)| shown.leading_to(index, end).is_none()));
         }
     }
 }

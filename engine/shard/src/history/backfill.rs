@@ -23,36 +23,36 @@ use net::fetch::{PartHead, PartStatus};
 use raft::ids::{Index, NodeId, Time};
 use wal::OwnedRecord;
 
-use crate::context::{Context, Interfaces, Wants};
+use crate::context::{Context, Interfaces, NextRun};
 use crate::group::Groups;
 use crate::group::lone_entry::{lone_entry, record_of};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::History;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::segment_builder::SegmentBuilder;
 use crate::io::DynWal;
 use crate::limits;
 use crate::peers::request_kinds::OLD_ENTRY;
 
 /// A peer's reply to the request for one old entry.
-enum Answer {
+enum BackfillReply {
     Entry(OwnedRecord),
     /// The peer does not have the entry. The value is the index of the next entry that it has.
     Nothing(u64),
 }
 
 /// A request for one old entry, and its reply once that has arrived.
-struct Asked {
+struct BackfillRequest {
     id: u64,
     index: u64,
-    answer: Option<Answer>,
+    answer: Option<BackfillReply>,
 }
 
 /// The state of one shard's backfill.
 pub(crate) struct Backfill {
     wanted: VecDeque<u32>,
     /// The outstanding requests for the segment that is being built, in index order.
-    asked: VecDeque<Asked>,
+    requests: VecDeque<BackfillRequest>,
     from: NodeId,
     /// The time at which the last reply arrived, or at which the first request was sent.
     progress_at: Time,
@@ -70,7 +70,7 @@ impl Backfill {
     pub(crate) const fn new(own: NodeId) -> Self {
         Self {
             wanted: VecDeque::new(),
-            asked: VecDeque::new(),
+            requests: VecDeque::new(),
             from: own,
             progress_at: Time(0),
             largest: limits::BACKFILL_LEAST_BYTES,
@@ -92,18 +92,18 @@ impl Backfill {
 
     /// Returns the bytes of the entries that have arrived and wait for earlier ones.
     pub(crate) fn bytes(&self) -> usize {
-        let answer = self.asked.iter().filter_map(|one| match &one.answer {
-            Some(Answer::Entry(record)) => Some(record.payload.len()),
+        let answer = self.requests.iter().filter_map(|one| match &one.answer {
+            Some(BackfillReply::Entry(record)) => Some(record.payload.len()),
             _ => None,
         });
         answer.sum()
     }
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Queues the groups that have a gap in their archived log, if the periodic check is due.
     pub(crate) fn look_for_gaps<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
-        if self.sealing.history.is_none() || now < self.backfill.look_at {
+        if self.sealing.options.is_none() || now < self.backfill.look_at {
             return;
         }
         self.backfill.look_at = now.plus(limits::BACKFILL_LOOK_NS);
@@ -122,8 +122,8 @@ impl Histories {
     /// Returns the first range of entries before the group's log that is neither sealed on this
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
     fn gap<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
-        let history = self.sealing.history.as_ref()?;
-        let has_room = self.sealing.bytes + history.file_bytes <= history.bytes_max / 2;
+        let options = self.sealing.options.as_ref()?;
+        let has_room = self.sealing.bytes + options.file_bytes <= options.bytes_max / 2;
         if replica.is_void || replica.files.is_fetching || !has_room {
             return None;
         }
@@ -136,7 +136,7 @@ impl Histories {
     pub(crate) fn next_backfill<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &History,
+        options: &History,
         is_installing: bool,
     ) -> Option<SegmentBuilder> {
         if is_installing {
@@ -149,8 +149,8 @@ impl Histories {
                 continue;
             };
             let group = replica.group.0;
-            self.backfill.asked.clear();
-            return SegmentBuilder::backfilled(slot, group, gap, history).ok();
+            self.backfill.requests.clear();
+            return SegmentBuilder::backfilled(slot, group, gap, options).ok();
         }
         None
     }
@@ -163,7 +163,7 @@ impl Histories {
         is_wanted: bool,
         now: Time,
     ) {
-        self.backfill.asked.clear();
+        self.backfill.requests.clear();
         if let Some(builder) = self.sealing.builder.take() {
             context.io.archive.abandon(now.0, builder.name);
             if is_wanted {
@@ -174,7 +174,7 @@ impl Histories {
 
     /// Handles a peer's reply that it lacks the first entry of the gap. Tries another peer, or
     /// skips the entries if no node has them.
-    fn lacks<I: Interfaces>(
+    fn peer_lacks_entry<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         slot: u32,
@@ -193,8 +193,12 @@ impl Histories {
         let is_nowhere =
             others.all(|node| *node == context.setup.node || lacking.contains_key(node));
         let next = lacking.values().min().map_or(first, |next| next - 1);
-        let asked = |node: &NodeId| lacking.contains_key(node);
-        let other = context.cluster.peers.connected().find(|node| !asked(node));
+        let was_queried = |node: &NodeId| lacking.contains_key(node);
+        let other = context
+            .cluster
+            .peers
+            .connected()
+            .find(|node| !was_queried(node));
         if is_nowhere {
             let sealed = &mut context.groups[slot].files.sealed;
             sealed.pass(first, last.min(next));
@@ -216,17 +220,22 @@ impl Histories {
         last: u64,
         is_installing: bool,
         now: Time,
-    ) -> Option<Wants> {
+    ) -> Option<NextRun> {
         let builder = self.sealing.builder.as_mut()?;
         let (slot, first) = (builder.slot, builder.first);
         let backfill = &mut self.backfill;
-        if backfill.asked.front().is_some_and(|one| one.index != next) {
-            backfill.asked.clear();
+        if backfill
+            .requests
+            .front()
+            .is_some_and(|one| one.index != next)
+        {
+            backfill.requests.clear();
         }
         let mut records = Vec::new();
-        let is_entry = |one: &mut Asked| matches!(one.answer, Some(Answer::Entry(_)));
-        while let Some(one) = backfill.asked.pop_front_if(is_entry) {
-            if let Some(Answer::Entry(record)) = one.answer {
+        let is_entry =
+            |one: &mut BackfillRequest| matches!(one.answer, Some(BackfillReply::Entry(_)));
+        while let Some(one) = backfill.requests.pop_front_if(is_entry) {
+            if let Some(BackfillReply::Entry(record)) = one.answer {
                 records.push(record);
             }
         }
@@ -235,11 +244,14 @@ impl Histories {
             builder.take(records);
             return None;
         }
-        let answer = backfill.asked.front().and_then(|one| one.answer.as_ref());
-        if let Some(Answer::Nothing(other)) = answer {
+        let answer = backfill
+            .requests
+            .front()
+            .and_then(|one| one.answer.as_ref());
+        if let Some(BackfillReply::Nothing(other)) = answer {
             let other = *other;
             if !builder.end_before(next) {
-                self.lacks(context, slot, first, last, other, now);
+                self.peer_lacks_entry(context, slot, first, last, other, now);
             }
             return None;
         }
@@ -249,28 +261,29 @@ impl Histories {
             }
             return None;
         }
-        let patience = context.setup.patience();
-        let waits = !backfill.asked.is_empty();
-        if waits && now.since(backfill.progress_at) >= patience {
+        let timeout = context.setup.patience();
+        let waits = !backfill.requests.is_empty();
+        if waits && now.since(backfill.progress_at) >= timeout {
             self.backfill.from = context.other_peer(self.backfill.from);
             self.stop_backfill(context, false, now);
             return None;
         }
-        let later = self.ask_for_old_entries(context, slot, next, last, now);
-        if self.backfill.asked.is_empty() && later.is_none() {
+        let later = self.request_old_entries(context, slot, next, last, now);
+        if self.backfill.requests.is_empty() && later.is_none() {
             // The peer is not connected, so the next attempt uses another one.
             self.backfill.from = context.other_peer(self.backfill.from);
             self.stop_backfill(context, false, now);
             return None;
         }
         let backfill = &self.backfill;
-        let gives_up_at = (!backfill.asked.is_empty()).then(|| backfill.progress_at.plus(patience));
-        Some(Wants::Wait(later.into_iter().chain(gives_up_at).min()))
+        let gives_up_at =
+            (!backfill.requests.is_empty()).then(|| backfill.progress_at.plus(timeout));
+        Some(NextRun::Wait(later.into_iter().chain(gives_up_at).min()))
     }
 
     /// Sends as many requests for old entries as the request window and the rate limit allow.
     /// Returns the time at which to continue if the rate limit was reached.
-    fn ask_for_old_entries<I: Interfaces>(
+    fn request_old_entries<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         slot: u32,
@@ -279,18 +292,22 @@ impl Histories {
         now: Time,
     ) -> Option<Time> {
         let from = self.backfill.from;
-        let mut index = self.backfill.asked.back().map_or(next, |one| one.index + 1);
+        let mut index = self
+            .backfill
+            .requests
+            .back()
+            .map_or(next, |one| one.index + 1);
         let bytes = self.backfill.largest;
         let window = (limits::BACKFILL_BYTES / bytes.max(limits::FETCH_PIECE_BYTES)).max(1);
-        while self.backfill.asked.len() < window && index <= last {
+        while self.backfill.requests.len() < window && index <= last {
             if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes as u64, now) {
                 return Some(at);
             }
-            let id = context.ask(from, slot, OLD_ENTRY, index, 0, bytes)?;
-            if self.backfill.asked.is_empty() {
+            let id = context.request_part(from, slot, OLD_ENTRY, index, 0, bytes)?;
+            if self.backfill.requests.is_empty() {
                 self.backfill.progress_at = now;
             }
-            self.backfill.asked.push_back(Asked {
+            self.backfill.requests.push_back(BackfillRequest {
                 id,
                 index,
                 answer: None,
@@ -304,23 +321,25 @@ impl Histories {
     /// reply's id.
     pub(crate) fn backfilled(&mut self, head: &PartHead, bulk: &Bytes, now: Time) -> bool {
         let backfill = &mut self.backfill;
-        let Some(asked) = backfill.asked.iter_mut().find(|one| one.id == head.id) else {
+        let Some(request) = backfill.requests.iter_mut().find(|one| one.id == head.id) else {
             return false;
         };
         let entry = match head.status {
-            PartStatus::Ok if head.number == asked.index => lone_entry(bulk, Index(asked.index)),
+            PartStatus::Ok if head.number == request.index => {
+                lone_entry(bulk, Index(request.index))
+            }
             PartStatus::Ok => None,
             // If the peer is busy, the request times out and is repeated later.
             PartStatus::Busy => return true,
             PartStatus::Missing => None,
         };
         backfill.progress_at = now;
-        asked.answer = Some(match entry {
+        request.answer = Some(match entry {
             Some(entry) => {
                 backfill.largest = entry.payload.len().max(limits::BACKFILL_LEAST_BYTES);
-                Answer::Entry(record_of(head.group, &entry))
+                BackfillReply::Entry(record_of(head.group, &entry))
             }
-            None => Answer::Nothing(head.number),
+            None => BackfillReply::Nothing(head.number),
         });
         true
     }

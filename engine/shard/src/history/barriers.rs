@@ -11,7 +11,7 @@ use raft::state_machine::StateMachine;
 
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Replica;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::offload::Offloading;
 use crate::history::orders::Order;
 
@@ -20,10 +20,10 @@ impl Offloading {
     #[inline]
     pub(crate) fn applied<M: StateMachine>(&mut self, slot: u32, replica: &Replica<M>) {
         if self.has_store() && replica.raft.role() == Role::Leader {
-            let mark = replica.machine.backup_mark().map(|mark| mark.index);
+            let barrier = replica.machine.backup_mark().map(|barrier| barrier.index);
             let led = self.led.get(&slot);
             let led = led.filter(|led| led.term == replica.raft.term());
-            self.look_again |= led.is_none_or(|led| led.has_passed() && led.mark != mark);
+            self.look_again |= led.is_none_or(|led| led.has_passed() && led.barrier != barrier);
         }
     }
 
@@ -35,33 +35,37 @@ impl Offloading {
     }
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Schedules the sealing and the stored snapshot that a group's newest barrier demands.
-    pub(crate) fn follow_mark<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32) {
+    pub(crate) fn follow_barrier<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+    ) {
         let (replica, offloading) = (&mut context.groups[slot], &mut self.offloading);
-        let (Some(history), Some(led)) = (self.sealing.history, offloading.led.get_mut(&slot))
+        let (Some(options), Some(led)) = (self.sealing.options, offloading.led.get_mut(&slot))
         else {
             return;
         };
-        let mark = replica.machine.backup_mark();
-        let earlier = std::mem::replace(&mut led.mark, mark.map(|mark| mark.index));
-        let Some(mark) = mark else {
+        let barrier = replica.machine.backup_mark();
+        let earlier = std::mem::replace(&mut led.barrier, barrier.map(|barrier| barrier.index));
+        let Some(barrier) = barrier else {
             return;
         };
-        let wanted = mark.index.0.max(led.waiting_state);
-        let snapshot_at = mark.snapshot_at.filter(|at| at.0 > led.newest_state);
-        if let Some(at) = snapshot_at.filter(|_| offloading.takes_orders()) {
+        let wanted = barrier.index.0.max(led.waiting_state);
+        let snapshot_at = barrier.snapshot_at.filter(|at| at.0 > led.newest_state);
+        if let Some(at) = snapshot_at.filter(|_| offloading.takes_commands()) {
             offloading.states_due.entry(slot).or_insert(at);
         }
         if earlier.is_none() {
-            offloading.order(replica.group.0, Order::KeepForBackup);
+            offloading.send_command(replica.group.0, Order::KeepForBackup);
         }
         let sealed = &replica.files.sealed;
         let log = context.io.wal.entries(replica.group.0);
         let is_sealed = log.is_some_and(|(first, _)| sealed.reach(first) >= wanted);
         // A full file is part of a backlog, whose next file is sealed during the upload.
         let mut waiting = sealed.unstored();
-        let is_next = (waiting.next()).is_none_or(|file| file.bytes >= history.file_bytes)
+        let is_next = (waiting.next()).is_none_or(|file| file.bytes >= options.file_bytes)
             && waiting.next().is_none();
         drop(waiting);
         if is_sealed || !is_next || self.sealing.is_sealing(slot) || offloading.awaits_receipt(slot)
@@ -79,15 +83,15 @@ impl Histories {
     pub(crate) fn is_backing_up(&self) -> bool {
         let builder = self.sealing.builder.as_ref();
         let led = builder.and_then(|builder| self.offloading.led.get(&builder.slot));
-        led.is_some_and(|led| led.mark.is_some())
+        led.is_some_and(|led| led.barrier.is_some())
     }
 
     /// Returns whether another barrier has arrived since the segment for a backup was begun.
     pub(crate) fn is_backup_late(&self) -> bool {
         self.sealing.builder.as_ref().is_some_and(|builder| {
             let led = self.offloading.led.get(&builder.slot);
-            let mark = led.and_then(|led| led.mark);
-            !builder.is_backfill() && mark.is_some_and(|mark| mark.0 > builder.last)
+            let barrier = led.and_then(|led| led.barrier);
+            !builder.is_backfill() && barrier.is_some_and(|barrier| barrier.0 > builder.last)
         })
     }
 }

@@ -107,10 +107,10 @@ mod tests {
             "another's"
         );
         assert_eq!(joined(&[one.clone(), b"no file".to_vec()], codec), None);
-        for place in [20, two.len() / 2, two.len() - 20] {
+        for offset in [20, two.len() / 2, two.len() - 20] {
             let mut bad = two.clone();
-            bad[place] ^= 4;
-            assert_eq!(joined(&[one.clone(), bad], codec), None, "byte {place}");
+            bad[offset] ^= 4;
+            assert_eq!(joined(&[one.clone(), bad], codec), None, "byte {offset}");
         }
         assert!(joined(&[one, two], codec).is_some());
     }

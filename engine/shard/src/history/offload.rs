@@ -29,9 +29,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::context::{Context, Interfaces};
 use crate::group::receipt::Receipt;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::orders::{Event, Order, Standing};
-use crate::history::survey::{Led, Survey};
+use crate::history::survey::{LedGroup, Survey};
 use crate::io::Io;
 use crate::limits;
 use crate::metrics::space_progress::SpaceProgress;
@@ -167,7 +167,7 @@ pub trait StoreClient {
     }
 
     /// Submits a command of a group's leader.
-    fn order(&mut self, _group: u64, _order: Order) {}
+    fn order(&mut self, _group: u64, _command: Order) {}
 
     /// Appends the client's messages for leaders to `events`, each with its group.
     fn poll_events(&mut self, _events: &mut Vec<(u64, Event)>) {}
@@ -202,13 +202,13 @@ pub(crate) struct Offloading {
     upload_results: Vec<UploadResult>,
     /// The receipts that were proposed but not yet applied, each as the group's slot and the
     /// entry's term and index.
-    told: Vec<(u32, Term, Index)>,
+    proposed_receipts: Vec<(u32, Term, Index)>,
     /// The time at which the store client is next informed which groups this core leads.
     tend_at: Time,
     /// The slot that is offered an upload first, which rotates so that no group starves.
     first_slot: u32,
     /// The groups that this core leads, by slot.
-    pub(crate) led: BTreeMap<u32, Led>,
+    pub(crate) led: BTreeMap<u32, LedGroup>,
     /// The number of surveys that the store client has not answered yet.
     pub(crate) surveys: usize,
     /// The number of the last log read for a survey.
@@ -250,16 +250,18 @@ impl Offloading {
     }
 
     pub(crate) fn awaits_receipt(&self, slot: u32) -> bool {
-        self.told.iter().any(|told| told.0 == slot)
+        self.proposed_receipts
+            .iter()
+            .any(|proposed| proposed.0 == slot)
     }
 
-    pub(crate) fn takes_orders(&self) -> bool {
+    pub(crate) fn takes_commands(&self) -> bool {
         self.store().is_some_and(StoreClient::takes_orders)
     }
 
-    pub(crate) fn order(&mut self, group: u64, order: Order) {
+    pub(crate) fn send_command(&mut self, group: u64, command: Order) {
         if let Some(store_client) = &mut self.store_client {
-            store_client.order(group, order);
+            store_client.order(group, command);
         }
     }
 
@@ -271,7 +273,7 @@ impl Offloading {
     }
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Sets the client that uploads the sealed segments of the groups that this node leads.
     pub(crate) fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
         self.offloading.store_client = Some(store_client);
@@ -308,7 +310,7 @@ impl Histories {
         let slots = context.groups.replicas.len() as u32;
         for slot in (first..slots).chain(0..first) {
             if self.survey(context, slot, now) {
-                self.follow_mark(context, slot);
+                self.follow_barrier(context, slot);
                 self.offer(context, slot, now);
             }
         }
@@ -347,10 +349,10 @@ impl Histories {
     /// receipt in this same log. So the remaining space is reserved for receipts, and clients get
     /// "storage full". If clients filled the log completely, it would stay full permanently.
     pub(crate) fn is_cut_off<D: Device, T>(&self, io: &Io<D, T>, setup: &Setup) -> bool {
-        let Some(history) = self.sealing.history.filter(|_| self.offloading.has_store()) else {
+        let Some(options) = self.sealing.options.filter(|_| self.offloading.has_store()) else {
             return false;
         };
-        let is_held = self.sealing.bytes >= history.bytes_max && io.presses(setup);
+        let is_held = self.sealing.bytes >= options.bytes_max && io.is_short_of_space(setup);
         is_held || (self.sealing.bytes > 0 && io.wal.is_tight())
     }
 
@@ -362,13 +364,13 @@ impl Histories {
 
     /// Sends the cluster's identity to the store client, if that is due or has changed.
     fn identify<I: Interfaces>(&mut self, context: &Context<'_, I>, is_due: bool) {
-        let (offloading, history) = (&mut self.offloading, self.sealing.history);
+        let (offloading, options) = (&mut self.offloading, self.sealing.options);
         let first = context.groups.replicas.first();
-        let Some((replica, history)) = first.zip(history).filter(|_| offloading.takes_orders())
+        let Some((replica, options)) = first.zip(options).filter(|_| offloading.takes_commands())
         else {
             return;
         };
-        let (cluster, raft) = (history.cluster as u64, &replica.raft);
+        let (cluster, raft) = (options.cluster as u64, &replica.raft);
         let old = (replica.machine.old_history()).filter(|_| replica.group.0 == 0);
         let origin = old.and_then(|old| old.report().origin.filter(|origin| origin.0 == cluster));
         let origin = origin.map(|(_, origin)| origin);
@@ -376,14 +378,14 @@ impl Histories {
             (raft.role(), raft.term()) == (Role::Leader, led.term) && led.has_passed()
         }) && context.cluster.may_upload(&replica.machine);
         offloading.cluster = Some(cluster);
-        let told = std::mem::replace(&mut offloading.identified, (origin, is_surveyed));
-        if is_due || told != offloading.identified {
+        let previous = std::mem::replace(&mut offloading.identified, (origin, is_surveyed));
+        if is_due || previous != offloading.identified {
             let identify = Order::Identify {
                 cluster,
                 origin,
                 is_surveyed,
             };
-            offloading.order(replica.group.0, identify);
+            offloading.send_command(replica.group.0, identify);
         }
     }
 
@@ -416,7 +418,7 @@ impl Histories {
         let (replicas, offloading) = (&context.groups.replicas, &mut self.offloading);
         let under_way = &mut offloading.under_way;
         let look_again = &mut offloading.look_again;
-        offloading.told.retain(|&(slot, term, index)| {
+        offloading.proposed_receipts.retain(|&(slot, term, index)| {
             let replica = &replicas[slot as usize];
             let is_open = replica.applied < index
                 && replica.raft.term() == term
@@ -492,9 +494,9 @@ impl Histories {
             self.sealing.counts.store_failures += 1;
             self.offloading.space.failed();
             self.offloading.retry_at = now.plus(limits::STORE_RETRY_NS);
-            let takes_orders = self.offloading.takes_orders();
+            let takes_commands = self.offloading.takes_commands();
             let led = self.offloading.led.get_mut(&slot);
-            if let Some(led) = led.filter(|led| takes_orders && led.has_passed()) {
+            if let Some(led) = led.filter(|led| takes_commands && led.has_passed()) {
                 led.survey = Survey::Due(now);
             }
             return;
@@ -512,12 +514,12 @@ impl Histories {
     ) {
         let replica = &mut context.groups[slot];
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
-        let is_told = decide::propose_receipt(replica, slot, payload, context.turn, now);
-        if is_told {
+        let is_proposed = decide::propose_receipt(replica, slot, payload, context.turn, now);
+        if is_proposed {
             // The group uploads nothing more until the receipt is applied.
             self.offloading.under_way.insert(slot, ());
             let (term, index) = (replica.raft.term(), replica.raft.last_index());
-            self.offloading.told.push((slot, term, index));
+            self.offloading.proposed_receipts.push((slot, term, index));
         } else {
             self.offloading.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
         }

@@ -19,10 +19,10 @@ use raft::ids::Time;
 use wal::ReadError;
 use zerocopy::FromBytes;
 
-use self::reading::{Reading, Source};
-use crate::context::{Context, Interfaces, Slice, Wants};
+use self::reading::{ArchivedRead, Source};
+use crate::context::{Context, Interfaces, NextRun, Slice};
 use crate::group::sealed_segments::SealedSegments;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::answer::{AnswerHead, Cursor};
 use crate::history::offload::{LookupOutcome, LookupResult};
 use crate::io::LogRead;
@@ -39,7 +39,7 @@ const STEP_ENTRIES: u64 = 128;
 /// The reads of the archived log that are in progress on one shard.
 #[derive(Default)]
 pub(crate) struct Reads {
-    reading: VecDeque<Reading>,
+    reading: VecDeque<ArchivedRead>,
     next_token: u64,
     lookup_results: Vec<LookupResult>,
     pub(crate) counts: HistoryCounts,
@@ -48,12 +48,12 @@ pub(crate) struct Reads {
 /// The outcome of one step of a read of the archived log.
 enum ReadStep {
     /// The read can continue immediately.
-    Goes,
+    Continues,
     /// The read waits for a result from the log or the object store.
     Waits,
     /// The log or the object store is busy, so the step is retried shortly.
     Later,
-    Answer,
+    Reply,
     Refuse,
 }
 
@@ -75,7 +75,7 @@ impl Reads {
             return Some((token, read));
         }
         let waits =
-            |reading: &&mut Reading| matches!(reading.source, Source::Log(of) if of == token);
+            |reading: &&mut ArchivedRead| matches!(reading.source, Source::Log(of) if of == token);
         let reading = self.reading.iter_mut().find(waits)?;
         reading.source = Source::Look;
         match read {
@@ -107,9 +107,9 @@ fn kept_after(sealed: &SealedSegments, log: Option<(u64, u64)>, index: u64) -> O
         .min()
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Validates a client's request to read a group's archived log, and queues or refuses it.
-    pub(crate) fn asked_for_entries<I: Interfaces>(
+    pub(crate) fn queue_read<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         connection: ConnectionId,
@@ -140,7 +140,7 @@ impl Histories {
             return;
         }
         let from = from.expect("refused otherwise");
-        self.reads.reading.push_back(Reading {
+        self.reads.reading.push_back(ArchivedRead {
             connection,
             head: *head,
             slot,
@@ -157,17 +157,17 @@ impl Histories {
     }
 
     /// Advances all reads of the archived log as far as the turn's budget allows.
-    pub(crate) fn remember<I: Interfaces>(
+    pub(crate) fn advance_reads<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
-    ) -> Wants {
+    ) -> NextRun {
         if self.reads.reading.is_empty() {
-            return Wants::Wait(None);
+            return NextRun::Wait(None);
         }
         self.arrived(context);
-        let mut wants = Wants::Wait(None);
+        let mut wants = NextRun::Wait(None);
         for _ in 0..self.reads.reading.len() {
             let Some(mut reading) = self.reads.reading.pop_front() else {
                 break;
@@ -175,26 +175,26 @@ impl Histories {
             let deadline = reading.began.plus(limits::HISTORY_WAIT_NS);
             loop {
                 if slice.bytes == 0 || now() >= slice.until {
-                    wants = Wants::Again;
+                    wants = NextRun::Again;
                     self.reads.reading.push_back(reading);
                     break;
                 }
                 let step = match reading.is_late(now()) {
-                    true => ReadStep::Answer,
+                    true => ReadStep::Reply,
                     false => self.read_on(context, &mut reading, slice),
                 };
                 match step {
-                    ReadStep::Goes => {}
-                    ReadStep::Answer => {
-                        self.answer_history(context, &mut reading, now());
+                    ReadStep::Continues => {}
+                    ReadStep::Reply => {
+                        self.answer_read(context, &mut reading, now());
                         break;
                     }
                     ReadStep::Waits | ReadStep::Later if now() >= deadline => {
-                        self.refuse_history(context, &reading);
+                        self.refuse_read(context, &reading);
                         break;
                     }
                     ReadStep::Refuse => {
-                        self.refuse_history(context, &reading);
+                        self.refuse_read(context, &reading);
                         break;
                     }
                     step @ (ReadStep::Waits | ReadStep::Later) => {
@@ -204,7 +204,7 @@ impl Histories {
                         } else {
                             deadline
                         };
-                        wants = wants.and(Wants::Wait(Some(at)));
+                        wants = wants.and(NextRun::Wait(Some(at)));
                         self.reads.reading.push_back(reading);
                         break;
                     }
@@ -222,7 +222,8 @@ impl Histories {
             store_client.poll_found(&mut lookup_results);
         }
         for LookupResult { token, found } in lookup_results.drain(..) {
-            let waits = |one: &&mut Reading| matches!(one.source, Source::Store(of) if of == token);
+            let waits =
+                |one: &&mut ArchivedRead| matches!(one.source, Source::Store(of) if of == token);
             let Some(reading) = self.reads.reading.iter_mut().find(waits) else {
                 continue;
             };
@@ -255,14 +256,14 @@ impl Histories {
     fn read_on<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        reading: &mut Reading,
+        reading: &mut ArchivedRead,
         slice: &mut Slice,
     ) -> ReadStep {
         if reading.has_failed {
             return ReadStep::Refuse;
         }
         if reading.is_full() || reading.next > reading.last {
-            return ReadStep::Answer;
+            return ReadStep::Reply;
         }
         let group = context.groups[reading.slot].group.0;
         match &mut reading.source {
@@ -288,7 +289,7 @@ impl Histories {
                         reading.source = Source::Look;
                     }
                 }
-                ReadStep::Goes
+                ReadStep::Continues
             }
             Source::Look => self.look_for(context, reading, group),
         }
@@ -299,7 +300,7 @@ impl Histories {
     fn look_for<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        reading: &mut Reading,
+        reading: &mut ArchivedRead,
         group: u64,
     ) -> ReadStep {
         let next = reading.next;
@@ -325,10 +326,10 @@ impl Histories {
         if let Some(file) = file.filter(|_| !reading.is_damaged) {
             let contents = file.contents.clone();
             reading.is_damaged = !reading.open(group, contents, false);
-            return ReadStep::Goes;
+            return ReadStep::Continues;
         }
         if !reading.is_fresh() {
-            return ReadStep::Answer;
+            return ReadStep::Reply;
         }
         self.reads.next_token += 1;
         let token = self.reads.next_token;
@@ -345,7 +346,7 @@ impl Histories {
                 let kept = kept_after(sealed, log, next).unwrap_or(reading.last + 1);
                 reading.next = kept.min(reading.last + 1);
                 reading.offset = 0;
-                ReadStep::Answer
+                ReadStep::Reply
             }
         }
     }

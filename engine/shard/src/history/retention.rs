@@ -9,18 +9,18 @@ use raft::ids::Time;
 
 use crate::context::{Context, Interfaces};
 use crate::group::sealed_segments::{History, sealed_segment_name};
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 
-impl Histories {
+impl ArchivedLogs {
     /// Returns whether there is space for another sealed segment. Without an object store, it first
     /// deletes the oldest segments as needed.
     pub(crate) fn has_room<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &History,
+        options: &History,
         now: Time,
     ) -> bool {
-        while self.sealing.bytes >= history.bytes_max {
+        while self.sealing.bytes >= options.bytes_max {
             if self.offloading.has_store() || !self.remove_oldest(context, now) {
                 return false;
             }

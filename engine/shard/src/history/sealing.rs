@@ -10,7 +10,7 @@
 //! - Only entries that are applied and durable are sealed, because those cannot be superseded.
 //! - After a crash, every entry is in the log, in a complete sealed segment, or in both.
 //! - An entry that can be neither read nor repaired is counted and requested from peers
-//!   ([`crate::history::backfill`]).
+//!   ([`crate::options::backfill`]).
 
 use std::collections::VecDeque;
 
@@ -18,13 +18,13 @@ use raft::ids::{GroupId, Index, Time};
 use wal::ReadError;
 use wal::archive::{Archive, ArchiveError, Contents, FileKind, Name};
 
-use crate::context::{Context, Interfaces, Slice, Wants};
+use crate::context::{Context, Interfaces, NextRun, Slice};
 use crate::group::Groups;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealCounts, SealedSegment};
-use crate::history::Histories;
-use crate::history::segment_builder::{BuildStep, SegmentBuilder, taste};
+use crate::history::ArchivedLogs;
+use crate::history::segment_builder::{BuildStep, SegmentBuilder, options_with_mutant};
 use crate::io::LogRead;
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
@@ -36,7 +36,7 @@ const READ_BIT: u64 = 1 << 62;
 /// The state of one shard's sealing.
 #[derive(Default)]
 pub(crate) struct Sealing {
-    pub(crate) history: Option<History>,
+    pub(crate) options: Option<History>,
     pub(crate) wanted: VecDeque<u32>,
     pub(crate) builder: Option<SegmentBuilder>,
     /// The token of the log read in progress. Results with other tokens are stale.
@@ -57,7 +57,7 @@ pub(crate) struct Sealing {
 impl Sealing {
     /// Queues the group so that its log is sealed as far as possible.
     pub(crate) fn want<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
-        if self.history.is_some() && !replica.files.wants_sealing {
+        if self.options.is_some() && !replica.files.wants_sealing {
             replica.files.wants_sealing = true;
             self.wanted.push_back(slot);
         }
@@ -85,7 +85,7 @@ impl Sealing {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
-        self.token.take_if(|asked| *asked == token)?;
+        self.token.take_if(|pending| *pending == token)?;
         let builder = self.builder.as_mut()?;
         match read {
             Ok(records) => builder.take(records),
@@ -121,7 +121,7 @@ impl Sealing {
     }
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Turns on sealing, and opens the sealed segments that already exist.
     ///
     /// # Errors
@@ -129,12 +129,12 @@ impl Histories {
     /// no error.
     pub(crate) fn keep<M>(
         &mut self,
-        history: History,
+        options: History,
         archive: &mut dyn Archive,
         groups: &mut Groups<M>,
         faults: &mut Vec<Fault>,
     ) -> Result<(), ArchiveError> {
-        self.sealing.history = Some(history);
+        self.sealing.options = Some(options);
         for (name, _) in archive.list_now()? {
             let Some(&slot) = groups.slots.get(&GroupId(name.group)) else {
                 continue;
@@ -145,7 +145,7 @@ impl Histories {
             let fault = |why: FaultKind| Fault { name, why };
             let opened = archive.open_now(name).map_err(|error| fault(error.into()));
             let opened = opened.and_then(|contents| {
-                let file = SealedSegment::open(history.cluster, name.group, contents);
+                let file = SealedSegment::open(options.cluster, name.group, contents);
                 let file = file.map_err(|_| fault(FaultKind::Sealed))?;
                 if file.first == name.number {
                     Ok(file)
@@ -174,7 +174,7 @@ impl Histories {
         first: u64,
         last: u64,
     ) -> u64 {
-        if self.sealing.history.is_none() {
+        if self.sealing.options.is_none() {
             return u64::MAX;
         }
         let reach = replica.files.sealed.reach(first);
@@ -205,7 +205,7 @@ impl Histories {
         &mut self,
         context: &mut Context<'_, I>,
         slot: u32,
-        history: &History,
+        options: &History,
     ) -> Option<SegmentBuilder> {
         let replica = &context.groups[slot];
         let (sealed, group) = (&replica.files.sealed, replica.group.0);
@@ -216,7 +216,7 @@ impl Histories {
         let cut = self.cut(context, slot);
         let cut = cut.map(|(file, rest)| (rest, vec![file.clone()]));
         let joined = || {
-            let joined = sealed.mergeable(limits::SEALED_MERGE_MIN, history.file_bytes);
+            let joined = sealed.mergeable(limits::SEALED_MERGE_MIN, options.file_bytes);
             let (first, last) = joined.filter(|_| may_replace)?;
             let files = sealed.files().iter();
             let inside = files.filter(|file| first <= file.first && file.last <= last);
@@ -230,8 +230,8 @@ impl Histories {
             (first <= last).then_some(((first, last), Vec::new()))
         };
         let ((first, last), files) = cut.or_else(joined).or_else(of_log)?;
-        let history = &taste(history, context.setup.node);
-        SegmentBuilder::new(slot, group, first, last, files, history).ok()
+        let options = &options_with_mutant(options, context.setup.node);
+        SegmentBuilder::new(slot, group, first, last, files, options).ok()
     }
 
     /// Continues sealing within the turn's budget. Backfill pauses while a snapshot is being
@@ -242,31 +242,31 @@ impl Histories {
         slice: &mut Slice,
         is_installing: bool,
         now: &dyn Fn() -> Time,
-    ) -> Wants {
-        let Some(history) = self.sealing.history else {
-            return Wants::Wait(None);
+    ) -> NextRun {
+        let Some(options) = self.sealing.options else {
+            return NextRun::Wait(None);
         };
         loop {
             if self.sealing.builder.is_none() {
                 if self.sealing.wanted.is_empty() {
-                    self.sealing.builder = self.next_backfill(context, &history, is_installing);
+                    self.sealing.builder = self.next_backfill(context, &options, is_installing);
                     if self.sealing.builder.is_none() {
-                        return Wants::Wait(None);
+                        return NextRun::Wait(None);
                     }
                     continue;
                 }
                 if now() < self.sealing.retry_at {
-                    return Wants::Wait(Some(self.sealing.retry_at));
+                    return NextRun::Wait(Some(self.sealing.retry_at));
                 }
                 // A file that must be cut holds up the uploads, and only they can make room.
-                let has_room = self.has_room(context, &history, now());
+                let has_room = self.has_room(context, &options, now());
                 let may_seal = |slot: &u32| has_room || self.cut(context, *slot).is_some();
                 let Some(at) = self.sealing.wanted.iter().position(may_seal) else {
-                    return Wants::Wait(Some(now().plus(limits::MAINTENANCE_RETRY_NS)));
+                    return NextRun::Wait(Some(now().plus(limits::MAINTENANCE_RETRY_NS)));
                 };
                 let slot = self.sealing.wanted.remove(at).expect("just seen");
                 context.groups[slot].files.wants_sealing = false;
-                self.sealing.builder = self.next_builder(context, slot, &history);
+                self.sealing.builder = self.next_builder(context, slot, &options);
                 continue;
             }
             if let Some(index) = self.sealing.trouble.take() {
@@ -274,10 +274,10 @@ impl Histories {
                 continue;
             }
             if self.sealing.token.is_some() {
-                return Wants::Wait(None);
+                return NextRun::Wait(None);
             }
             if slice.bytes == 0 || now() >= slice.until {
-                return Wants::Again;
+                return NextRun::Again;
             }
             if let Some(wants) = self.seal_step(context, slice, is_installing, now()) {
                 return wants;
@@ -291,16 +291,16 @@ impl Histories {
         slice: &mut Slice,
         is_installing: bool,
         now: Time,
-    ) -> Option<Wants> {
+    ) -> Option<NextRun> {
         let sealing = &mut self.sealing;
         let builder = sealing.builder.as_mut().expect("just seen");
         match builder.step(&mut *context.io.archive, now) {
-            BuildStep::Goes(bytes) => {
+            BuildStep::Continues(bytes) => {
                 context.metrics.space.progressed(now);
                 slice.bytes = slice.bytes.saturating_sub(bytes.max(1));
                 None
             }
-            BuildStep::Waits => Some(Wants::Wait(None)),
+            BuildStep::Waits => Some(NextRun::Wait(None)),
             BuildStep::Backfill(next, last) => {
                 self.request_backfill(context, next, last, is_installing, now)
             }
@@ -319,9 +319,11 @@ impl Histories {
                     Ok(()) => {
                         sealing.token = Some(token);
                         context.io.wal.submit(now.0);
-                        Some(Wants::Wait(None))
+                        Some(NextRun::Wait(None))
                     }
-                    Err(ReadError::Busy) => Some(Wants::Wait(Some(now.plus(limits::SEAL_BUSY_NS)))),
+                    Err(ReadError::Busy) => {
+                        Some(NextRun::Wait(Some(now.plus(limits::SEAL_BUSY_NS))))
+                    }
                     Err(_) => {
                         self.seal_failed(context, now);
                         None
@@ -392,8 +394,8 @@ impl Histories {
             self.backfill.look_at = now;
         }
         let replica = &mut context.groups[slot];
-        let history = self.sealing.history.as_ref();
-        let (cluster, file_bytes) = history.map_or((0, 0), |it| (it.cluster, it.file_bytes));
+        let options = self.sealing.options.as_ref();
+        let (cluster, file_bytes) = options.map_or((0, 0), |it| (it.cluster, it.file_bytes));
         let file = SealedSegment::open(cluster, name.group, contents);
         let Some(file) = file.ok().filter(|file| file.first == name.number) else {
             // The disk returned different bytes from those that were written.

@@ -29,7 +29,7 @@ use sealed::Codec;
 const TIME_AT: std::ops::Range<usize> = 8..16;
 
 /// An entry that was read and waits to be written to the segment.
-struct Held {
+struct PendingEntry {
     index: u64,
     term: u64,
     head: Bytes,
@@ -37,7 +37,7 @@ struct Held {
     payload_crc: u32,
 }
 
-impl Held {
+impl PendingEntry {
     /// Returns the leader's wall-clock time when it proposed the entry, or 0 for entries without a
     /// time, such as configurations.
     fn time(&self) -> u64 {
@@ -72,7 +72,7 @@ enum Source {
 /// The outcome of one step of a segment builder.
 pub(crate) enum BuildStep {
     /// The builder did about this many bytes' worth of work and can continue.
-    Goes(usize),
+    Continues(usize),
     /// The builder needs the entries between these indexes from the log.
     Reads(u64, u64),
     /// The builder needs the entries between these indexes from peers.
@@ -95,7 +95,7 @@ pub(crate) struct SegmentBuilder {
     file_bytes: u64,
     writer: SegmentWriter,
     source: Source,
-    entries: VecDeque<Held>,
+    entries: VecDeque<PendingEntry>,
     /// The latest timestamp so far, which is also given to entries that have none.
     time: u64,
     /// The index of the next entry to read.
@@ -118,10 +118,10 @@ impl SegmentBuilder {
         first: u64,
         last: u64,
         files: Vec<SealedSegment>,
-        history: &History,
+        options: &History,
     ) -> Result<Self, SegmentError> {
-        let mut spec = SegmentSpec::new(history.cluster, group);
-        spec.codec = history.codec;
+        let mut spec = SegmentSpec::new(options.cluster, group);
+        spec.codec = options.codec;
         let source = if files.is_empty() {
             Source::Log
         } else {
@@ -133,7 +133,7 @@ impl SegmentBuilder {
             name: sealed_segment_name(group, first),
             first,
             last,
-            file_bytes: history.file_bytes,
+            file_bytes: options.file_bytes,
             writer: SegmentWriter::new(spec, first)?,
             source,
             entries: VecDeque::new(),
@@ -152,9 +152,9 @@ impl SegmentBuilder {
         slot: u32,
         group: u64,
         range: (u64, u64),
-        history: &History,
+        options: &History,
     ) -> Result<Self, SegmentError> {
-        let mut backfilled = Self::new(slot, group, range.0, range.1, Vec::new(), history)?;
+        let mut backfilled = Self::new(slot, group, range.0, range.1, Vec::new(), options)?;
         backfilled.source = Source::Peers;
         Ok(backfilled)
     }
@@ -183,7 +183,7 @@ impl SegmentBuilder {
                 other[std::mem::offset_of!(EntryHead, operation)] ^= 1;
                 head = other.into();
             }
-            self.entries.push_back(Held {
+            self.entries.push_back(PendingEntry {
                 index: record.index,
                 term: record.term,
                 head,
@@ -222,7 +222,7 @@ impl SegmentBuilder {
                     let piece = std::mem::take(&mut self.out);
                     self.hand_over(piece, true, archive, now)
                 }
-                Ok(false) => BuildStep::Goes(limits::SEAL_SLICE_BYTES),
+                Ok(false) => BuildStep::Continues(limits::SEAL_SLICE_BYTES),
                 Err(_) => BuildStep::Fails,
             };
         }
@@ -256,7 +256,7 @@ impl SegmentBuilder {
             Err(SegmentError::Payload { .. }) => return BuildStep::Unreadable(index),
             Err(_) => return BuildStep::Fails,
         }
-        BuildStep::Goes(bytes)
+        BuildStep::Continues(bytes)
     }
 
     fn read_on(&mut self) -> BuildStep {
@@ -269,14 +269,14 @@ impl SegmentBuilder {
             Some(Ok(entry)) if entry.index == self.next => {
                 self.next += 1;
                 let bytes = entry.payload.len();
-                self.entries.push_back(Held {
+                self.entries.push_back(PendingEntry {
                     index: entry.index,
                     term: entry.term,
                     head: entry.head.into(),
                     payload: entry.payload.into(),
                     payload_crc: entry.payload_crc,
                 });
-                BuildStep::Goes(bytes)
+                BuildStep::Continues(bytes)
             }
             // A block of the source is corrupt, so the existing files are left unchanged.
             Some(_) => BuildStep::Fails,
@@ -286,7 +286,7 @@ impl SegmentBuilder {
                     return BuildStep::Fails;
                 };
                 *walk = Some(SegmentReader::walk(Arc::new(segment), self.next));
-                BuildStep::Goes(0)
+                BuildStep::Continues(0)
             }
         }
     }
@@ -298,16 +298,16 @@ impl SegmentBuilder {
         archive: &mut dyn Archive,
         now: Time,
     ) -> BuildStep {
-        let place = Place {
+        let position = Place {
             is_first: !self.has_begun,
             is_last,
         };
         let bytes = piece.len();
-        match archive.write(now.0, self.name, piece, place) {
+        match archive.write(now.0, self.name, piece, position) {
             Ok(()) => {
                 self.has_begun = true;
                 self.is_whole = is_last;
-                BuildStep::Goes(bytes / 8)
+                BuildStep::Continues(bytes / 8)
             }
             Err(piece) => {
                 self.refused = Some((piece, is_last));
@@ -319,13 +319,13 @@ impl SegmentBuilder {
 
 /// Returns the options of the archived log unchanged, unless a test has planted the fault that
 /// makes nodes seal with different codecs.
-pub(crate) fn taste(history: &History, node: NodeId) -> History {
-    let mut history = *history;
+pub(crate) fn options_with_mutant(options: &History, node: NodeId) -> History {
+    let mut options = *options;
     if is_planted(Mutant::SealedByTaste) && node.0.is_multiple_of(2) {
-        history.codec = match history.codec {
+        options.codec = match options.codec {
             Codec::Plain => Codec::Lz4,
             _ => Codec::Plain,
         };
     }
-    history
+    options
 }

@@ -18,7 +18,7 @@ use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Replica;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Fingerprint, Mismatch, Order, StoredLog};
 use crate::io::LogRead;
@@ -34,7 +34,7 @@ pub(crate) enum Survey {
     /// The survey begins at this time.
     Due(Time),
     /// The store client is reading the end of the stored log.
-    Asked,
+    Requested,
     /// The leader's own entry must be found.
     Answered(StoredLog),
     /// The leader's own entry is being read from the log, with this token.
@@ -45,26 +45,26 @@ pub(crate) enum Survey {
 }
 
 /// A leader's knowledge of its group in the store, which lasts for one term.
-pub(crate) struct Led {
+pub(crate) struct LedGroup {
     pub(crate) term: Term,
     pub(crate) survey: Survey,
     /// True if the last survey found the stored log longer than the leader's.
     was_beyond: bool,
     /// The index of the newest backup barrier that the leader has reacted to.
-    pub(crate) mark: Option<Index>,
+    pub(crate) barrier: Option<Index>,
     /// The index of the newest stored snapshot, or 0.
     pub(crate) newest_state: u64,
     /// The index of a snapshot that waits until the stored log reaches it, or 0.
     pub(crate) waiting_state: u64,
 }
 
-impl Led {
+impl LedGroup {
     const fn new(term: Term, survey: Survey) -> Self {
         Self {
             term,
             survey,
             was_beyond: false,
-            mark: None,
+            barrier: None,
             newest_state: 0,
             waiting_state: 0,
         }
@@ -76,7 +76,7 @@ impl Led {
 }
 
 impl Offloading {
-    /// Returns whether the replica leads and has applied an entry of its term, and keeps a [`Led`]
+    /// Returns whether the replica leads and has applied an entry of its term, and keeps a [`LedGroup`]
     /// for exactly that time.
     fn leads<M>(&mut self, slot: u32, replica: &Replica<M>) -> bool {
         let term = replica.raft.term();
@@ -87,11 +87,11 @@ impl Offloading {
             return false;
         }
         if self.led.get(&slot).is_none_or(|led| led.term != term) {
-            let survey = match self.takes_orders() {
+            let survey = match self.takes_commands() {
                 true => Survey::Due(Time(0)),
                 false => Survey::Passed,
             };
-            self.led.insert(slot, Led::new(term, survey));
+            self.led.insert(slot, LedGroup::new(term, survey));
         }
         true
     }
@@ -115,8 +115,8 @@ impl Offloading {
         let record = read.ok().and_then(|records| records.into_iter().next());
         let own = record.map(|it| Fingerprint::of(it.term, &it.head, it.payload_crc));
         for led in self.led.values_mut() {
-            if let Survey::Reading(log, asked) = &led.survey
-                && *asked == token
+            if let Survey::Reading(log, pending) = &led.survey
+                && *pending == token
             {
                 led.survey = Survey::Read(log.clone(), own);
                 self.look_again = true;
@@ -126,7 +126,7 @@ impl Offloading {
     }
 }
 
-impl Histories {
+impl ArchivedLogs {
     /// Advances a group's survey. Returns true if this node leads the group and may write.
     pub(crate) fn survey<I: Interfaces>(
         &mut self,
@@ -140,16 +140,16 @@ impl Histories {
             return false;
         }
         let is_uploading = self.offloading.is_under_way(slot);
-        let (Some(history), Some(led)) = (self.sealing.history, self.offloading.led.get_mut(&slot))
+        let (Some(options), Some(led)) = (self.sealing.options, self.offloading.led.get_mut(&slot))
         else {
             return false;
         };
-        let next = match std::mem::replace(&mut led.survey, Survey::Asked) {
+        let next = match std::mem::replace(&mut led.survey, Survey::Requested) {
             Survey::Due(at) if at <= now && !is_uploading => {
-                let (cluster, term) = (history.cluster, led.term.0);
+                let (cluster, term) = (options.cluster, led.term.0);
                 self.offloading.surveys += 1;
-                (self.offloading).order(replica.group.0, Order::Survey { cluster, term });
-                Survey::Asked
+                (self.offloading).send_command(replica.group.0, Order::Survey { cluster, term });
+                Survey::Requested
             }
             Survey::Answered(log) => match self.find_own_entry(context, slot, log, now) {
                 Survey::Read(log, own) => self.judge(context, slot, &log, own, now),
@@ -222,14 +222,14 @@ impl Histories {
             return Survey::Due(now.plus(limits::STORE_RETRY_NS));
         }
         if let Some(mismatch) = mismatch {
-            self.offloading.order(group, Order::Refuse(mismatch));
+            self.offloading.send_command(group, Order::Refuse(mismatch));
             return Survey::Due(now.plus(match mismatch {
                 Mismatch::Unreadable(_) => limits::STORE_RETRY_NS,
                 _ => REFUSED_RETRY_NS,
             }));
         }
         led.newest_state = log.newest_state;
-        self.offloading.order(group, Order::Accept(log.last));
+        self.offloading.send_command(group, Order::Accept(log.last));
         let sealed = &mut replica.files.sealed;
         if log.is_new || log.last > 0 {
             sealed.forget_stored_after(log.last);

@@ -21,7 +21,7 @@ use wal::Damage;
 
 use crate::context::{Context, Interfaces};
 use crate::group::refetched::Refetched;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 
@@ -67,19 +67,19 @@ impl LogSpace {
         &mut self,
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         now: Time,
     ) {
-        self.repair_on(context, now);
+        self.continue_repairs(context, now);
         let mut corrupt = std::mem::take(&mut self.corrupt);
-        corrupt.retain(|&slot| !Self::is_covered(context, snapshots, history, slot));
+        corrupt.retain(|&slot| !Self::is_covered(context, snapshots, archived_log, slot));
         self.corrupt = corrupt;
     }
 
     fn is_covered<I: Interfaces>(
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         slot: u32,
     ) -> bool {
         let replica = &mut context.groups[slot];
@@ -96,7 +96,7 @@ impl LogSpace {
         if first <= last.0 {
             // If the log is archived, the intact entries around the corrupt ones must be sealed
             // first.
-            if history.reaches(slot, replica, first, last.0) < last.0 {
+            if archived_log.reaches(slot, replica, first, last.0) < last.0 {
                 context.turn.look_at_log = true;
                 return false;
             }

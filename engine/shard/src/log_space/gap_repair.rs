@@ -69,8 +69,8 @@ struct GapRepair {
     /// The index of an entry that the log lists but cannot read.
     unreadable: u64,
     is_reading: bool,
-    asked: Option<u64>,
-    asked_at: Time,
+    request_id: Option<u64>,
+    requested_at: Time,
     from: NodeId,
     /// The replica's last index, and the time at which it last changed.
     grown: (Index, Time),
@@ -99,8 +99,8 @@ impl GapRepairs {
             was_refused: false,
             unreadable: 0,
             is_reading: false,
-            asked: None,
-            asked_at: Time(0),
+            request_id: None,
+            requested_at: Time(0),
             from: NodeId(0),
             grown: (Index(0), Time(0)),
             is_left_alone: false,
@@ -184,15 +184,16 @@ impl LogSpace {
                 return true;
             }
         }
-        if one.asked.is_none() || now.since(one.asked_at) >= context.setup.patience() {
+        if one.request_id.is_none() || now.since(one.requested_at) >= context.setup.patience() {
             let end = one.behind_hole.unwrap_or(one.lost_end);
             one.from = context.other_peer(one.from);
-            one.asked_at = now;
+            one.requested_at = now;
             // The request encodes the reference entry as a 32-bit distance. No log has more entries
             // after a loss.
             let distance = usize::try_from(end.index.0 - next).unwrap_or(usize::MAX);
             let distance = distance.min(u32::MAX as usize);
-            one.asked = context.ask(one.from, one.slot, LEADING_TO, next, end.term.0, distance);
+            one.request_id =
+                context.request_part(one.from, one.slot, LEADING_TO, next, end.term.0, distance);
         }
         true
     }
@@ -294,7 +295,7 @@ impl LogSpace {
         now: Time,
     ) -> bool {
         let mut list = self.gap_repairs.list.iter_mut();
-        let Some(one) = list.find(|one| one.asked == Some(head.id)) else {
+        let Some(one) = list.find(|one| one.request_id == Some(head.id)) else {
             return false;
         };
         let slot = one.slot;
@@ -308,7 +309,7 @@ impl LogSpace {
             context.metrics.maintenance.entries_refetched += 1;
             let last = context.groups[slot].raft.last_index();
             if let Some(one) = self.gap_repairs.of(slot) {
-                one.asked = None;
+                one.request_id = None;
                 // The entry did not come from a leader, so there is no need to wait for one before
                 // the next request.
                 one.grown.0 = last;
@@ -322,7 +323,7 @@ impl LogSpace {
             && head.status == PartStatus::Missing
         {
             // The peer lacks the entry, so the next heartbeat sends the request to another peer.
-            (one.asked, one.was_refused) = (None, true);
+            (one.request_id, one.was_refused) = (None, true);
         }
         true
     }

@@ -30,8 +30,8 @@ struct Repair {
     got: Vec<OwnedRecord>,
     /// The entries that have yet to be collected, each as the group's slot and the index.
     missing: Vec<(u32, u64)>,
-    asked: Option<u64>,
-    asked_at: Time,
+    request_id: Option<u64>,
+    requested_at: Time,
     from: NodeId,
     tries: u32,
     is_writing: bool,
@@ -116,18 +116,22 @@ impl LogSpace {
             corrupt,
             got: given,
             missing,
-            asked: None,
-            asked_at: now,
+            request_id: None,
+            requested_at: now,
             from: context.setup.node,
             tries: 0,
             is_writing: false,
             damage: Vec::new(),
         });
-        self.repair_on(context, now);
+        self.continue_repairs(context, now);
     }
 
     /// Continues all repairs.
-    pub(crate) fn repair_on<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+    pub(crate) fn continue_repairs<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        now: Time,
+    ) {
         let mut list = std::mem::take(&mut self.repairs.list);
         let mut at = 0;
         while at < list.len() {
@@ -172,8 +176,8 @@ impl LogSpace {
                 repair.missing.pop();
                 continue;
             }
-            let patience = context.setup.patience();
-            if repair.asked.is_some() && now.since(repair.asked_at) < patience {
+            let timeout = context.setup.patience();
+            if repair.request_id.is_some() && now.since(repair.requested_at) < timeout {
                 return true;
             }
             repair.tries += 1;
@@ -182,8 +186,8 @@ impl LogSpace {
             }
             repair.from = context.other_peer(repair.from);
             let bytes = limits::FETCH_PIECE_BYTES;
-            repair.asked = context.ask(repair.from, slot, ENTRY, index, 0, bytes);
-            repair.asked_at = now;
+            repair.request_id = context.request_part(repair.from, slot, ENTRY, index, 0, bytes);
+            repair.requested_at = now;
             return true;
         }
         if !repair.is_writing {
@@ -195,7 +199,7 @@ impl LogSpace {
 
     /// Handles a peer's reply to a request for a corrupt entry. Returns false if no repair has a
     /// request with the reply's id.
-    pub(crate) fn lone_came<I: Interfaces>(
+    pub(crate) fn repair_entry_came<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         head: &PartHead,
@@ -203,10 +207,10 @@ impl LogSpace {
         now: Time,
     ) -> bool {
         let mut list = self.repairs.list.iter_mut();
-        let Some(repair) = list.find(|one| one.asked == Some(head.id)) else {
+        let Some(repair) = list.find(|one| one.request_id == Some(head.id)) else {
             return false;
         };
-        repair.asked = None;
+        repair.request_id = None;
         let Some(&(slot, index)) = repair.missing.last() else {
             return true;
         };
@@ -220,7 +224,7 @@ impl LogSpace {
             repair.missing.pop();
             repair.tries = 0;
             context.metrics.maintenance.entries_refetched += 1;
-            self.repair_on(context, now);
+            self.continue_repairs(context, now);
         }
         true
     }

@@ -14,17 +14,17 @@ use raft::progress::Flow;
 
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Replica;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 
 impl LogSpace {
     /// Releases the log's oldest segments for as long as the log exceeds its retention size.
-    pub(crate) fn relieve<I: Interfaces>(
+    pub(crate) fn truncate<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
     ) {
         context.turn.look_at_log = false;
         let keep = context.io.segments_kept(context.setup);
@@ -35,18 +35,25 @@ impl LogSpace {
             if segments <= keep || context.setup.retention.snapshot_bytes == 0 {
                 return;
             }
-            let presses = context.io.presses(context.setup);
+            let is_short_of_space = context.io.is_short_of_space(context.setup);
             holders.clear();
             let wal = &context.io.wal;
             wal.oldest(&mut |group, first, last| holders.push((group, first, last)));
             let mut stay = Vec::new();
             for &(group, first, last) in &holders {
                 let (id, entries) = (GroupId(group), first..=last);
-                if !Self::release(context, snapshots, history, id, entries, presses) {
+                if !Self::release(
+                    context,
+                    snapshots,
+                    archived_log,
+                    id,
+                    entries,
+                    is_short_of_space,
+                ) {
                     stay.push(group);
                 }
             }
-            if presses && !stay.is_empty() {
+            if is_short_of_space && !stay.is_empty() {
                 self.relocate(context, &stay);
             }
             if !stay.is_empty() || context.io.wal.segments().0 == segments {
@@ -60,10 +67,10 @@ impl LogSpace {
     fn release<I: Interfaces>(
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         group: GroupId,
         entries: RangeInclusive<u64>,
-        presses: bool,
+        is_short_of_space: bool,
     ) -> bool {
         let (first, last) = entries.into_inner();
         let Some(slot) = context.groups.slots.get(&group).copied() else {
@@ -72,20 +79,21 @@ impl LogSpace {
         let replica = &mut context.groups[slot];
         let manifest = replica.files.manifest.as_ref();
         let covered = manifest.map_or(0, |manifest| manifest.last.index.0);
-        if covered < last && (presses || !replica.files.is_snapshot_premature()) {
+        if covered < last && (is_short_of_space || !replica.files.is_snapshot_premature()) {
             snapshots.maintenance.want_snapshot(slot, replica);
         }
-        let wanted = if presses {
+        let wanted = if is_short_of_space {
             u64::MAX
         } else {
             snapshots.serves.wanted_from(slot).min(needed_from(replica))
         };
-        let history = if !presses && history.offloading.expects_receipts(replica) {
-            replica.files.sealed.reach(first)
-        } else {
-            history.reaches(slot, replica, first, last)
-        };
-        let upto = last.min(covered).min(wanted).min(history);
+        let archived_log =
+            if !is_short_of_space && archived_log.offloading.expects_receipts(replica) {
+                replica.files.sealed.reach(first)
+            } else {
+                archived_log.reaches(slot, replica, first, last)
+            };
+        let upto = last.min(covered).min(wanted).min(archived_log);
         if upto < first {
             return false;
         }

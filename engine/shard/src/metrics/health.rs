@@ -24,9 +24,9 @@ const BETTER: u8 = 4;
 /// The cap on a single measured delay, in nanoseconds.
 const DELAY_NS_MAX: u64 = 1_000_000_000;
 /// The minimum time in nanoseconds for which a core keeps reporting its poor health after it handed
-/// over leaderships. `TOLD_NS_MAX` is the maximum.
-const TOLD_NS_MIN: u64 = 300_000_000_000;
-const TOLD_NS_MAX: u64 = 16 * TOLD_NS_MIN;
+/// over leaderships. `REPORTED_NS_MAX` is the maximum.
+const REPORTED_NS_MIN: u64 = 300_000_000_000;
+const REPORTED_NS_MAX: u64 = 16 * REPORTED_NS_MIN;
 const MILLISECOND: u64 = 1_000_000;
 
 /// A ring buffer with the most recent measurements of one delay, in milliseconds.
@@ -64,9 +64,9 @@ pub(crate) struct Health {
     /// The state of the links, and their number. A node with bad links reports all of them as unsteady.
     links: (Links, u8),
     /// The health at the last handover of leaderships, and the time until which it is still
-    /// reported. `told_ns` is the length of that period.
-    told: Option<(Fitness, Time)>,
-    told_ns: u64,
+    /// reported. `reported_ns` is the length of that period.
+    reported: Option<(Fitness, Time)>,
+    reported_ns: u64,
     is_leaving: bool,
     /// True if this node's clock differs from the majority's, in which case other nodes should
     /// lead.
@@ -108,7 +108,7 @@ impl Health {
         // Stay below the value that is reserved for a node which is shutting down.
         let most = usize::from(Fitness::LEAVING - 1);
         self.links = (links, peers.min(most) as u8);
-        self.told = self.told.filter(|&(_, until)| now < until);
+        self.reported = self.reported.filter(|&(_, until)| now < until);
     }
 
     /// Returns the health as currently measured.
@@ -139,10 +139,14 @@ impl Health {
                 ..measured
             };
         }
-        let told = self.told.map_or(Fitness::default(), |(told, _)| told);
+        let reported = self
+            .reported
+            .map_or(Fitness::default(), |(reported, _)| reported);
         Fitness {
-            delay_ms: measured.delay_ms.max(told.delay_ms),
-            unsteady_links: self.links_from(Links::Doubtful).max(told.unsteady_links),
+            delay_ms: measured.delay_ms.max(reported.delay_ms),
+            unsteady_links: self
+                .links_from(Links::Doubtful)
+                .max(reported.unsteady_links),
         }
     }
 
@@ -174,15 +178,17 @@ impl Health {
     /// Records that leaderships are being handed over because of the poor health `fitness`, which
     /// is then reported for a while.
     pub(crate) fn gave_up(&mut self, fitness: Fitness, now: Time) {
-        if self.told.is_none() {
-            self.told_ns = (2 * self.told_ns).clamp(TOLD_NS_MIN, TOLD_NS_MAX);
+        if self.reported.is_none() {
+            self.reported_ns = (2 * self.reported_ns).clamp(REPORTED_NS_MIN, REPORTED_NS_MAX);
         }
-        let before = self.told.map_or(Fitness::default(), |(told, _)| told);
-        let told = Fitness {
+        let before = self
+            .reported
+            .map_or(Fitness::default(), |(reported, _)| reported);
+        let reported = Fitness {
             delay_ms: fitness.delay_ms.max(before.delay_ms),
             unsteady_links: fitness.unsteady_links.max(before.unsteady_links),
         };
-        self.told = Some((told, now.plus(self.told_ns)));
+        self.reported = Some((reported, now.plus(self.reported_ns)));
     }
 }
 
@@ -261,15 +267,15 @@ mod tests {
     #[test]
     fn who_gave_up_says_so_for_a_while_and_longer_the_next_time() {
         let (mut health, mut now) = (Health::default(), Time(0));
-        let mut told_for = |health: &mut Health| {
+        let mut reported_for = |health: &mut Health| {
             let from = now;
             health.gave_up(fitness(60, 0), now);
             while health.fitness().delay_ms == 60 {
                 heartbeats(health, &mut now, 1, 0);
             }
-            now.since(from) / TOLD_NS_MIN
+            now.since(from) / REPORTED_NS_MIN
         };
-        assert_eq!([1, 2, 4].map(|_| told_for(&mut health)), [1, 2, 4]);
+        assert_eq!([1, 2, 4].map(|_| reported_for(&mut health)), [1, 2, 4]);
         health.leaves();
         assert_eq!(health.fitness().unsteady_links, Fitness::LEAVING);
     }

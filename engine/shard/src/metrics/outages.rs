@@ -38,7 +38,7 @@ pub(crate) struct Outages {
     outages: VecDeque<Time>,
     /// The number of silent peers at the last heartbeat, and whether most were reachable then.
     silent: usize,
-    heard_most: bool,
+    reached_most: bool,
     /// The last heartbeat during an outage.
     last: Option<Time>,
 }
@@ -48,14 +48,14 @@ impl Outages {
     pub(crate) fn heartbeat(&mut self, silent: usize, peers: usize, now: Time) -> Links {
         let hears_most = 2 * silent <= peers;
         // The time before a node has first received anything from its peers is no outage.
-        if self.heard_most || self.last.is_some() {
+        if self.reached_most || self.last.is_some() {
             let fallen = silent.saturating_sub(self.silent);
             self.silences.extend(std::iter::repeat_n(now, fallen));
             self.outages
-                .extend((self.heard_most && !hears_most).then_some(now));
+                .extend((self.reached_most && !hears_most).then_some(now));
             self.last = (!hears_most).then_some(now).or(self.last);
         }
-        (self.silent, self.heard_most) = (silent, hears_most);
+        (self.silent, self.reached_most) = (silent, hears_most);
         for times in [&mut self.silences, &mut self.outages] {
             while times
                 .pop_front_if(|at| now.since(*at) > WINDOW_NS)

@@ -127,7 +127,7 @@ pub struct SlowRequest {
 }
 
 /// The start of a turn, and the end of each of its activities.
-type Marks = [Time; ACTIVITIES.len() + 1];
+type TurnTimes = [Time; ACTIVITIES.len() + 1];
 
 struct Kept {
     answered: Answered,
@@ -148,8 +148,8 @@ pub(crate) struct SlowRequests {
     most: usize,
     /// The writes and the reads, each in the order in which they ended.
     kept: [Vec<Kept>; 2],
-    turns: VecDeque<Marks>,
-    marks: Marks,
+    turns: VecDeque<TurnTimes>,
+    times: TurnTimes,
     has_changed: bool,
 }
 
@@ -168,7 +168,7 @@ impl SlowRequests {
     /// Notes the start of a turn that has work, and the end of its first activity.
     #[inline]
     pub(crate) fn has_received(&mut self, began: Time, clock: &impl Clock) {
-        self.marks[0] = began;
+        self.times[0] = began;
         self.has_done(Activity::Receive, clock);
     }
 
@@ -178,12 +178,12 @@ impl SlowRequests {
         if self.most == 0 {
             return;
         }
-        self.marks[activity as usize + 1] = clock.now();
+        self.times[activity as usize + 1] = clock.now();
         if activity == Activity::Maintain {
             if self.turns.len() == TURNS_MAX {
                 self.turns.pop_front();
             }
-            self.turns.push_back(self.marks);
+            self.turns.push_back(self.times);
         }
     }
 
@@ -244,7 +244,7 @@ impl SlowRequests {
 }
 
 /// Describes a request, with the parts of `turns` that fall into its time.
-fn explain(answered: &Answered, ended: Time, turns: &VecDeque<Marks>) -> SlowRequest {
+fn explain(answered: &Answered, ended: Time, turns: &VecDeque<TurnTimes>) -> SlowRequest {
     let began = answered.stamps.began;
     let forgotten_until = turns.front().filter(|_| turns.len() == TURNS_MAX);
     let mut request = SlowRequest {
@@ -259,7 +259,7 @@ fn explain(answered: &Answered, ended: Time, turns: &VecDeque<Marks>) -> SlowReq
         unrecorded_ns: forgotten_until.map_or(0, |first| first[0].min(ended).since(began)),
     };
     answered.each_stage(ended, |stage| request.stages.push(stage));
-    let first = turns.partition_point(|marks| marks[ACTIVITIES.len()] <= began);
+    let first = turns.partition_point(|times| times[ACTIVITIES.len()] <= began);
     let keep_longest = |spans: &mut Vec<Span<Activity>>| {
         spans.sort_unstable_by_key(|(_, from, to)| std::cmp::Reverse(to.since(*from)));
         spans.truncate(SPANS_MAX);
@@ -268,9 +268,9 @@ fn explain(answered: &Answered, ended: Time, turns: &VecDeque<Marks>) -> SlowReq
             .map_or(0, |(_, from, to)| to.since(*from))
     };
     let mut shortest = 0;
-    for marks in turns.range(first..).take_while(|marks| marks[0] < ended) {
+    for times in turns.range(first..).take_while(|times| times[0] < ended) {
         for (at, activity) in ACTIVITIES.into_iter().enumerate() {
-            let (from, to) = (marks[at].max(began), marks[at + 1].min(ended));
+            let (from, to) = (times[at].max(began), times[at + 1].min(ended));
             request.activity_ns[at] += to.since(from);
             if to.since(from) > shortest {
                 request.activities.push((activity, from, to));

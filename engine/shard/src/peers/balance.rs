@@ -67,10 +67,10 @@ impl Standing {
 #[derive(Debug)]
 struct Move {
     slot: u32,
-    asked_at: Time,
+    requested_at: Time,
     /// True if the transfer moves the leadership to a preferred node, and false if it relieves a
     /// full or unhealthy node.
-    is_home: bool,
+    is_to_preferred: bool,
 }
 
 /// The state of one shard's leadership balancer.
@@ -131,8 +131,8 @@ impl Balance {
                 wanted.push((slot_number, target));
                 self.moving.push(Move {
                     slot: slot_number,
-                    asked_at: now,
-                    is_home: !gives_up,
+                    requested_at: now,
+                    is_to_preferred: !gives_up,
                 });
                 // If the transfer has no effect, wait before trying again.
                 self.resting[slot] = now.plus(if standing.is_unwell {
@@ -188,14 +188,14 @@ impl Balance {
     /// that reached their preferred node.
     fn settle<M>(&mut self, replicas: &[Replica<M>], setup: &Setup, now: Time) {
         let resting = &mut self.resting;
-        self.moving.retain(|asked| {
-            let slot = asked.slot as usize;
+        self.moving.retain(|transfer| {
+            let slot = transfer.slot as usize;
             let has_moved = replicas[slot].raft.role() != Role::Leader;
-            if has_moved && asked.is_home {
+            if has_moved && transfer.is_to_preferred {
                 resting[slot] = now.plus(REST_NS);
             }
             // Raft abandons a transfer after an election timeout.
-            !has_moved && now.since(asked.asked_at) <= 2 * setup.election_timeout
+            !has_moved && now.since(transfer.requested_at) <= 2 * setup.election_timeout
         });
     }
 }

@@ -46,7 +46,7 @@ impl Cluster {
             away.map_or(Notice::ClockRight, |(_, by)| Notice::ClockWrong(by))
         });
         if self.time.is_due(now) {
-            let newest = self.time.heard_of(newest());
+            let newest = self.time.observe(newest());
             if newest > wall.saturating_add(APART_NS) {
                 for replica in replicas {
                     replica.time.adopt(newest, now);
@@ -55,8 +55,8 @@ impl Cluster {
             self.time.measure_lead(newest, now, wall);
             for at in 0..setup.nodes.len() {
                 let node = setup.nodes[at];
-                if self.time.may_ask(node, now) {
-                    self.ask_clock(transport, node, now);
+                if self.time.may_request(node, now) {
+                    self.request_clock(transport, node, now);
                 }
             }
         }
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Requests the reading of a peer's wall clock.
-    pub(crate) fn ask_clock(&mut self, transport: &mut dyn Transport, node: NodeId, now: Time) {
+    pub(crate) fn request_clock(&mut self, transport: &mut dyn Transport, node: NodeId, now: Time) {
         let peer = self.peers.get_mut(node);
         let Some(connection) = peer.and_then(|peer| peer.connection) else {
             return;
@@ -79,15 +79,15 @@ impl Cluster {
             bytes: 0,
             kind: CLOCK,
         };
-        let question = Outgoing::bare(Kind::FETCH, &head.encode());
-        if transport.send(connection, question).is_ok() {
-            self.time.asked(node, head.id, now);
+        let request = Outgoing::bare(Kind::FETCH, &head.encode());
+        if transport.send(connection, request).is_ok() {
+            self.time.requested(node, head.id, now);
         }
     }
 
     /// Replies to a peer with the reading of this node's own wall clock, and with the latest
     /// timestamp of any group.
-    pub(crate) fn tell_clock(
+    pub(crate) fn reply_with_clock(
         &self,
         transport: &mut dyn Transport,
         connection: ConnectionId,
@@ -97,7 +97,7 @@ impl Cluster {
         let answer = PartHead {
             id: head.id,
             group: head.group,
-            number: self.time.heard_of(0),
+            number: self.time.observe(0),
             total: wall,
             status: PartStatus::Ok,
         };

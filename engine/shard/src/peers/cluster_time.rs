@@ -28,9 +28,9 @@ use crate::clock::Clock;
 /// twice this value.
 const TOLERANCE_NS: i128 = 500_000_000;
 /// The interval at which the peers' clocks are requested, in nanoseconds.
-const ASKED_EVERY_NS: u64 = 1_000_000_000;
+const REQUEST_INTERVAL_NS: u64 = 1_000_000_000;
 /// The time after which a request for a peer's clock counts as lost, in nanoseconds.
-const ANSWERED_WITHIN_NS: u64 = 10 * ASKED_EVERY_NS;
+const ANSWERED_WITHIN_NS: u64 = 10 * REQUEST_INTERVAL_NS;
 /// The assumed maximum drift between two monotonic clocks, as one part in this many.
 const DRIFT: i128 = 1_000;
 /// The time for which a reading of a peer's clock stays valid, in nanoseconds. It bridges periods
@@ -65,7 +65,7 @@ impl Sample {
 struct PeerClock {
     node: NodeId,
     /// The id of the outstanding request, and the time at which it was sent.
-    asked: Option<(u64, Time)>,
+    request: Option<(u64, Time)>,
     sample: Option<Sample>,
 }
 
@@ -102,7 +102,7 @@ impl ClusterTime {
     pub(crate) fn new(others: impl Iterator<Item = NodeId>) -> Self {
         let peers = others.map(|node| PeerClock {
             node,
-            asked: None,
+            request: None,
             sample: None,
         });
         Self {
@@ -121,7 +121,7 @@ impl ClusterTime {
 
     /// Records that some group has reached `time`, and returns the latest time that is known from
     /// any group.
-    pub(crate) fn heard_of(&self, time: u64) -> u64 {
+    pub(crate) fn observe(&self, time: u64) -> u64 {
         self.newest.fetch_max(time, Ordering::Relaxed).max(time)
     }
 
@@ -157,43 +157,43 @@ impl ClusterTime {
     pub(crate) fn is_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.next_at;
         if is_due {
-            self.next_at = now.plus(ASKED_EVERY_NS);
+            self.next_at = now.plus(REQUEST_INTERVAL_NS);
         }
         is_due
     }
 
     /// Returns whether a new request may be sent to this peer, because none is outstanding or the
     /// last one has timed out.
-    pub(crate) fn may_ask(&self, node: NodeId, now: Time) -> bool {
+    pub(crate) fn may_request(&self, node: NodeId, now: Time) -> bool {
         let mut peers = self.peers.iter();
         peers.any(|peer| {
             peer.node == node
                 && peer
-                    .asked
-                    .is_none_or(|(_, asked_at)| now.since(asked_at) >= ANSWERED_WITHIN_NS)
+                    .request
+                    .is_none_or(|(_, requested_at)| now.since(requested_at) >= ANSWERED_WITHIN_NS)
         })
     }
 
     /// Records that a request with the id `number` was sent to a peer.
-    pub(crate) fn asked(&mut self, node: NodeId, number: u64, now: Time) {
+    pub(crate) fn requested(&mut self, node: NodeId, number: u64, now: Time) {
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == node) {
-            peer.asked = Some((number, now));
+            peer.request = Some((number, now));
         }
     }
 
     /// Records a peer's reply with the reading of its wall clock. Returns false if no outstanding
     /// request has the id `number`.
     pub(crate) fn answered(&mut self, number: u64, wall: Option<u64>, now: Time) -> bool {
-        let is_it = |peer: &&mut PeerClock| peer.asked.is_some_and(|(asked, _)| asked == number);
+        let is_it = |peer: &&mut PeerClock| peer.request.is_some_and(|(id, _)| id == number);
         let Some(peer) = self.peers.iter_mut().find(is_it) else {
             return false;
         };
-        let (Some((_, asked_at)), Some(wall)) = (peer.asked.take(), wall) else {
+        let (Some((_, requested_at)), Some(wall)) = (peer.request.take(), wall) else {
             return true;
         };
         let sample = Sample {
             low: i128::from(wall) - i128::from(now.0),
-            high: i128::from(wall) - i128::from(asked_at.0),
+            high: i128::from(wall) - i128::from(requested_at.0),
             at: now,
         };
         // Keep an older sample if its interval is narrower, unless the new one shows that the clock
@@ -376,7 +376,7 @@ mod tests {
             now = now.plus(SECOND);
             for (node, ahead) in nodes.clone().zip(others) {
                 let number = look * 100 + u64::from(node.0);
-                time.asked(node, number, now);
+                time.requested(node, number, now);
                 let Some(ahead) = ahead else { continue };
                 let travelled = Time(now.0 + 40_000_000);
                 assert!(time.answered(number, Some(shows(*ahead, now)), travelled));
@@ -425,7 +425,7 @@ mod tests {
     fn an_idle_group_does_not_follow_the_only_peer_into_the_past() {
         let mut time = ClusterTime::new([NodeId(2), NodeId(3)].into_iter());
         for (number, shown) in [(1, WALL), (2, WALL - 3_600 * SECOND)] {
-            time.asked(NodeId(2), number, Time(0));
+            time.requested(NodeId(2), number, Time(0));
             assert!(time.answered(number, Some(shown), Time(0)));
             time.look(Time(0), WALL, || 0);
             assert_eq!(time.clock(&Showing(Time(0), WALL), Time(0)).wall(), WALL);
@@ -437,7 +437,7 @@ mod tests {
         let others = [NodeId(2), NodeId(3)];
         let mut time = ClusterTime::new(others.into_iter());
         for node in others {
-            time.asked(node, u64::from(node.0), Time(0));
+            time.requested(node, u64::from(node.0), Time(0));
             assert!(time.answered(u64::from(node.0), Some(WALL), Time(0)));
         }
         assert!(!time.look(Time(0), WALL, || WALL));

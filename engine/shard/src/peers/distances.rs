@@ -17,7 +17,7 @@ const LONG_NS: u64 = 2_000_000;
 /// The round-trip time below which two nodes count as being at the same site, in nanoseconds.
 pub(crate) const SITE_NS: u64 = 1_000_000;
 /// The interval at which the peers' round-trip times are requested, in nanoseconds.
-const ASK_NS: u64 = 5 * SECOND;
+const REQUEST_INTERVAL_NS: u64 = 5 * SECOND;
 /// The time for which a leadership stays on the node to which it was moved, in nanoseconds.
 pub(crate) const REST_NS: u64 = 300 * SECOND;
 /// The time for which another node must have been the better leader before the group moves, in
@@ -63,9 +63,9 @@ pub(crate) struct Distances {
     /// site.
     pub(crate) relays: BTreeMap<NodeId, NodeId>,
     /// The time of the last request from a peer that has a long link of its own.
-    pub(crate) asked_at: Option<Time>,
+    pub(crate) requested_at: Option<Time>,
     /// The id of this node's last request for the peers' round-trip times.
-    pub(crate) question: Option<u64>,
+    pub(crate) request_id: Option<u64>,
     next: Time,
 }
 
@@ -84,7 +84,10 @@ impl Distances {
     /// Returns whether this node or a peer has a long link, so that latency should guide the choice
     /// of leaders.
     pub(crate) fn is_wide(&self, now: Time) -> bool {
-        self.has_long_link() || self.asked_at.is_some_and(|at| now.since(at) < 3 * ASK_NS)
+        self.has_long_link()
+            || self
+                .requested_at
+                .is_some_and(|at| now.since(at) < 3 * REQUEST_INTERVAL_NS)
     }
 
     /// Returns whether the peers' round-trip times should be requested now, and if so schedules the
@@ -92,7 +95,7 @@ impl Distances {
     pub(crate) fn is_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.next && self.is_wide(now);
         if is_due {
-            self.next = now.plus(ASK_NS);
+            self.next = now.plus(REQUEST_INTERVAL_NS);
         }
         is_due
     }

@@ -35,7 +35,7 @@ impl Cluster {
         let Some(connection) = peer.connection else {
             return;
         };
-        let mut frame = frames::ask(ENCRYPTION, self.peer_fetch.next_id(), flags);
+        let mut frame = frames::request(ENCRYPTION, self.peer_fetch.next_id(), flags);
         let sample = &self.encryption.sample;
         // Older versions expect no bulk in a request.
         if Features::of(peer.level).log_comparison && !sample.is_empty() {
@@ -51,7 +51,7 @@ impl Cluster {
 
     /// Records a peer's announcement. Returns false if the connection must be closed, so that
     /// nothing else is accepted from it.
-    pub(crate) fn heard_encryption(
+    pub(crate) fn receive_encryption(
         &mut self,
         setup: &Setup,
         groups: &Groups<impl StateMachine>,

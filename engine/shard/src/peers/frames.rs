@@ -8,7 +8,7 @@ use raft::ids::NodeId;
 
 /// Builds a request of the given kind. It names no valid group, so an older version replies that it
 /// has no such file.
-pub(crate) fn ask(kind: u8, id: u64, number: u64) -> Outgoing {
+pub(crate) fn request(kind: u8, id: u64, number: u64) -> Outgoing {
     let head = FetchHead {
         id,
         group: u64::MAX,
@@ -20,18 +20,22 @@ pub(crate) fn ask(kind: u8, id: u64, number: u64) -> Outgoing {
     Outgoing::bare(Kind::FETCH, &head.encode())
 }
 
-/// Builds this node's reply, which carries the number and the body in `told`. If `told` is `None`,
+/// Builds this node's reply, which carries the number and the body in `content`. If `content` is `None`,
 /// the reply has the status `Missing`.
-pub(crate) fn answer(asked: &FetchHead, node: NodeId, told: Option<(u64, Vec<u8>)>) -> Outgoing {
-    let status = if told.is_some() {
+pub(crate) fn answer(
+    request_head: &FetchHead,
+    node: NodeId,
+    content: Option<(u64, Vec<u8>)>,
+) -> Outgoing {
+    let status = if content.is_some() {
         PartStatus::Ok
     } else {
         PartStatus::Missing
     };
-    let (total, bulk) = told.unwrap_or_default();
+    let (total, bulk) = content.unwrap_or_default();
     let head = PartHead {
-        id: asked.id,
-        group: asked.group,
+        id: request_head.id,
+        group: request_head.group,
         number: node.0.into(),
         total,
         status,

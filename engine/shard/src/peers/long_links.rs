@@ -40,11 +40,11 @@ impl Cluster {
         let distances = &mut self.balance.distances;
         distances.trips.retain(|node, _| own.contains_key(node));
         distances.trips.insert(setup.node, own);
-        distances.question = Some(id);
+        distances.request_id = Some(id);
         for connection in self.peers.iter().filter_map(|peer| peer.connection) {
-            let question = frames::ask(DISTANCES, id, distances.has_long_link().into());
+            let request = frames::request(DISTANCES, id, distances.has_long_link().into());
             // A request that cannot be sent is made up for by the next periodic one.
-            let _ = transport.send(connection, question);
+            let _ = transport.send(connection, request);
         }
     }
 
@@ -55,7 +55,7 @@ impl Cluster {
             .collect()
     }
 
-    pub(crate) fn tell_distances(
+    pub(crate) fn reply_with_distances(
         &mut self,
         setup: &Setup,
         transport: &mut dyn Transport,
@@ -64,23 +64,23 @@ impl Cluster {
         now: Time,
     ) {
         if head.number != 0 {
-            self.balance.distances.asked_at = Some(now);
+            self.balance.distances.requested_at = Some(now);
         }
-        let told = Some((0, distances::encode(&self.trips())));
+        let content = Some((0, distances::encode(&self.trips())));
         // If the reply cannot be sent, the peer repeats its request.
-        let _ = transport.send(connection, frames::answer(head, setup.node, told));
+        let _ = transport.send(connection, frames::answer(head, setup.node, content));
     }
 
     /// Records a peer's reply with its round-trip times. Returns false if the frame is the reply to
     /// another request.
     pub(crate) fn distances_came(&mut self, head: &PartHead, bulk: &[u8]) -> bool {
         let known = &mut self.balance.distances;
-        let is_asked = known.question == Some(head.id);
-        if is_asked && head.status == PartStatus::Ok {
+        let is_requested = known.request_id == Some(head.id);
+        if is_requested && head.status == PartStatus::Ok {
             known
                 .trips
                 .insert(NodeId(head.number as u32), distances::decode(bulk));
         }
-        is_asked
+        is_requested
     }
 }

@@ -9,7 +9,7 @@ use raft::membership::MEMBERS_MAX;
 
 /// The marker that begins a label, in the position where an ordinary packet has the length of its
 /// message.
-const MARK: u32 = u32::MAX;
+const LABEL_MARKER: u32 = u32::MAX;
 
 /// The sender and the final receivers of a relayed packet.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) struct Label {
 
 impl Label {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let head = [MARK, self.leader.0, self.receivers.len() as u32].into_iter();
+        let head = [LABEL_MARKER, self.leader.0, self.receivers.len() as u32].into_iter();
         let words = head.chain(self.receivers.iter().map(|node| node.0));
         words.flat_map(u32::to_le_bytes).collect()
     }
@@ -28,7 +28,7 @@ impl Label {
     /// Splits `bytes` into a label and the packet that follows it. Returns `None` if they do not
     /// begin with a valid label.
     pub(crate) fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let rest = bytes.strip_prefix(&MARK.to_le_bytes())?;
+        let rest = bytes.strip_prefix(&LABEL_MARKER.to_le_bytes())?;
         let (leader, rest) = rest.split_first_chunk()?;
         let (count, rest) = rest.split_first_chunk()?;
         let count =

@@ -34,7 +34,7 @@ pub struct GroupLosses {
     /// True if the group's newest hard state may have been lost.
     hard_state: bool,
     /// The value of `Losses::unnamed` when the group's last entry was read.
-    heard: u64,
+    unnamed_seen: u64,
 }
 
 /// The decision about an entry that was just read from the log.
@@ -70,7 +70,7 @@ impl GroupLosses {
     /// Decides whether the entry at `index` can be used, given that the last usable entry is at
     /// `last`.
     pub fn judge(&mut self, index: Index, last: Index, all: &mut Losses) -> Verdict {
-        self.heard = all.unnamed;
+        self.unnamed_seen = all.unnamed;
         if self.first.is_some_and(|first| index > first) {
             return Verdict::Leave;
         }
@@ -116,7 +116,7 @@ impl GroupLosses {
     /// this group.
     #[must_use]
     pub fn may_lack_its_end(&self, all: &Losses) -> bool {
-        self.heard < all.unnamed && !all.is_explained()
+        self.unnamed_seen < all.unnamed && !all.is_explained()
     }
 
     /// Returns the kind of data that the group has lost. Call it after the entire log was read.

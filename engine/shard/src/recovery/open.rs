@@ -19,7 +19,7 @@ pub use self::answering::Meanwhile;
 use self::groups::{Recovered, recover};
 use crate::group::Groups;
 use crate::group::fault::Fault;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::backfill::Backfill;
 use crate::history::offload::Offloading;
 use crate::history::reader::Reads;
@@ -225,7 +225,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     old: OldHistories::new(scrub_rate),
                     strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
                 },
-                history: Histories {
+                archived_log: ArchivedLogs {
                     sealing: Sealing::default(),
                     offloading: Offloading::default(),
                     backfill: Backfill::new(setup.node),

@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_of_its_own_behind_a_state_from_a_peer_is_no_loss() {
-        let mark = GroupMark {
+        let watermark = GroupMark {
             term: 3,
             last_term: 3,
             last_index: 9,
@@ -320,7 +320,7 @@ mod tests {
                 digest: 0,
                 is_fetched: false,
             });
-            group.compare(Some(&mark), false);
+            group.compare(Some(&watermark), false);
             assert_eq!(group.damage, damage);
         }
     }

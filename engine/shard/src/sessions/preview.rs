@@ -10,7 +10,7 @@ use crate::sessions::{REGISTER, Sessions};
 impl<M: StateMachine> Sessions<M> {
     /// Calls `each` with the operation and payload of every command that the inner state machine
     /// would get if this entry were applied next. A repeated or refused request has none.
-    pub fn preview(&self, asker: Asker, command: Command<'_>, mut each: impl FnMut(u8, &[u8])) {
+    pub fn preview(&self, requester: Asker, command: Command<'_>, mut each: impl FnMut(u8, &[u8])) {
         let (caller, operation, payload) = self.split(command.operation, command.payload);
         let Some((once, payload, origin)) = self.once(operation, payload) else {
             if command.operation != REGISTER {
@@ -18,17 +18,17 @@ impl<M: StateMachine> Sessions<M> {
             }
             return;
         };
-        let asked = Asked {
-            client: asker.client,
-            session: (asker.number >> 32) as u32,
-            request: asker.number as u32,
+        let request_id = Asked {
+            client: requester.client,
+            session: (requester.number >> 32) as u32,
+            request: requester.number as u32,
             origin,
         };
-        if self.table.is_new(&asked)
+        if self.table.is_new(&request_id)
             && (caller.is_some() || !self.inner.needs_caller(once.inner))
-            && !self.is_anothers(caller, asker)
-            && !self.has_to_wait(once, origin, asker, payload)
-            && self.held_events(once, asker, payload).is_none()
+            && !self.is_anothers(caller, requester)
+            && !self.has_to_wait(once, origin, requester, payload)
+            && self.held_events(once, requester, payload).is_none()
             && let Ok(batches) = Batches::parse(payload, once.event_bytes)
         {
             batches.iter().for_each(|batch| match caller {

@@ -118,7 +118,7 @@ impl Table {
     /// Returns a client's session number, the number of its last request, and its client identity.
     #[must_use]
     pub fn session_of(&self, client: u128) -> Option<[u32; 3]> {
-        let entry = &self.entries[self.place(client)?];
+        let entry = &self.entries[self.position_of(client)?];
         Some([entry.session, entry.request, entry.origin])
     }
 
@@ -128,14 +128,14 @@ impl Table {
         if !self.registers || client == 0 {
             return Found::Refused(Outcome::NoSession);
         }
-        if let Some(place) = self.place(client) {
-            self.touch(place, index);
+        if let Some(position) = self.position_of(client) {
+            self.touch(position, index);
             // A client never registers after its first request, so this is a duplicate of its
             // registration.
-            return if self.entries[place].request > 0 {
+            return if self.entries[position].request > 0 {
                 Found::Refused(Outcome::Past)
             } else {
-                Found::Repeated(&self.entries[place].reply)
+                Found::Repeated(&self.entries[position].reply)
             };
         }
         let Some(session) = self.given.checked_add(1) else {
@@ -148,14 +148,14 @@ impl Table {
 
     /// Looks up the request at the log index `index`. If the result is `New`, the caller must
     /// execute the request and pass its reply to `keep`.
-    pub fn find(&mut self, asked: &Asked, index: u64) -> Found<'_> {
+    pub fn find(&mut self, request_id: &Asked, index: u64) -> Found<'_> {
         let Asked {
             client,
             session,
             request,
             origin,
-        } = *asked;
-        let Some(place) = self.place(client) else {
+        } = *request_id;
+        let Some(position) = self.position_of(client) else {
             let forgotten = session <= self.floor_of(origin);
             if self.registers || forgotten || client == 0 || request == 0 {
                 return Found::Refused(Outcome::NoSession);
@@ -163,7 +163,7 @@ impl Table {
             self.insert(client, session, origin.unwrap_or(0), index);
             return Found::New(session);
         };
-        let known = self.entries[place].session;
+        let known = self.entries[position].session;
         if session < known {
             return Found::Refused(Outcome::Superseded);
         }
@@ -171,12 +171,12 @@ impl Table {
             if self.registers {
                 return Found::Refused(Outcome::NoSession);
             }
-            self.remove(place);
+            self.remove(position);
             self.insert(client, session, origin.unwrap_or(0), index);
             return Found::New(session);
         }
-        self.touch(place, index);
-        let entry = &self.entries[place];
+        self.touch(position, index);
+        let entry = &self.entries[position];
         match request.cmp(&entry.request) {
             std::cmp::Ordering::Less => Found::Refused(Outcome::Past),
             std::cmp::Ordering::Equal => Found::Repeated(&entry.reply),
@@ -185,14 +185,17 @@ impl Table {
     }
 
     /// Returns whether [`Self::find`] would return `New`.
-    pub(crate) fn is_new(&self, asked: &Asked) -> bool {
-        let Some([session, request, _]) = self.session_of(asked.client) else {
-            let forgotten = asked.session <= self.floor_of(asked.origin);
-            return !(self.registers || forgotten || asked.client == 0 || asked.request == 0);
+    pub(crate) fn is_new(&self, request_id: &Asked) -> bool {
+        let Some([session, request, _]) = self.session_of(request_id.client) else {
+            let forgotten = request_id.session <= self.floor_of(request_id.origin);
+            return !(self.registers
+                || forgotten
+                || request_id.client == 0
+                || request_id.request == 0);
         };
-        match asked.session == session {
-            true => asked.request > request,
-            false => asked.session > session && !self.registers,
+        match request_id.session == session {
+            true => request_id.request > request,
+            false => request_id.session > session && !self.registers,
         }
     }
 
@@ -202,8 +205,10 @@ impl Table {
             reply.len() <= SESSION_REPLY_MAX,
             "a reply longer than a session keeps"
         );
-        let place = self.place(client).expect("it was found or inserted before");
-        self.change(place, client, |entry| {
+        let position = self
+            .position_of(client)
+            .expect("it was found or inserted before");
+        self.change(position, client, |entry| {
             entry.request = request;
             entry.used_at = index;
             entry.reply.clear();
@@ -274,13 +279,13 @@ impl Table {
         self.clear();
         (self.given, self.floor, self.floors) = (given, floor, floors);
         for (client, entry) in entries {
-            if self.place(client).is_some() || self.entries.len() == self.entries_max {
+            if self.position_of(client).is_some() || self.entries.len() == self.entries_max {
                 return false;
             }
             self.clients.push(client);
             self.entries.push(entry);
-            let place = self.entries.len() - 1;
-            self.change(place, client, |_| {});
+            let position = self.entries.len() - 1;
+            self.change(position, client, |_| {});
         }
         true
     }
@@ -309,13 +314,13 @@ impl Table {
         true
     }
 
-    fn place(&self, client: u128) -> Option<usize> {
+    fn position_of(&self, client: u128) -> Option<usize> {
         self.clients.iter().position(|&known| known == client)
     }
 
-    fn touch(&mut self, place: usize, index: u64) {
-        let client = self.clients[place];
-        self.change(place, client, |entry| entry.used_at = index);
+    fn touch(&mut self, position: usize, index: u64) {
+        let client = self.clients[position];
+        self.change(position, client, |entry| entry.used_at = index);
     }
 
     fn insert(&mut self, client: u128, session: u32, origin: u32, index: u64) {
@@ -336,8 +341,8 @@ impl Table {
             reply: Vec::new(),
             digest: 0,
         });
-        let place = self.entries.len() - 1;
-        self.change(place, client, |_| {});
+        let position = self.entries.len() - 1;
+        self.change(position, client, |_| {});
     }
 
     /// Returns the highest session number of this client identity that may have been evicted.
@@ -373,18 +378,19 @@ impl Table {
             *counts.entry(entry.origin).or_default() += 1;
         }
         let rank = |entry: &Entry| (Reverse(counts[&entry.origin]), entry.used_at);
-        let place = (0..self.entries.len()).min_by_key(|&place| rank(&self.entries[place]));
-        place.expect("a full table has entries")
+        let position =
+            (0..self.entries.len()).min_by_key(|&position| rank(&self.entries[position]));
+        position.expect("a full table has entries")
     }
 
-    fn remove(&mut self, place: usize) {
-        self.clients.swap_remove(place);
-        let entry = self.entries.swap_remove(place);
+    fn remove(&mut self, position: usize) {
+        self.clients.swap_remove(position);
+        let entry = self.entries.swap_remove(position);
         self.sum = self.sum.wrapping_sub(entry.digest);
     }
 
-    fn change(&mut self, place: usize, client: u128, change: impl FnOnce(&mut Entry)) {
-        let entry = &mut self.entries[place];
+    fn change(&mut self, position: usize, client: u128, change: impl FnOnce(&mut Entry)) {
+        let entry = &mut self.entries[position];
         change(entry);
         let digest = entry.compute_digest(client);
         self.sum = self.sum.wrapping_sub(entry.digest).wrapping_add(digest);
@@ -420,8 +426,8 @@ impl Entry {
         head[32..].copy_from_slice(&self.origin.to_le_bytes());
         // A client identity of 0 is not hashed, so that the digests in snapshots of versions
         // without client identities stay valid.
-        let told = if self.origin == 0 { 32 } else { head.len() };
-        let seed = xxh3_128(&head[..told]);
+        let hashed_bytes = if self.origin == 0 { 32 } else { head.len() };
+        let seed = xxh3_128(&head[..hashed_bytes]);
         xxh3_128_with_seed(&self.reply, seed as u64) ^ seed
     }
 }

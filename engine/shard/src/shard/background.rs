@@ -8,8 +8,8 @@ use raft::ids::Time;
 use wal::Device;
 use wal::archive::Completion;
 
-use crate::context::{Context, Interfaces, Slice, Wants};
-use crate::history::Histories;
+use crate::context::{Context, Interfaces, NextRun, Slice};
+use crate::history::ArchivedLogs;
 use crate::io::Io;
 use crate::limits;
 use crate::log_space::LogSpace;
@@ -20,7 +20,7 @@ use crate::turn::Turn;
 /// The background services of one shard.
 pub(crate) struct Background {
     pub(crate) snapshots: Snapshots,
-    pub(crate) history: Histories,
+    pub(crate) archived_log: ArchivedLogs,
     pub(crate) log_space: LogSpace,
 }
 
@@ -35,7 +35,7 @@ impl Background {
         began: Time,
         is_busy: bool,
         now: &dyn Fn() -> Time,
-    ) -> Option<Wants> {
+    ) -> Option<NextRun> {
         let grown = context.turn.write_queue.grown.drain(..);
         self.snapshots.maintenance.snapshots.extend(grown);
         let is_done = self.is_idle(context.turn, context.io);
@@ -47,26 +47,30 @@ impl Background {
         }
         let has_grown = self.has_log_grown(context.turn, context.io);
         self.ended(context, now());
-        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
         snapshots.scrub_chapters(context, now());
-        history.offload(context, now());
-        if let Some(cluster) = history.sealing.history.map(|history| history.cluster) {
-            snapshots.upload_states(context, &mut history.offloading, cluster, now());
+        archived_log.offload(context, now());
+        if let Some(cluster) = archived_log
+            .sealing
+            .options
+            .map(|archived_log| archived_log.cluster)
+        {
+            snapshots.upload_states(context, &mut archived_log.offloading, cluster, now());
         }
         if has_grown {
-            self.log_space.relieve(context, snapshots, history);
+            self.log_space.truncate(context, snapshots, archived_log);
         }
         let old = self.tend_old_history(context, reads, now());
         let mut slice = self.slice(context, began, is_busy, now());
-        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
         let served = snapshots.serve(context, now());
-        let fetched = snapshots.fetch(context, history, &mut slice, now);
-        let remembered = history.remember(context, &mut slice, now);
+        let fetched = snapshots.fetch(context, archived_log, &mut slice, now);
+        let archived_reads = archived_log.advance_reads(context, &mut slice, now);
         let is_installing = !snapshots.fetches.is_empty();
-        if history.is_backing_up() {
+        if archived_log.is_backing_up() {
             // A long snapshot would otherwise use up every slice, and hold the backup back.
             let mut half = slice.take_half(now());
-            history.seal(context, &mut half, is_installing, now);
+            archived_log.seal(context, &mut half, is_installing, now);
             slice.bytes += half.bytes;
         }
         let made = snapshots.maintenance.make(
@@ -76,16 +80,16 @@ impl Background {
             &mut slice,
             now,
         );
-        let sealed = history.seal(context, &mut slice, is_installing, now);
+        let sealed = archived_log.seal(context, &mut slice, is_installing, now);
         let wants = served.and(fetched).and(made).and(sealed);
-        Some(wants.and(remembered).and(old))
+        Some(wants.and(archived_reads).and(old))
     }
 
     /// Returns whether no background work is in progress and the log needs no check for truncation.
     pub(super) fn is_idle(&self, turn: &Turn, io: &Io<impl Device, impl Transport>) -> bool {
         self.snapshots.is_idle()
             && io.removing == 0
-            && self.history.is_idle()
+            && self.archived_log.is_idle()
             && !self.has_log_grown(turn, io)
     }
 
@@ -114,18 +118,18 @@ impl Background {
         let (waits, most) = replica.map_or((0, 0), |replica| replica.backlog(snapshot_bytes));
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
         let hurries = replica.is_some_and(|replica| replica.needs_chapters_soon(snapshot_bytes));
-        let presses = context.io.presses(context.setup);
+        let is_short_of_space = context.io.is_short_of_space(context.setup);
         let maintenance = &self.snapshots.maintenance;
         let is_late = maintenance.is_late(&context.groups.replicas, snapshot_bytes);
-        let is_awaited =
-            !self.history.offloading.states_due.is_empty() || !self.snapshots.old.late.is_empty();
-        (context.io.archive).hurry(hurries || presses || is_late || is_awaited);
+        let is_awaited = !self.archived_log.offloading.states_due.is_empty()
+            || !self.snapshots.old.late.is_empty();
+        (context.io.archive).hurry(hurries || is_short_of_space || is_late || is_awaited);
         let has_waited = now.since(context.turn.activity.unhurried_at);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
-        } else if presses || quarters >= 4 || self.history.is_backup_late() {
+        } else if is_short_of_space || quarters >= 4 || self.archived_log.is_backup_late() {
             spent.max(limits::MAINTENANCE_NS_URGENT)
-        } else if !hurries && has_waited < limits::MAINTENANCE_PATIENCE_NS {
+        } else if !hurries && has_waited < limits::MAINTENANCE_DEFERRAL_NS {
             limits::MAINTENANCE_NS_MIN
         } else {
             let share = limits::MAINTENANCE_SHARE / (1 + u64::from(quarters == 3));
@@ -140,7 +144,7 @@ impl Background {
     /// Polls the archive, and passes each finished or failed file operation to the service that
     /// started it.
     fn ended(&mut self, context: &mut Context<'_, impl Interfaces>, now: Time) {
-        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
         let mut completions = std::mem::take(&mut context.io.completions);
         context.io.archive.poll(now.0, &mut completions);
         for completion in completions.drain(..) {
@@ -152,18 +156,18 @@ impl Background {
                 Completion::Finished(name, contents) => {
                     if let Some(making) = snapshots.maintenance.take_made(name, true) {
                         snapshots.made(context, making, contents, now);
-                    } else if history.sealing.is_making(name) {
-                        history.sealed(context, contents, now);
+                    } else if archived_log.sealing.is_making(name) {
+                        archived_log.sealed(context, contents, now);
                     } else if !snapshots.refetched(context, name, &contents) {
-                        snapshots.fetched(context, history, name, contents, now);
+                        snapshots.fetched(context, archived_log, name, contents, now);
                     }
                 }
                 Completion::Failed(name, error) => {
                     snapshots.maintenance.shortages.note(name, error, true, now);
                     if let Some(making) = snapshots.maintenance.take_made(name, false) {
                         snapshots.not_made(context, making, now);
-                    } else if history.sealing.is_making(name) {
-                        history.seal_failed(context, now);
+                    } else if archived_log.sealing.is_making(name) {
+                        archived_log.seal_failed(context, now);
                     } else if !snapshots.refetch_failed(context, name, now) {
                         snapshots.fetch_failed(context, name, now);
                     }
@@ -177,7 +181,11 @@ impl Background {
                     snapshots.have_scrubbed(context, result, now);
                 }
                 Completion::Read(token, result) if token & state_upload::READ_BIT != 0 => {
-                    (snapshots.state_uploads).have_read(&mut history.offloading, token, result);
+                    (snapshots.state_uploads).have_read(
+                        &mut archived_log.offloading,
+                        token,
+                        result,
+                    );
                 }
                 Completion::Read(token, result) if token & old_history::READ_BIT != 0 => {
                     snapshots.old.have_read(token, result)
@@ -193,13 +201,13 @@ impl Background {
         if context.setup.retention.snapshot_bytes > 0 {
             context.turn.look_at_log = true;
         }
-        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
         self.log_space
-            .cover_corruption(context, snapshots, history, now);
+            .cover_corruption(context, snapshots, archived_log, now);
         snapshots.scrub_chapters(context, now);
-        history.tend(context, now);
+        archived_log.tend(context, now);
         snapshots.tidy_up(context, now);
-        snapshots.old.tick(context, &history.offloading, now);
-        history.look_for_gaps(context, now);
+        snapshots.old.tick(context, &archived_log.offloading, now);
+        archived_log.look_for_gaps(context, now);
     }
 }

@@ -99,13 +99,13 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Returns the counters of segments that were sealed, uploaded and deleted since the start.
     #[must_use]
     pub fn seal_counts(&self) -> SealCounts {
-        self.background.history.sealing.counts
+        self.background.archived_log.sealing.counts
     }
 
     /// Returns the counters of reads of the archived log since the start.
     #[must_use]
     pub fn history_counts(&self) -> HistoryCounts {
-        self.background.history.reads.counts
+        self.background.archived_log.reads.counts
     }
 
     /// Returns the sealed segments of a group.

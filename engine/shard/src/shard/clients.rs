@@ -8,8 +8,8 @@ use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::clock::Clock;
-use crate::context::Wants;
-use crate::history::{self, Histories};
+use crate::context::NextRun;
+use crate::history::{self, ArchivedLogs};
 use crate::io::Io;
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
@@ -68,7 +68,7 @@ impl Clients {
         } else {
             group
         };
-        let (history, old) = (&mut background.history, &mut background.snapshots.old);
+        let (archived_log, old) = (&mut background.archived_log, &mut background.snapshots.old);
         let Some(slot) = shared.groups.slots.get(&group).copied() else {
             if let Some(slot) =
                 self.request_without_slot(shared, &io.transport, connection, head, frame, now)
@@ -78,11 +78,11 @@ impl Clients {
             return true;
         };
         if head.operation == history::ENTRIES {
-            self.limit_unsent(&mut shared.turn, &mut io.transport, history);
+            self.limit_unsent(&mut shared.turn, &mut io.transport, archived_log);
             let context = &mut shared.context(io);
-            history.asked_for_entries(context, connection, &head, &frame, slot, now);
+            archived_log.queue_read(context, connection, &head, &frame, slot, now);
         } else if head.operation == UNFINISHED {
-            (self.reports).asked_for_report(&mut shared.turn, connection, &head, &frame.bulk);
+            (self.reports).queue_request(&mut shared.turn, connection, &head, &frame.bulk);
         } else {
             let replica = &mut shared.groups[slot];
             let (replies, waiting) = (&mut shared.turn.replies, &mut shared.turn.waiting);
@@ -107,9 +107,9 @@ impl Clients {
     ) -> Option<u32> {
         let (reads, reports, body) = (&mut self.reads, &mut self.reports, &frame.bulk);
         match head.group {
-            CORE => reports.asked_for_report(&mut shared.turn, connection, &head, body),
-            PROBE | CANCEL => reads.asked_about_read(&mut shared.turn, connection, &head, now),
-            CLAIM => reads.asked_about_claim(shared, transport, connection, &head, body, now),
+            CORE => reports.queue_request(&mut shared.turn, connection, &head, body),
+            PROBE | CANCEL => reads.probe_or_cancel(&mut shared.turn, connection, &head, now),
+            CLAIM => reads.handle_lease_request(shared, transport, connection, &head, body, now),
             group if group < shared.setup.groups => {
                 shared.metrics.counts.wrong_core += 1;
                 let core = shared.setup.core_of(GroupId(group));
@@ -135,13 +135,13 @@ impl Clients {
             self.reads.queue(shared, transport, slot, read, now);
             return;
         }
-        if !replica.recalls.is_empty() {
-            shared.turn.recalling.insert(slot);
+        if !replica.prefetches.is_empty() {
+            shared.turn.prefetching.insert(slot);
             old.due.insert(slot);
         }
         if !replica.is_asking {
             replica.is_asking = true;
-            shared.turn.asking.push(slot);
+            shared.turn.deciding.push(slot);
         }
     }
 
@@ -153,7 +153,7 @@ impl Clients {
         background: &mut Background,
         began: Time,
         clock: &impl Clock,
-    ) -> Wants {
+    ) -> NextRun {
         let mut deaf = Vec::new();
         let mut serving = Serving {
             replicas: &mut shared.groups.replicas,
@@ -168,11 +168,16 @@ impl Clients {
         }
         deaf.sort_unstable();
         deaf.dedup();
-        let history = &mut background.history;
+        let archived_log = &mut background.archived_log;
         for connection in deaf {
-            self.close_deaf(&mut shared.turn, &mut io.transport, history, connection);
+            self.close_deaf(
+                &mut shared.turn,
+                &mut io.transport,
+                archived_log,
+                connection,
+            );
         }
-        Wants::Again
+        NextRun::Again
     }
 
     /// Makes room for another report or reply with entries, by disconnecting the clients that have
@@ -181,10 +186,10 @@ impl Clients {
         &mut self,
         turn: &mut Turn,
         transport: &mut dyn Transport,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
     ) {
         while let Some(connection) = turn.replies.unsent.oldest_beyond_bound() {
-            self.close_deaf(turn, transport, history, connection);
+            self.close_deaf(turn, transport, archived_log, connection);
         }
     }
 
@@ -192,24 +197,24 @@ impl Clients {
         &mut self,
         turn: &mut Turn,
         transport: &mut dyn Transport,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         connection: ConnectionId,
     ) {
         turn.replies.counts.deaf += 1;
         transport.close(connection);
-        self.closed(turn, history, connection);
+        self.closed(turn, archived_log, connection);
     }
 
     /// Drops everything that waits to be sent to a client's connection.
     pub(super) fn closed(
         &mut self,
         turn: &mut Turn,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         connection: ConnectionId,
     ) {
         turn.replies.closed(connection);
         self.reads.closed(connection);
         self.reports.closed(connection);
-        history.reads.closed(connection);
+        archived_log.reads.closed(connection);
     }
 }

@@ -46,8 +46,8 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Call it before the first turn.
     ///
     /// This method ignores segments that cannot be opened. Prefer [`Shard::open_history`].
-    pub fn keep_history(&mut self, history: History) {
-        let _ = self.open_history(history);
+    pub fn keep_history(&mut self, options: History) {
+        let _ = self.open_history(options);
     }
 
     /// Does the same as [`Shard::keep_history`], but fails if the process lacks a resource to open
@@ -57,11 +57,11 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// If the segments cannot be listed, or one cannot be opened for lack of a resource such as
     /// file descriptors. The shard must not run then, because it would overwrite segments that it
     /// does not know.
-    pub fn open_history(&mut self, history: History) -> Result<(), ArchiveError> {
+    pub fn open_history(&mut self, options: History) -> Result<(), ArchiveError> {
         let (archive, faults) = (&mut *self.io.archive, &mut self.shared.metrics.faults);
         self.background
-            .history
-            .keep(history, archive, &mut self.shared.groups, faults)?;
+            .archived_log
+            .keep(options, archive, &mut self.shared.groups, faults)?;
         let shortage = faults.iter().find_map(|fault| fault.why.shortage());
         shortage.map_or(Ok(()), |lack| Err(ArchiveError::Io(lack.errno())))
     }
@@ -69,7 +69,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Sets the client of the object store to which this node uploads the sealed segments of the
     /// groups that it leads.
     pub fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
-        self.background.history.set_store_client(store_client);
+        self.background.archived_log.set_store_client(store_client);
     }
 }
 
@@ -120,8 +120,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Sets the host and port of a node's core 0, overriding the layout and the groups'
     /// configurations.
-    pub fn pin_address(&mut self, node: NodeId, place: &str) {
-        self.shared.cluster.directory.set(node, place, true);
+    pub fn pin_address(&mut self, node: NodeId, address: &str) {
+        self.shared.cluster.directory.set(node, address, true);
         self.shared.cluster.list_addresses(&self.shared.setup);
     }
 
@@ -139,7 +139,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Sets the highest format level that groups may reach without an upgrade command. Call it
     /// before the first turn.
     pub fn hold_level(&mut self, level: u8) {
-        self.members.level_unasked = level.min(LEVEL);
+        self.members.automatic_level = level.min(LEVEL);
     }
 
     /// Sets this node's site and the address of its object store. Call it before the first turn.

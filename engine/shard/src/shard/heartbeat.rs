@@ -54,18 +54,20 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
         let (members, disk_loss) = (&mut self.members, &mut self.disk_loss);
         let (positions, is_leaving) = (&mut disk_loss.positions, self.shutdown.has_begun());
-        let (history, old) = (&background.history, &mut background.snapshots.old);
+        let (archived_log, old) = (&background.archived_log, &mut background.snapshots.old);
         let dyn_io = &mut io.as_dyn();
-        members.tend(shared, positions, history, dyn_io, is_leaving, now);
+        members.tend(shared, positions, archived_log, dyn_io, is_leaving, now);
         positions.exchange(shared, dyn_io, old, members.own_levels(), now);
         (shared.cluster).tend_encryption(&mut shared.metrics, &mut io.transport, now);
         self.sites.tend(shared, &mut io.transport, now);
         (background.log_space).repair_gaps(&mut shared.context(io), now);
-        self.replication.ask_again(shared, now);
+        self.replication.retry_appends(shared, now);
         background.tidy_up(&mut shared.context(io), now);
 
         let is_full = shared.turn.storage == Persisted::Full
-            && !background.history.expects_space(&shared.metrics.space, now);
+            && !background
+                .archived_log
+                .expects_space(&shared.metrics.space, now);
         condition::check_storage(shared, io, background, is_full, now);
         disk_loss.admission.check(shared, &mut io.transport, now);
         condition::check_stalls(shared, now);
@@ -88,7 +90,9 @@ fn send_heartbeats(shared: &mut SharedState<impl StateMachine>, is_full: bool, n
         }
         peer.are_we_full = is_full;
         peer.our_fitness = fitness;
-        let alive = peer.heard.is_some_and(|heard| now.since(heard) < timeout);
+        let alive = peer
+            .heard
+            .is_some_and(|received_at| now.since(received_at) < timeout);
         if alive != peer.alive {
             changed = true;
             peer.alive = alive;
@@ -123,13 +127,13 @@ fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: b
         // arrived.
         let silence = peer
             .heard
-            .map(|heard| now.since(heard).saturating_sub(late));
+            .map(|received_at| now.since(received_at).saturating_sub(late));
         if silence > Some(SILENT_HEARTBEATS * interval) {
             peer.failed(now);
         }
-        let is_heard = silence.is_some_and(|silence| silence <= OUTAGE_HEARTBEATS * interval);
+        let is_reachable = silence.is_some_and(|silence| silence <= OUTAGE_HEARTBEATS * interval);
         peers += 1;
-        silent += usize::from(!is_heard || peer.connection.is_none());
+        silent += usize::from(!is_reachable || peer.connection.is_none());
         let grace = peer.stalls.grace(shared.setup.election_timeout, now);
         if !is_planted(Mutant::JitterIgnored) {
             shared.cluster.liveness.set_grace(peer.node, grace);

@@ -71,11 +71,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                         let comparisons = &mut self.disk_loss.comparisons;
                         envelopes::receive(shared, comparisons, &io.wal, connection, &frame, now)
                     }
-                    Kind::FETCH => self.question(connection, &frame, clock),
-                    Kind::PART => self.answer(&frame, now),
+                    Kind::FETCH => self.peer_request(connection, &frame, clock),
+                    Kind::PART => self.peer_reply(&frame, now),
                     Kind::INSPECT => {
                         let reports = &mut clients.reports;
-                        reports.asked_to_inspect(turn, &mut io.transport, connection, &frame)
+                        reports.queue_inspection(turn, &mut io.transport, connection, &frame)
                     }
                     _ => false,
                 };
@@ -99,14 +99,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     let node = peer.node;
                     succession::lose_leader(shared, node, now);
                 }
-                None => clients.closed(turn, &mut background.history, connection),
+                None => clients.closed(turn, &mut background.archived_log, connection),
             },
         }
     }
 
     /// Handles a peer's `FETCH` request. Returns false if the frame is malformed or did not come
     /// from a peer.
-    fn question(
+    fn peer_request(
         &mut self,
         connection: ConnectionId,
         frame: &Frame,
@@ -126,30 +126,37 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             POSITION => {
                 let positions = &mut disk_loss.positions;
                 if let Some(reply) = positions.record_report(shared, io.wal, node, &head) {
-                    (self.members).peer_told_levels(shared, positions, io, node, head.group);
+                    (self.members).receive_levels(shared, positions, io, node, head.group);
                     // If the reply cannot be sent, the peer repeats its request.
                     let _ = io.transport.send(connection, reply);
                 }
             }
-            CLOCK => cluster.tell_clock(io.transport, connection, &head, clock.own_wall()),
+            CLOCK => cluster.reply_with_clock(io.transport, connection, &head, clock.own_wall()),
             DISTANCES => {
-                cluster.tell_distances(setup, io.transport, connection, &head, clock.now())
+                cluster.reply_with_distances(setup, io.transport, connection, &head, clock.now())
             }
             ENCRYPTION => {
                 let (groups, metrics) = (&shared.groups, &mut shared.metrics);
-                return cluster.heard_encryption(setup, groups, metrics, node, &head, bulk);
+                return cluster.receive_encryption(setup, groups, metrics, node, &head, bulk);
             }
-            SITE => return self.sites.heard_site(shared, node, bulk, clock.now()),
-            LOG_END => demands::tell_log_end(shared, io.transport, connection, &head),
+            SITE => return self.sites.receive_site(shared, node, bulk, clock.now()),
+            LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {
                 let (comparisons, now) = (&mut disk_loss.comparisons, clock.now());
-                return comparisons.tell_standings(shared, io.transport, node, &head, bulk, now);
+                return comparisons.reply_with_standings(
+                    shared,
+                    io.transport,
+                    node,
+                    &head,
+                    bulk,
+                    now,
+                );
             }
             _ => {
                 let replica = shared.groups.replica(GroupId(head.group));
                 let is_permitted =
                     replica.is_none_or(|one| cluster.permits_peer(&one.machine, node));
-                (self.background.snapshots).asked_for(connection, node, is_permitted, head);
+                (self.background.snapshots).queue_request(connection, node, is_permitted, head);
             }
         }
         true
@@ -157,7 +164,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Passes a peer's reply to the service that sent the request. Returns false if the frame is
     /// malformed.
-    fn answer(&mut self, frame: &Frame, now: Time) -> bool {
+    fn peer_reply(&mut self, frame: &Frame, now: Time) -> bool {
         let Ok(head) = PartHead::decode(&frame.head) else {
             return false;
         };
@@ -165,7 +172,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let wall = (head.status == PartStatus::Ok).then_some(head.total);
         let (shared, io) = (&mut self.shared, &mut self.io);
         if shared.cluster.time.answered(head.id, wall, now) {
-            (shared.cluster.time).heard_of(wall.map_or(0, |_| head.number));
+            (shared.cluster.time).observe(wall.map_or(0, |_| head.number));
             return true;
         }
         let (disk_loss, background) = (&mut self.disk_loss, &mut self.background);
@@ -174,10 +181,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if demands::log_end_came(&mut shared.turn, head, bulk)
             || shared.cluster.distances_came(head, bulk)
             || comparisons.standings_came(&shared.groups, head, bulk)
-            || log_space.lone_came(&mut shared.context(io), head, bulk, now)
+            || log_space.repair_entry_came(&mut shared.context(io), head, bulk, now)
             || snapshots.chapter_part_came(&mut shared.context(io), head, bulk, now)
             || snapshots.old.part_came(head, bulk)
-            || background.history.backfilled(head, bulk, now)
+            || background.archived_log.backfilled(head, bulk, now)
         {
             return true;
         }
@@ -218,8 +225,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         disk_loss.comparisons.forget_answers_of(node);
         (self.sites).locate_peer(&mut shared.cluster, io.transport, connection, node);
         shared.cluster.announce_encryption(io.transport, node);
-        (disk_loss.positions).tell(shared, io, &snapshots.old, members.own_levels(), node);
-        shared.cluster.ask_clock(io.transport, node, now);
+        (disk_loss.positions).send_report(shared, io, &snapshots.old, members.own_levels(), node);
+        shared.cluster.request_clock(io.transport, node, now);
         for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
             replica.raft.peer_reset(node, now);
             decide::carry(replica, slot, &mut shared.turn, now);
@@ -228,8 +235,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Makes the next report that a client waits for.
     pub(super) fn report_once(&mut self, now: Time, clock: &impl Clock) {
-        let (turn, history) = (&mut self.shared.turn, &mut self.background.history);
-        (self.clients).limit_unsent(turn, &mut self.io.transport, history);
+        let (turn, archived_log) = (&mut self.shared.turn, &mut self.background.archived_log);
+        (self.clients).limit_unsent(turn, &mut self.io.transport, archived_log);
         let Some((connection, request)) = self.clients.reports.pop() else {
             return;
         };
@@ -254,9 +261,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             (CORE, NODES) => Ok(serde_json::to_vec(&orders::nodes(&self.shared))),
             (CORE, ORDER) => {
                 let (members, shared, wal) = (&mut self.members, &mut self.shared, &self.io.wal);
-                let (positions, history) = (&self.disk_loss.positions, &self.background.history);
-                let placed = members.ordered(shared, positions, history, wal, &body, now);
-                (placed.as_ref().map(serde_json::to_vec)).ok_or(Status::Malformed)
+                let (positions, archived_log) =
+                    (&self.disk_loss.positions, &self.background.archived_log);
+                let progress =
+                    members.handle_change(shared, positions, archived_log, wal, &body, now);
+                (progress.as_ref().map(serde_json::to_vec)).ok_or(Status::Malformed)
             }
             _ => {
                 self.shared.metrics.counts.unknown_group += 1;

@@ -25,7 +25,7 @@ use raft::target::Target;
 use crate::group::Groups;
 use crate::group::entry::LEVEL;
 use crate::group::replica::Replica;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::io::DynIo;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
@@ -57,7 +57,7 @@ pub(crate) struct Members {
     needless: BTreeMap<NodeId, Time>,
     /// The removed nodes that `refuse_retired` has named to the transport.
     refused: BTreeSet<NodeId>,
-    pub(super) level_unasked: u8,
+    pub(super) automatic_level: u8,
     level_required: u8,
     /// True if this node still has the disk with which the cluster was founded.
     is_founder: bool,
@@ -77,7 +77,7 @@ impl Members {
             met: BTreeMap::new(),
             needless: BTreeMap::new(),
             refused: BTreeSet::new(),
-            level_unasked: LEVEL,
+            automatic_level: LEVEL,
             level_required: 0,
             is_founder: false,
             timeout: setup.election_timeout,
@@ -92,7 +92,7 @@ impl Members {
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
-        history: &Histories,
+        archived_log: &ArchivedLogs,
         io: &mut DynIo<'_>,
         is_leaving: bool,
         now: Time,
@@ -105,7 +105,7 @@ impl Members {
         self.follow_round_trips(shared, io.transport, now);
         let has_target = configurations(&shared.groups.replicas).any(|one| one.target().is_some());
         if has_target || shared.setup.nodes != self.listed {
-            self.follow_configurations(shared, positions, history, io, now);
+            self.follow_configurations(shared, positions, archived_log, io, now);
         }
         let is_changing = has_target && !is_leaving && self.steer(shared, positions, now);
         if !is_changing && shared.groups.replicas.len() > GROUPS_FEW {
@@ -160,7 +160,7 @@ impl Members {
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
-        history: &Histories,
+        archived_log: &ArchivedLogs,
         io: &mut DynIo<'_>,
         now: Time,
     ) {
@@ -180,7 +180,7 @@ impl Members {
             if is_known && !is_removed && !is_out {
                 self.needless.remove(&node);
             } else {
-                self.part(shared, history, io, node, is_removed, now);
+                self.remove_peer(shared, archived_log, io, node, is_removed, now);
             }
         }
         self.refuse_retired(shared, io.transport);
@@ -224,10 +224,10 @@ impl Members {
         }
     }
 
-    fn part(
+    fn remove_peer(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
-        history: &Histories,
+        archived_log: &ArchivedLogs,
         io: &mut DynIo<'_>,
         node: NodeId,
         is_removed: bool,
@@ -243,7 +243,7 @@ impl Members {
         // whose first heartbeat, have not arrived yet.
         if connection.is_some()
             && (!has_learned
-                || is_alive && (!is_removed || history.has_gaps(&shared.groups, io.wal)))
+                || is_alive && (!is_removed || archived_log.has_gaps(&shared.groups, io.wal)))
         {
             return;
         }

@@ -43,7 +43,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             windows: replicas().map(|one| one.window.bytes()).sum(),
             waiting: requests.map(|request| request.payload.len()).sum::<usize>()
                 + self.clients.reads.bytes().0,
-            backfilled: self.background.history.backfill.bytes(),
+            backfilled: self.background.archived_log.backfill.bytes(),
             outboxes: peers.map(|peer| peer.outbox_bytes()).sum(),
         }
     }

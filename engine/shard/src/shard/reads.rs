@@ -26,7 +26,7 @@ use crate::turn::Turn;
 pub const PROBE: u64 = CORE - 1;
 /// The group number of a request that ends a read; see [`about`].
 pub const CANCEL: u64 = CORE - 2;
-/// The group number of a gateway's request about a read lease; see [`claims`].
+/// The group number of a gateway's request about a read lease; see [`leases`].
 pub const CLAIM: u64 = CORE - 3;
 /// The body of the reply to [`PROBE`] or [`CANCEL`] if the read was in progress. Otherwise it is empty.
 pub const IN_PROGRESS: &[u8] = &[1];
@@ -62,7 +62,7 @@ impl Reads {
     }
 
     /// Answers a request to [`PROBE`] or [`CANCEL`].
-    pub(super) fn asked_about_read(
+    pub(super) fn probe_or_cancel(
         &mut self,
         turn: &mut Turn,
         connection: ConnectionId,
@@ -82,7 +82,7 @@ impl Reads {
     }
 
     /// Answers a request to [`CLAIM`]. With certificates, only nodes may send one.
-    pub(super) fn asked_about_claim(
+    pub(super) fn handle_lease_request(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
@@ -96,7 +96,7 @@ impl Reads {
         let leads = leader == Some(shared.setup.node);
         let answer = match transport.holder(connection) {
             Some(holder) if !holder.is_node() => Err(Status::UnknownGroup),
-            _ => self.claims.request(connection, (head, body), leads, now),
+            _ => self.leases.request(connection, (head, body), leads, now),
         };
         let replies = &mut shared.turn.replies;
         match answer {

@@ -36,16 +36,16 @@ impl Replication {
         sites: &mut Sites,
         now: Time,
     ) {
-        let (snapshots, history) = (&mut background.snapshots, &mut background.history);
+        let (snapshots, archived_log) = (&mut background.snapshots, &mut background.archived_log);
         let (log_space, mut read) = (&mut background.log_space, false);
         while let Some((token, records)) = io.wal.next_read() {
-            let Some((token, records)) = history.sealing.have_read(token, records) else {
+            let Some((token, records)) = archived_log.sealing.have_read(token, records) else {
                 continue;
             };
-            let Some((token, records)) = history.offloading.have_read(token, records) else {
+            let Some((token, records)) = archived_log.offloading.have_read(token, records) else {
                 continue;
             };
-            let Some((token, records)) = history.reads.have_read(token, records) else {
+            let Some((token, records)) = archived_log.reads.have_read(token, records) else {
                 continue;
             };
             let Some((token, records)) = snapshots.serves.have_read_log(token, records) else {
@@ -65,7 +65,7 @@ impl Replication {
             }
         }
         if read {
-            self.ask_again(shared, now);
+            self.retry_appends(shared, now);
         }
         self.send_outbound(shared, io, sites, now);
     }
@@ -144,7 +144,7 @@ impl Replication {
 
     /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
     /// reads are available.
-    pub(super) fn ask_again(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
+    pub(super) fn retry_appends(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         for (to, slot) in self.catch_up.may_ask_again() {
             let replica = &mut shared.groups[slot];
             replica.raft.payload_ready(to);

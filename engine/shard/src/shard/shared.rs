@@ -45,11 +45,11 @@ impl<M: StateMachine> SharedState<M> {
         &mut self,
         group: GroupId,
         now: Time,
-        question: impl FnOnce(&mut Raft) -> R,
+        call: impl FnOnce(&mut Raft) -> R,
     ) -> Option<R> {
         let slot = *self.groups.slots.get(&group)?;
         let replica = &mut self.groups[slot];
-        let answer = question(&mut replica.raft);
+        let answer = call(&mut replica.raft);
         decide::carry(replica, slot, &mut self.turn, now);
         Some(answer)
     }

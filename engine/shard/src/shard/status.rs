@@ -17,7 +17,7 @@ use raft::state_machine::StateMachine;
 use wal::{Device, Shortage, Stats};
 
 use crate::group::Groups;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::io::DynWal;
 use crate::metrics::Metrics;
 use crate::peers::cluster::Cluster;
@@ -36,7 +36,7 @@ pub(crate) struct ShardView<'a, M> {
     turn: &'a Turn,
     metrics: &'a Metrics,
     snapshots: &'a Snapshots,
-    history: &'a Histories,
+    archived_log: &'a ArchivedLogs,
     disk_loss: &'a DiskLoss,
     sites: &'a Sites,
     transport: &'a dyn Transport,
@@ -59,7 +59,7 @@ impl<'a, M: StateMachine> ShardView<'a, M> {
             turn: &shared.turn,
             metrics: &shared.metrics,
             snapshots: &background.snapshots,
-            history: &background.history,
+            archived_log: &background.archived_log,
             disk_loss: &shard.disk_loss,
             sites: &shard.sites,
             transport: &io.transport,
@@ -67,7 +67,7 @@ impl<'a, M: StateMachine> ShardView<'a, M> {
             log_stats: io.wal.stats(),
             log_bytes: (shard.log_bytes(), log_limit),
             log_shortage: io.wal.shortage(),
-            is_cut_off: background.history.is_cut_off(io, &shared.setup),
+            is_cut_off: background.archived_log.is_cut_off(io, &shared.setup),
         }
     }
 }

@@ -35,7 +35,7 @@ use crate::group::manifest::{FileId, chapter_name};
 use crate::limits;
 use crate::peers::request_kinds::kind_number;
 use crate::snapshot::Snapshots;
-use crate::snapshot::fetch::inward::{Inward, Piece};
+use crate::snapshot::fetch::inward::{IncomingFile, Piece};
 
 /// The token of the scrub's reads from the archive. The tokens of reads for peers count up from 0.
 pub(crate) const TOKEN: u64 = 1 << 59;
@@ -43,7 +43,7 @@ pub(crate) const TOKEN: u64 = 1 << 59;
 /// The fetch of a replacement for a corrupt chapter.
 struct Refetch {
     slot: u32,
-    inward: Inward,
+    inward: IncomingFile,
     from: NodeId,
     progress_at: Time,
     tries: u32,
@@ -54,7 +54,7 @@ impl Refetch {
     fn begin_anew<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let (name, file) = (self.inward.name, self.inward.file);
         context.io.archive.abandon(now.0, name);
-        self.inward = Inward::new(name, file);
+        self.inward = IncomingFile::new(name, file);
         self.from = context.other_peer(self.from);
         self.progress_at = now;
     }
@@ -69,7 +69,7 @@ pub(crate) struct ChapterScrub {
     file: Option<FileId>,
     offset: u64,
     hasher: Xxh3,
-    is_asked: bool,
+    is_requested: bool,
     refetch: Option<Refetch>,
 }
 
@@ -84,14 +84,14 @@ impl ChapterScrub {
             file: None,
             offset: 0,
             hasher: Xxh3::new(),
-            is_asked: false,
+            is_requested: false,
             refetch: None,
         }
     }
 
     /// Returns whether no read and no fetch is in progress.
     pub(crate) const fn is_idle(&self) -> bool {
-        !self.is_asked && self.refetch.is_none()
+        !self.is_requested && self.refetch.is_none()
     }
 
     /// Moves the scrub to the first byte of a chapter.
@@ -114,7 +114,7 @@ impl Snapshots {
         now: Time,
     ) {
         self.step_refetch(context, now);
-        if self.chapter_scrub.is_asked || self.chapter_scrub.bucket.is_none() {
+        if self.chapter_scrub.is_requested || self.chapter_scrub.bucket.is_none() {
             return;
         }
         let Some(file) = self.next_chapter(context) else {
@@ -130,7 +130,8 @@ impl Snapshots {
         let name = name_of(context, self.chapter_scrub.slot, self.chapter_scrub.chapter);
         let bytes = usize::try_from(bytes).expect("a piece is small");
         let offset = self.chapter_scrub.offset;
-        self.chapter_scrub.is_asked = context.io.archive.read(now.0, name, offset, bytes, TOKEN);
+        self.chapter_scrub.is_requested =
+            context.io.archive.read(now.0, name, offset, bytes, TOKEN);
     }
 
     /// Returns the chapter that is being scrubbed, moving on to the next group if necessary.
@@ -182,7 +183,7 @@ impl Snapshots {
         now: Time,
     ) {
         let chapter_scrub = &mut self.chapter_scrub;
-        chapter_scrub.is_asked = false;
+        chapter_scrub.is_requested = false;
         let (slot, chapter) = (chapter_scrub.slot, chapter_scrub.chapter);
         let Some(file) = chapter_scrub.file else {
             return;
@@ -233,15 +234,15 @@ impl Snapshots {
         let name = name_of(context, slot, chapter);
         context.metrics.maintenance.chapters_corrupt += 1;
         let mut faults = context.metrics.faults.iter();
-        let is_told = faults.any(|fault| fault.name == name);
-        if !is_told && context.metrics.faults.len() < limits::DAMAGE_TOLD_MAX {
+        let is_reported = faults.any(|fault| fault.name == name);
+        if !is_reported && context.metrics.faults.len() < limits::DAMAGE_TOLD_MAX {
             let why = FaultKind::Hash;
             context.metrics.faults.push(Fault { name, why });
         }
         if self.chapter_scrub.refetch.is_none() {
             self.chapter_scrub.refetch = Some(Refetch {
                 slot,
-                inward: Inward::new(name, file),
+                inward: IncomingFile::new(name, file),
                 from: context.other_peer(context.setup.node),
                 progress_at: now,
                 tries: 0,
@@ -257,8 +258,8 @@ impl Snapshots {
         let files = &context.groups[refetch.slot].files;
         let is_wanted =
             files.chapters.chapter(refetch.inward.name.number) == Some(refetch.inward.file);
-        let patience = context.setup.patience();
-        let is_stuck = !refetch.inward.is_whole && now.since(refetch.progress_at) > patience;
+        let timeout = context.setup.patience();
+        let is_stuck = !refetch.inward.is_whole && now.since(refetch.progress_at) > timeout;
         refetch.tries += u32::from(is_stuck);
         if !is_wanted || files.is_fetching || refetch.tries > limits::FETCH_TRIES_MAX {
             context.io.archive.abandon(now.0, refetch.inward.name);
@@ -267,24 +268,25 @@ impl Snapshots {
         if is_stuck {
             refetch.begin_anew(context, now);
         }
-        let Inward { name, file, .. } = refetch.inward;
-        while refetch.inward.asked.len() < limits::FETCH_WINDOW
-            && refetch.inward.asked_upto < file.length
+        let IncomingFile { name, file, .. } = refetch.inward;
+        while refetch.inward.requested.len() < limits::FETCH_WINDOW
+            && refetch.inward.requested_upto < file.length
         {
-            let offset = refetch.inward.asked_upto;
+            let offset = refetch.inward.requested_upto;
             let bytes = (file.length - offset).min(limits::FETCH_PIECE_BYTES as u64);
             let count = usize::try_from(bytes).expect("a piece is small");
             let (kind, number) = (kind_number(name.kind), name.number);
-            let Some(id) = context.ask(refetch.from, refetch.slot, kind, number, offset, count)
+            let Some(id) =
+                context.request_part(refetch.from, refetch.slot, kind, number, offset, count)
             else {
                 break;
             };
-            refetch.inward.asked.push_back(Piece {
+            refetch.inward.requested.push_back(Piece {
                 id,
                 bytes: count,
                 got: None,
             });
-            refetch.inward.asked_upto += bytes;
+            refetch.inward.requested_upto += bytes;
         }
         if refetch.inward.take() {
             refetch.inward.write(&mut *context.io.archive, now);
@@ -309,8 +311,8 @@ impl Snapshots {
         let Some(refetch) = &mut self.chapter_scrub.refetch else {
             return false;
         };
-        let mut asked = refetch.inward.asked.iter_mut();
-        let Some(piece) = asked.find(|piece| piece.id == head.id) else {
+        let mut requested = refetch.inward.requested.iter_mut();
+        let Some(piece) = requested.find(|piece| piece.id == head.id) else {
             return false;
         };
         if head.status == PartStatus::Ok && bulk.len() == piece.bytes {

@@ -30,12 +30,12 @@ use raft::effects::Install;
 use raft::ids::{EntryId, Index, NodeId, Time};
 use wal::archive::{Contents, Name};
 
-use self::inward::Inward;
-use crate::context::{Context, Interfaces, Slice, Wants};
+use self::inward::IncomingFile;
+use crate::context::{Context, Interfaces, NextRun, Slice};
 use crate::group::group_files::GroupFiles;
 use crate::group::manifest::{FileId, Manifest};
 use crate::group::replica::Replica;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::limits;
 use crate::peers::request_kinds::NEWEST;
 use crate::setup::Setup;
@@ -47,32 +47,32 @@ enum FetchStage {
     /// The manifest is being fetched.
     Manifest {
         number: u64,
-        asked: Option<u64>,
+        request_id: Option<u64>,
         bytes: Vec<u8>,
     },
     /// The missing chapters and the snapshot are being fetched.
-    Files(Box<Gathering>),
+    Files(Box<FetchedSnapshot>),
     /// The manifest is being written to the local disk.
-    Writing(Box<Gathering>),
+    Writing(Box<FetchedSnapshot>),
     /// The state machine is being restored, and has consumed this many bytes of the snapshot.
-    Restoring(Box<Gathering>, usize),
+    Restoring(Box<FetchedSnapshot>, usize),
     /// The hard state that names the snapshot as the log's base is being written.
-    Recording(Box<Gathering>),
+    Recording(Box<FetchedSnapshot>),
     /// That hard state is durable, and Raft is informed next.
-    Recorded(Box<Gathering>),
+    Recorded(Box<FetchedSnapshot>),
 }
 
 /// The manifest of a snapshot that is being fetched, and the progress of its files.
-struct Gathering {
+struct FetchedSnapshot {
     manifest: Manifest,
     bytes: Vec<u8>,
     digest: u128,
     missing: VecDeque<(Name, FileId)>,
-    inward: Option<Inward>,
+    inward: Option<IncomingFile>,
     snapshot: Option<Contents>,
 }
 
-impl Gathering {
+impl FetchedSnapshot {
     /// Begins a fetch of the manifest's files that are not on the local disk.
     fn new(manifest: Manifest, bytes: Vec<u8>, digest: u128, files: &GroupFiles) -> Box<Self> {
         Box::new(Self {
@@ -166,7 +166,8 @@ impl Fetches {
         let peer = setup.nodes.iter().find(|node| **node != setup.node);
         let mut fetch = Fetch::new(slot, *peer.unwrap_or(&setup.node), manifest.last, now);
         let (bytes, digest) = manifest.encode();
-        fetch.stage = FetchStage::Files(Gathering::new(manifest.clone(), bytes, digest, files));
+        fetch.stage =
+            FetchStage::Files(FetchedSnapshot::new(manifest.clone(), bytes, digest, files));
         files.is_fetching = true;
         self.list.push(fetch);
     }
@@ -184,7 +185,7 @@ impl FetchStage {
     fn fresh() -> Self {
         Self::Manifest {
             number: NEWEST,
-            asked: None,
+            request_id: None,
             bytes: Vec::new(),
         }
     }
@@ -216,8 +217,8 @@ impl Fetch {
             FetchStage::Manifest { .. } => self.stage = FetchStage::fresh(),
             FetchStage::Files(gathering) => {
                 if let Some(inward) = &mut gathering.inward {
-                    inward.asked.clear();
-                    inward.asked_upto = inward.here;
+                    inward.requested.clear();
+                    inward.requested_upto = inward.here;
                 }
             }
             _ => {}
@@ -235,7 +236,7 @@ impl Fetch {
             return;
         };
         let (bytes, digest) = own.encode();
-        let mut next = FetchStage::Files(Gathering::new(own.clone(), bytes, digest, files));
+        let mut next = FetchStage::Files(FetchedSnapshot::new(own.clone(), bytes, digest, files));
         if let FetchStage::Files(gathering) = &self.stage {
             if let Some(inward) = &gathering.inward {
                 context.io.archive.abandon(now.0, inward.name);
@@ -262,7 +263,7 @@ impl Fetch {
 
 /// The outcome of one step of a fetch.
 enum FetchStep {
-    Goes(Wants),
+    Continues(NextRun),
     /// The attempt failed, and is repeated with the next peer.
     Fails,
     /// The fetch is over, because it has finished or the group no longer needs it.
@@ -274,29 +275,29 @@ impl Snapshots {
     pub(crate) fn fetch<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
-    ) -> Wants {
-        let mut wants = Wants::Wait(None);
+    ) -> NextRun {
+        let mut wants = NextRun::Wait(None);
         let mut at = 0;
         let mut list = std::mem::take(&mut self.fetches.list);
         while at < list.len().min(limits::FETCHES_MAX) {
             let fetch = &mut list[at];
-            let patience = context.setup.patience();
-            let is_stuck = fetch.waits_for_peer() && now().since(fetch.progress_at) > patience;
+            let timeout = context.setup.patience();
+            let is_stuck = fetch.waits_for_peer() && now().since(fetch.progress_at) > timeout;
             let step = if is_stuck {
                 FetchStep::Fails
             } else if now() < fetch.resume_at {
-                FetchStep::Goes(Wants::Wait(Some(fetch.resume_at)))
+                FetchStep::Continues(NextRun::Wait(Some(fetch.resume_at)))
             } else {
-                self.step_fetch(context, history, fetch, slice, now)
+                self.step_fetch(context, archived_log, fetch, slice, now)
             };
             match step {
-                FetchStep::Goes(more) => wants = wants.and(more),
+                FetchStep::Continues(more) => wants = wants.and(more),
                 FetchStep::Ends => {
                     let fetch = list.swap_remove(at);
-                    self.let_go(context, &fetch, now());
+                    self.end_fetch(context, &fetch, now());
                     continue;
                 }
                 FetchStep::Fails => {
@@ -334,7 +335,7 @@ impl Snapshots {
         fetch: &Fetch,
         now: Time,
     ) {
-        self.let_go(context, fetch, now);
+        self.end_fetch(context, fetch, now);
         context.metrics.maintenance.installs_failed += 1;
         let replica = &mut context.groups[fetch.slot];
         replica.raft.snapshot_failed(fetch.want);
@@ -342,7 +343,7 @@ impl Snapshots {
     }
 
     /// Ends a fetch, and discards its incomplete file.
-    fn let_go<I: Interfaces>(&mut self, context: &mut Context<'_, I>, fetch: &Fetch, now: Time) {
+    fn end_fetch<I: Interfaces>(&mut self, context: &mut Context<'_, I>, fetch: &Fetch, now: Time) {
         context.groups[fetch.slot].files.is_fetching = false;
         if let FetchStage::Files(gathering) = &fetch.stage
             && let Some(inward) = &gathering.inward
@@ -354,7 +355,7 @@ impl Snapshots {
     fn step_fetch<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         fetch: &mut Fetch,
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
@@ -362,22 +363,22 @@ impl Snapshots {
         if !context.groups[fetch.slot].files.is_fetching {
             let now = now();
             if now.since(fetch.wanted_at) < limits::SEAL_FIRST_NS
-                && self.holds_unsealed(context, history, fetch.slot)
+                && self.holds_unsealed(context, archived_log, fetch.slot)
             {
                 fetch.progress_at = now;
-                return FetchStep::Goes(Wants::Wait(Some(now.plus(limits::SEAL_BUSY_NS))));
+                return FetchStep::Continues(NextRun::Wait(Some(now.plus(limits::SEAL_BUSY_NS))));
             }
             context.groups[fetch.slot].files.is_fetching = true;
         }
         match &mut fetch.stage {
             FetchStage::Manifest { .. } => {
-                self.ask_manifest(context, fetch, now());
-                FetchStep::Goes(Wants::Wait(None))
+                self.request_manifest(context, fetch, now());
+                FetchStep::Continues(NextRun::Wait(None))
             }
             FetchStage::Files(_) => self.step_files(context, fetch, now()),
-            FetchStage::Writing(_) => FetchStep::Goes(Wants::Wait(None)),
+            FetchStage::Writing(_) => FetchStep::Continues(NextRun::Wait(None)),
             FetchStage::Restoring(..) => self.step_restore(context, fetch, slice, now),
-            FetchStage::Recording(_) => FetchStep::Goes(Wants::Wait(None)),
+            FetchStage::Recording(_) => FetchStep::Continues(NextRun::Wait(None)),
             FetchStage::Recorded(_) => self.finish_install(context, fetch, now()),
         }
     }
@@ -387,7 +388,7 @@ impl Snapshots {
     fn holds_unsealed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         slot: u32,
     ) -> bool {
         let replica = &mut context.groups[slot];
@@ -397,11 +398,12 @@ impl Snapshots {
         // The entries around a hole can be applied and sealed only after gap repair has filled the
         // hole.
         let is_hole = |(missing, _): (Index, Index)| (first..first + count).contains(&missing.0);
-        if history.sealing.history.is_some() && replica.missing_entries().is_some_and(is_hole) {
+        if archived_log.sealing.options.is_some() && replica.missing_entries().is_some_and(is_hole)
+        {
             return true;
         }
         let last = replica.applied.min(replica.durable).0;
         let last = last.min(first + count - 1);
-        !replica.is_void && first <= last && history.reaches(slot, replica, first, last) < last
+        !replica.is_void && first <= last && archived_log.reaches(slot, replica, first, last) < last
     }
 }

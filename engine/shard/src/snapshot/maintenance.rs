@@ -24,7 +24,7 @@ use wal::archive::{Archive, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
 
 use self::in_progress::{begin_chapter, begin_snapshot, maker};
-use crate::context::{Slice, Wants};
+use crate::context::{NextRun, Slice};
 use crate::group::manifest::{FileId, Manifest};
 use crate::group::replica::Replica;
 use crate::limits;
@@ -208,9 +208,10 @@ impl Maintenance {
     /// reported it as complete. That report is ignored if the archive's thread has not finished the
     /// file, because it then concerns an earlier, discarded attempt.
     pub(crate) fn take_made(&mut self, name: Name, is_whole: bool) -> Option<InProgress> {
-        let is_told =
+        let is_finished =
             |making: &InProgress| making.made.as_ref().is_none_or(|made| made.get().is_some());
-        let has_it = |making: &InProgress| making.name == name && (!is_whole || is_told(making));
+        let has_it =
+            |making: &InProgress| making.name == name && (!is_whole || is_finished(making));
         if let Some(at) = self.handed.iter().position(has_it) {
             return self.handed.remove(at);
         }
@@ -307,7 +308,7 @@ impl Maintenance {
         metrics: &mut Metrics,
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
-    ) -> Wants {
+    ) -> NextRun {
         // Chapters get at most half of the budget, so that the snapshot finishes under any load.
         let began = now();
         let half = began.plus(slice.until.since(began) / 2);
@@ -318,13 +319,13 @@ impl Maintenance {
             }
             let Some(making) = &mut self.making else {
                 let later = self.has_more().then_some(self.retry_at);
-                return Wants::Wait(later);
+                return NextRun::Wait(later);
             };
             if making.is_whole {
-                return Wants::Wait(None);
+                return NextRun::Wait(None);
             }
             if slice.bytes == 0 || now() >= slice.until {
-                return Wants::Again;
+                return NextRun::Again;
             }
             let replica = &mut replicas[making.slot as usize];
             if matches!(making.what, Content::Chapter(_)) && !making.has_begun {
@@ -347,12 +348,12 @@ impl Maintenance {
                 Some(refused) => refused,
                 None => making.next_piece(&mut replica.machine),
             };
-            let place = Place {
+            let position = Place {
                 is_first: !making.has_begun,
                 is_last,
             };
             let bytes = piece.len();
-            match making.write(archive, piece, place, now()) {
+            match making.write(archive, piece, position, now()) {
                 Ok(()) => {
                     metrics.space.progressed(now());
                     making.has_begun = true;
@@ -361,7 +362,7 @@ impl Maintenance {
                 }
                 Err(piece) => {
                     making.refused = Some((piece, is_last));
-                    return Wants::Wait(None);
+                    return NextRun::Wait(None);
                 }
             }
         }

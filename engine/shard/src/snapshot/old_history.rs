@@ -37,7 +37,7 @@ const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
 
 /// The state machine that waits for an answer.
 #[derive(Clone, Copy)]
-struct Asker {
+struct Requester {
     slot: u32,
     /// The replica's number of restores when the command was given.
     restores: u64,
@@ -56,7 +56,7 @@ pub(crate) struct OldHistories {
     pub(crate) is_lacking: bool,
     pub(crate) disk_bytes_max: Option<u64>,
     scrub_bytes_per_second: u64,
-    askers: BTreeMap<u64, Asker>,
+    requesters: BTreeMap<u64, Requester>,
     last_token: u64,
     /// The reads that the archive has not accepted yet: token, file, offset and length.
     reads: VecDeque<(u64, Name, u64, usize)>,
@@ -99,7 +99,7 @@ impl OldHistories {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.due.is_empty() && self.askers.is_empty()
+        self.due.is_empty() && self.requesters.is_empty()
     }
 
     /// Schedules a check of every group that has chapters, and gives up requests that no peer
@@ -137,7 +137,7 @@ impl OldHistories {
     ) -> bool {
         self.answers.append(&mut offloading.old_answers);
         let has_news = !self.answers.is_empty() || !self.due.is_empty();
-        let mut orders = Vec::new();
+        let mut commands = Vec::new();
         while !self.answers.is_empty() || !self.due.is_empty() {
             self.deliver(&mut context.groups.replicas);
             while let Some(slot) = self.due.pop_first() {
@@ -147,25 +147,25 @@ impl OldHistories {
                 let Some(old) = old.filter(|_| !replica.is_void) else {
                     continue;
                 };
-                old.advance(&conditions, &mut orders);
+                old.advance(&conditions, &mut commands);
                 match old.report().is_late {
                     true => self.late.insert(slot),
                     false => self.late.remove(&slot),
                 };
                 if prefetch::is_due(replica) {
-                    context.turn.recalling.insert(slot);
+                    context.turn.prefetching.insert(slot);
                 }
                 let (restores, group) = (replica.restores, replica.group.0);
-                for (token, file, order) in orders.drain(..) {
+                for (token, file, command) in commands.drain(..) {
                     self.last_token += 1;
-                    let asker = Asker {
+                    let requester = Requester {
                         slot,
                         restores,
                         token,
                     };
-                    self.askers.insert(self.last_token, asker);
+                    self.requesters.insert(self.last_token, requester);
                     let name = chapter_name(group, file);
-                    self.submit(context, offloading, slot, name, order, now);
+                    self.submit(context, offloading, slot, name, command, now);
                 }
             }
         }
@@ -179,13 +179,13 @@ impl OldHistories {
 
     fn deliver<M: StateMachine>(&mut self, replicas: &mut [Replica<M>]) {
         for (token, answer) in self.answers.drain(..) {
-            if let Some(asker) = self.askers.remove(&token)
-                && let replica = &mut replicas[asker.slot as usize]
-                && replica.restores == asker.restores
+            if let Some(requester) = self.requesters.remove(&token)
+                && let replica = &mut replicas[requester.slot as usize]
+                && replica.restores == requester.restores
                 && let Some(old) = replica.machine.old_history_mut()
             {
-                old.answer(asker.token, answer);
-                self.due.insert(asker.slot);
+                old.answer(requester.token, answer);
+                self.due.insert(requester.slot);
             }
         }
     }
@@ -206,7 +206,7 @@ impl OldHistories {
             .filter(|led| leads(led.term) && led.has_passed());
         conditions.now = now.0;
         conditions.peers = context.cluster.peers.connected().count();
-        conditions.has_store = offloading.takes_orders();
+        conditions.has_store = offloading.takes_commands();
         conditions.has_previous_store = offloading
             .store()
             .is_some_and(|store| store.has_previous_store());
@@ -236,11 +236,11 @@ impl OldHistories {
         offloading: &mut Offloading,
         slot: u32,
         name: Name,
-        order: FileOrder,
+        command: FileOrder,
         now: Time,
     ) {
         let (token, file) = (self.last_token, name.number);
-        match order {
+        match command {
             FileOrder::Read {
                 source,
                 offset,
@@ -250,7 +250,9 @@ impl OldHistories {
                 Source::Peer(nth) => {
                     let peer = context.cluster.peers.connected().nth(nth);
                     let kind = kind_number(FileKind::Chapter);
-                    match peer.and_then(|peer| context.ask(peer, slot, kind, file, offset, bytes)) {
+                    match peer.and_then(|peer| {
+                        context.request_part(peer, slot, kind, file, offset, bytes)
+                    }) {
                         Some(id) => _ = self.of_peers.insert(id, (token, now)),
                         None => self.answers.push((token, Err(FileError::Failed))),
                     }
@@ -264,7 +266,7 @@ impl OldHistories {
                         offset,
                         bytes,
                     };
-                    offloading.order(name.group, read);
+                    offloading.send_command(name.group, read);
                 }
             },
             FileOrder::Write(mut work) => {
@@ -277,7 +279,7 @@ impl OldHistories {
                 context.io.archive.evict(now.0, name);
                 self.answers.push((token, Ok(Vec::new())));
             }
-            FileOrder::Upload(pieces) => offloading.order(
+            FileOrder::Upload(pieces) => offloading.send_command(
                 name.group,
                 Order::StoreOld {
                     token,
@@ -285,7 +287,7 @@ impl OldHistories {
                     pieces,
                 },
             ),
-            FileOrder::List => offloading.order(name.group, Order::ListOld { token, file }),
+            FileOrder::List => offloading.send_command(name.group, Order::ListOld { token, file }),
             _ => self.answers.push((token, Err(FileError::Failed))),
         }
     }

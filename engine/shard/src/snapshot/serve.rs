@@ -19,7 +19,7 @@ use rustc_hash::FxHashMap;
 use wal::archive::{ArchiveError, FileKind, Name};
 
 use crate::bucket::Bucket;
-use crate::context::{Context, Interfaces, Wants};
+use crate::context::{Context, Interfaces, NextRun};
 use crate::group::chapter_list::ChapterList;
 use crate::group::lone_entry::lone_head;
 use crate::group::manifest::FileId;
@@ -32,7 +32,7 @@ use crate::snapshot::Snapshots;
 pub(crate) const READ_BIT: u64 = 1 << 60;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Ask {
+pub(crate) struct PeerRequest {
     connection: ConnectionId,
     node: NodeId,
     pub(crate) head: FetchHead,
@@ -54,8 +54,8 @@ struct Pin {
 
 /// The requests of peers for files and entries that one shard is serving.
 pub(crate) struct Serves {
-    waiting: VecDeque<Ask>,
-    pub(crate) reading: FxHashMap<u64, Ask>,
+    waiting: VecDeque<PeerRequest>,
+    pub(crate) reading: FxHashMap<u64, PeerRequest>,
     ready: VecDeque<(ConnectionId, NodeId, Outgoing)>,
     pub(crate) next_token: u64,
     pub(crate) bucket: Bucket,
@@ -139,56 +139,65 @@ impl Serves {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
-        let ask = self.reading.remove(&token)?;
+        let request = self.reading.remove(&token)?;
         let records = read.unwrap_or_default();
-        match records.first().filter(|one| one.index == ask.head.number) {
-            Some(one) => self.answer_entry(ask, one.term, &one.head, one.payload.clone()),
-            None => self.answer(ask, PartStatus::Missing, Bytes::new()),
+        match records
+            .first()
+            .filter(|one| one.index == request.head.number)
+        {
+            Some(one) => self.answer_entry(request, one.term, &one.head, one.payload.clone()),
+            None => self.answer(request, PartStatus::Missing, Bytes::new()),
         }
         None
     }
 
     /// Queues the reply with a single entry, or with `Missing` if the entry does not have the
     /// required term.
-    pub(crate) fn answer_entry(&mut self, mut ask: Ask, term: u64, head: &[u8], payload: Bytes) {
-        if ask.term.is_some_and(|wanted| wanted != term) {
-            return self.answer(ask, PartStatus::Missing, Bytes::new());
+    pub(crate) fn answer_entry(
+        &mut self,
+        mut request: PeerRequest,
+        term: u64,
+        head: &[u8],
+        payload: Bytes,
+    ) {
+        if request.term.is_some_and(|wanted| wanted != term) {
+            return self.answer(request, PartStatus::Missing, Bytes::new());
         }
         let head = lone_head(term, head);
-        ask.total = (head.len() + payload.len()) as u64;
-        self.answer_in_parts(ask, PartStatus::Ok, vec![head.into(), payload]);
+        request.total = (head.len() + payload.len()) as u64;
+        self.answer_in_parts(request, PartStatus::Ok, vec![head.into(), payload]);
     }
 
     /// Queues the reply to a peer after the archive has read the requested piece or has failed to.
     pub(crate) fn have_read(&mut self, token: u64, result: Result<Bytes, ArchiveError>) {
-        let Some(ask) = self.reading.remove(&token) else {
+        let Some(request) = self.reading.remove(&token) else {
             return;
         };
-        if ask.total == 0 {
+        if request.total == 0 {
             // A file of old history is requested without knowing its length, or whether it exists.
-            let asked = (ask.head.bytes as usize).min(limits::FETCH_PIECE_BYTES);
+            let requested = (request.head.bytes as usize).min(limits::FETCH_PIECE_BYTES);
             let read = result.as_ref().map_or(0, Bytes::len);
-            self.bucket.give_back(asked.saturating_sub(read) as u64);
+            self.bucket.give_back(requested.saturating_sub(read) as u64);
         }
         match result {
-            Ok(part) => self.answer(ask, PartStatus::Ok, part),
-            Err(_) => self.answer(ask, PartStatus::Missing, Bytes::new()),
+            Ok(part) => self.answer(request, PartStatus::Ok, part),
+            Err(_) => self.answer(request, PartStatus::Missing, Bytes::new()),
         }
     }
 
-    pub(crate) fn answer(&mut self, ask: Ask, status: PartStatus, part: Bytes) {
-        self.answer_in_parts(ask, status, vec![part]);
+    pub(crate) fn answer(&mut self, request: PeerRequest, status: PartStatus, part: Bytes) {
+        self.answer_in_parts(request, status, vec![part]);
     }
 
-    fn answer_in_parts(&mut self, ask: Ask, status: PartStatus, mut parts: Vec<Bytes>) {
+    fn answer_in_parts(&mut self, request: PeerRequest, status: PartStatus, mut parts: Vec<Bytes>) {
         parts.retain(|part| !part.is_empty());
         let mut hasher = crc32fast::Hasher::new();
         parts.iter().for_each(|part| hasher.update(part));
         let head = PartHead {
-            id: ask.head.id,
-            group: ask.head.group,
-            number: ask.head.number,
-            total: ask.total,
+            id: request.head.id,
+            group: request.head.group,
+            number: request.head.number,
+            total: request.total,
             status,
         };
         let outgoing = Outgoing {
@@ -198,7 +207,8 @@ impl Serves {
             bulk: parts,
             token: 0,
         };
-        self.ready.push_back((ask.connection, ask.node, outgoing));
+        self.ready
+            .push_back((request.connection, request.node, outgoing));
     }
 }
 
@@ -216,14 +226,14 @@ enum FileLookup {
 impl Snapshots {
     /// Queues a peer's request for an entry or for part of a file, or answers "busy" if the queue
     /// is full or the peer is not permitted to have the group's data.
-    pub(crate) fn asked_for(
+    pub(crate) fn queue_request(
         &mut self,
         connection: ConnectionId,
         node: NodeId,
         is_permitted: bool,
         head: FetchHead,
     ) {
-        let ask = Ask {
+        let request = PeerRequest {
             connection,
             node,
             head,
@@ -233,9 +243,9 @@ impl Snapshots {
         let serves = &mut self.serves;
         let waiting = serves.waiting.len() + serves.reading.len() + serves.ready.len();
         if waiting < limits::SERVE_QUEUE_MAX && is_permitted {
-            serves.waiting.push_back(ask);
+            serves.waiting.push_back(request);
         } else if serves.ready.len() < 2 * limits::SERVE_QUEUE_MAX {
-            serves.answer(ask, PartStatus::Busy, Bytes::new());
+            serves.answer(request, PartStatus::Busy, Bytes::new());
         }
     }
 
@@ -244,15 +254,15 @@ impl Snapshots {
         &mut self,
         context: &mut Context<'_, I>,
         now: Time,
-    ) -> Wants {
+    ) -> NextRun {
         let mut later = None;
-        while let Some(ask) = self.serves.waiting.front().copied() {
-            let bytes = u64::from(ask.head.bytes).min(limits::FETCH_PIECE_BYTES as u64);
+        while let Some(request) = self.serves.waiting.front().copied() {
+            let bytes = u64::from(request.head.bytes).min(limits::FETCH_PIECE_BYTES as u64);
             if let Err(at) = self.serves.bucket.take(bytes, now) {
                 later = Some(at);
                 break;
             }
-            if !self.begin_to_answer(context, ask, now) {
+            if !self.begin_to_answer(context, request, now) {
                 break;
             }
             self.serves.waiting.pop_front();
@@ -279,7 +289,7 @@ impl Snapshots {
                 Err(SendError::Closed) => {}
             }
         }
-        Wants::Wait(later)
+        NextRun::Wait(later)
     }
 
     /// Starts reading the requested part, or answers immediately. Returns false if the archive or
@@ -287,51 +297,54 @@ impl Snapshots {
     fn begin_to_answer<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        mut ask: Ask,
+        mut request: PeerRequest,
         now: Time,
     ) -> bool {
-        let head = ask.head;
+        let head = request.head;
         let slot = context.groups.slots.get(&GroupId(head.group)).copied();
         if head.kind == ENTRY {
-            return self.begin_to_answer_entry(context, ask, slot, now);
+            return self.begin_to_answer_entry(context, request, slot, now);
         }
         if head.kind == LEADING_TO {
             let term = slot.map_or(Some(head.offset), |slot| {
                 Self::term_leading_to(context, slot, &head)
             });
-            return self.begin_to_answer_entry(context, Ask { term, ..ask }, slot, now);
+            return self.begin_to_answer_entry(context, PeerRequest { term, ..request }, slot, now);
         }
         if let Some(slot) = slot.filter(|_| head.kind == OLD_ENTRY) {
-            return self.begin_to_answer_old_entry(context, ask, slot, now);
+            return self.begin_to_answer_old_entry(context, request, slot, now);
         }
         let found = slot.map_or(FileLookup::Nothing, |slot| self.find(context, slot, &head));
         if let Some(slot) = slot {
-            self.serves.refresh(ask.node, slot, now);
+            self.serves.refresh(request.node, slot, now);
         }
         let wanted = (head.bytes as usize).min(limits::FETCH_PIECE_BYTES) as u64;
         match found {
             FileLookup::Manifest(index, bytes) => {
                 if let Some(slot) = slot {
-                    self.serves.pin(ask.node, slot, index, now);
+                    self.serves.pin(request.node, slot, index, now);
                 }
-                (ask.head.number, ask.total) = (index, bytes.len() as u64);
-                let part = part_of(ask.total, head.offset, wanted);
+                (request.head.number, request.total) = (index, bytes.len() as u64);
+                let part = part_of(request.total, head.offset, wanted);
                 match part {
                     Some(part) => {
                         let part = Bytes::from(bytes).slice(part);
-                        self.serves.answer(ask, PartStatus::Ok, part);
+                        self.serves.answer(request, PartStatus::Ok, part);
                     }
-                    None => self.serves.answer(ask, PartStatus::Missing, Bytes::new()),
+                    None => self
+                        .serves
+                        .answer(request, PartStatus::Missing, Bytes::new()),
                 }
             }
             FileLookup::File(name, file) => {
-                ask.total = file.length;
+                request.total = file.length;
                 let Some(part) = part_of(file.length, head.offset, wanted) else {
-                    self.serves.answer(ask, PartStatus::Missing, Bytes::new());
+                    self.serves
+                        .answer(request, PartStatus::Missing, Bytes::new());
                     return true;
                 };
                 if part.is_empty() {
-                    self.serves.answer(ask, PartStatus::Ok, Bytes::new());
+                    self.serves.answer(request, PartStatus::Ok, Bytes::new());
                     return true;
                 }
                 let token = self.serves.next_token;
@@ -340,7 +353,7 @@ impl Snapshots {
                     return false;
                 }
                 self.serves.next_token += 1;
-                self.serves.reading.insert(token, ask);
+                self.serves.reading.insert(token, request);
             }
             FileLookup::Old(name) => {
                 let (archive, token) = (&mut context.io.archive, self.serves.next_token);
@@ -348,9 +361,11 @@ impl Snapshots {
                     return false;
                 }
                 self.serves.next_token += 1;
-                self.serves.reading.insert(token, ask);
+                self.serves.reading.insert(token, request);
             }
-            FileLookup::Nothing => self.serves.answer(ask, PartStatus::Missing, Bytes::new()),
+            FileLookup::Nothing => self
+                .serves
+                .answer(request, PartStatus::Missing, Bytes::new()),
         }
         true
     }

@@ -8,7 +8,7 @@ use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
 use crate::snapshot::Snapshots;
-use crate::snapshot::serve::{Ask, READ_BIT};
+use crate::snapshot::serve::{PeerRequest, READ_BIT};
 
 impl Snapshots {
     /// Answers a request for an entry from memory, the log or a sealed segment. Returns false if
@@ -16,37 +16,44 @@ impl Snapshots {
     pub(crate) fn begin_to_answer_entry<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        ask: Ask,
+        request: PeerRequest,
         slot: Option<u32>,
         now: Time,
     ) -> bool {
-        let index = ask.head.number;
+        let index = request.head.number;
         let held = slot.and_then(|slot| context.groups[slot].window.get(Index(index)));
         if let Some(entry) = held {
             let (head, payload) = (entry.head.as_bytes(), entry.payload.clone());
-            self.serves.answer_entry(ask, entry.term.0, head, payload);
+            self.serves
+                .answer_entry(request, entry.term.0, head, payload);
             return true;
         }
         let token = READ_BIT | self.serves.next_token;
-        match context.io.wal.read(ask.head.group, index, index, 1, token) {
+        match context
+            .io
+            .wal
+            .read(request.head.group, index, index, 1, token)
+        {
             Ok(()) => {
                 self.serves.next_token += 1;
-                self.serves.reading.insert(token, ask);
+                self.serves.reading.insert(token, request);
                 context.io.wal.submit(now.0);
             }
             Err(ReadError::Busy) => return false,
             Err(_) => {
                 // Gap repair gets no sealed entries, so that a replica that lost its snapshot does
                 // not replay the entire archived log.
-                let slot = slot.filter(|_| ask.term.is_none());
+                let slot = slot.filter(|_| request.term.is_none());
                 let sealed = slot.map(|slot| &context.groups[slot].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
                     Some(entry) => {
                         let payload = entry.payload.into();
                         self.serves
-                            .answer_entry(ask, entry.term, &entry.head, payload);
+                            .answer_entry(request, entry.term, &entry.head, payload);
                     }
-                    None => self.serves.answer(ask, PartStatus::Missing, Bytes::new()),
+                    None => self
+                        .serves
+                        .answer(request, PartStatus::Missing, Bytes::new()),
                 }
             }
         }
@@ -59,26 +66,27 @@ impl Snapshots {
     pub(crate) fn begin_to_answer_old_entry<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        mut ask: Ask,
+        mut request: PeerRequest,
         slot: u32,
         now: Time,
     ) -> bool {
         let replica = &context.groups[slot];
-        let (index, sealed) = (ask.head.number, &replica.files.sealed);
-        let log = context.io.wal.entries(ask.head.group);
+        let (index, sealed) = (request.head.number, &replica.files.sealed);
+        let log = context.io.wal.entries(request.head.group);
         let log = log.map(|(first, count)| (first, first + count - 1));
         let is_here = log.is_some_and(|(first, last)| first <= index && index <= last)
             || sealed.files().iter().any(|file| file.holds(index));
-        let is_told = !replica.is_void && index <= replica.applied.0;
-        if is_here && is_told && sealed.stored().holding(index).is_none() {
-            return self.begin_to_answer_entry(context, ask, Some(slot), now);
+        let is_applied = !replica.is_void && index <= replica.applied.0;
+        if is_here && is_applied && sealed.stored().holding(index).is_none() {
+            return self.begin_to_answer_entry(context, request, Some(slot), now);
         }
         let begins = sealed.files().iter().map(|file| file.first);
         let begins = begins.chain(log.map(|(first, _)| first));
         let stored = sealed.stored().holding(index).map(|(_, last)| last + 1);
         let next = begins.filter(|first| *first > index).chain(stored).min();
-        ask.head.number = next.unwrap_or(u64::MAX);
-        self.serves.answer(ask, PartStatus::Missing, Bytes::new());
+        request.head.number = next.unwrap_or(u64::MAX);
+        self.serves
+            .answer(request, PartStatus::Missing, Bytes::new());
         true
     }
 

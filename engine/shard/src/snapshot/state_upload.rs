@@ -72,7 +72,7 @@ impl StateUploads {
     ) {
         let token = token & !READ_BIT;
         if let Some(group) = self.reading.remove(&token) {
-            offloading.order(group, Order::Piece(token, result.ok()));
+            offloading.send_command(group, Order::Piece(token, result.ok()));
         }
     }
 }
@@ -114,7 +114,7 @@ impl Snapshots {
             if (replica.raft.role(), replica.raft.term()) != (Role::Leader, upload.term)
                 || !context.cluster.may_upload(&replica.machine)
             {
-                offloading.order(group, Order::AbandonState);
+                offloading.send_command(group, Order::AbandonState);
                 abandoned.push(slot);
             } else if let Some(at) = replacement(&replica.machine, upload) {
                 offloading.states_due.insert(slot, at);
@@ -128,12 +128,12 @@ impl Snapshots {
                     .is_some_and(|led| led.has_passed())
             {
                 upload.due = None;
-                let order = Order::StoreState {
+                let command = Order::StoreState {
                     cluster,
                     manifest: Box::new(upload.manifest.clone()),
                     time: upload.time,
                 };
-                offloading.order(group, order);
+                offloading.send_command(group, command);
             }
         }
         for slot in abandoned {
@@ -211,9 +211,10 @@ impl Snapshots {
                     led.newest_state = led.newest_state.max(index);
                 }
                 // The snapshot may have failed because it is damaged, so a newer one is preferred.
-                let mark = replica.machine.backup_mark();
-                let is_asked_again = mark.and_then(|mark| mark.snapshot_at) > Some(Index(index));
-                if is_stored || is_asked_again || replica.files.snapshot_index().0 > index {
+                let barrier = replica.machine.backup_mark();
+                let is_requested_again =
+                    barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(index));
+                if is_stored || is_requested_again || replica.files.snapshot_index().0 > index {
                     self.end_state(context, offloading, slot, now);
                 } else if let Some(upload) = uploads.by_slot.get_mut(&slot) {
                     upload.due = Some(now.plus(limits::STORE_RETRY_NS));

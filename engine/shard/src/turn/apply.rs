@@ -17,7 +17,7 @@ use crate::group::receipt::Receipt;
 use crate::group::replica::{Asked, Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-use crate::turn::reply::{Held, Position, Replies, Status};
+use crate::turn::reply::{HeldReply, Position, Replies, Status};
 
 /// The minimum bytes that an entry counts for when the backlog is estimated, which accounts for the
 /// fixed cost of applying it.
@@ -135,17 +135,17 @@ pub(crate) fn apply_entries<M: StateMachine>(
         replica.applied = index;
         let sites = replica.machine.take_sites();
         match replica.take_asked(index) {
-            Some(asked) if is_unnamed => {
+            Some(request) if is_unnamed => {
                 replies.refuse(
-                    asked.connection,
-                    &asked.head,
+                    request.connection,
+                    &request.head,
                     Status::Busy,
                     replica.raft.leader(),
                 );
             }
-            Some(mut asked) => {
-                asked.stamps.applied = clock.now();
-                answer(replies, replica, asked, sites, std::mem::take(scratch));
+            Some(mut request) => {
+                request.stamps.applied = clock.now();
+                answer(replies, replica, request, sites, std::mem::take(scratch));
             }
             None => {}
         }
@@ -174,35 +174,47 @@ pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
 /// Queues the reply to a write, or holds it back if its client or the state machine demands more
 /// copies of the entry.
 #[inline]
-fn answer<M>(replies: &mut Replies, replica: &Replica<M>, asked: Asked, sites: u8, body: Vec<u8>) {
+fn answer<M>(
+    replies: &mut Replies,
+    replica: &Replica<M>,
+    request: Asked,
+    sites: u8,
+    body: Vec<u8>,
+) {
     let position = Position {
-        index: asked.index,
+        index: request.index,
         term: replica.raft.term(),
         leader: replica.raft.leader(),
     };
-    let durability = match Demand::decode(asked.head.group) {
+    let durability = match Demand::decode(request.head.group) {
         Some((Demand::Durable(durability), _)) => Some(durability),
         _ => None,
     };
     if durability.is_none() && sites == 0 {
-        return replies.answer(asked.connection, &asked.head, position, body, asked.stamps);
+        return replies.answer(
+            request.connection,
+            &request.head,
+            position,
+            body,
+            request.stamps,
+        );
     }
     let group = replica.group;
-    replies.held.push(Held {
+    replies.held.push(HeldReply {
         group,
         durability,
         sites,
-        asked,
+        request,
         position,
         body,
     });
 }
 
-/// Raises a state machine's format level if `level` is above `told`, which tracks the highest level
+/// Raises a state machine's format level if `level` is above `announced`, which tracks the highest level
 /// passed to it so far.
-pub fn raise<M: StateMachine>(machine: &mut M, told: &mut u8, level: u8) {
-    if level > *told {
-        *told = level;
+pub fn raise<M: StateMachine>(machine: &mut M, announced: &mut u8, level: u8) {
+    if level > *announced {
+        *announced = level;
         machine.raise(level);
     }
 }

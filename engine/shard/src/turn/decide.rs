@@ -197,7 +197,7 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
     replica.touch(slot, &mut turn.touched);
     turn.effects.clear();
     replica.raft.drain(&mut turn.effects);
-    mark_damage(replica, slot, &mut turn.write_queue, &mut turn.notices, now);
+    record_damage(replica, slot, &mut turn.write_queue, &mut turn.notices, now);
     if let Some(persist) = turn.effects.persist.take() {
         if let Some(append) = &persist.append {
             take_entries(replica, &mut turn.stash, append);
@@ -212,7 +212,7 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
             .map(|(to, message)| (to, slot, message)),
     );
     if let Some(role) = turn.effects.role.take() {
-        tell_leader(replica, &role, &mut turn.notices, now);
+        report_leader(replica, &role, &mut turn.notices, now);
         change_role(replica, role, &mut turn.replies);
     }
     if let Some(install) = turn.effects.install.take() {
@@ -249,7 +249,7 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
 
 /// Reports a change of the replica's damage, and queues a hard state that records it. A loss is
 /// thus recorded before new entries replace the lost ones, and is cleared after them.
-fn mark_damage<M>(
+fn record_damage<M>(
     replica: &mut Replica<M>,
     slot: u32,
     write_queue: &mut WriteQueue,
@@ -321,7 +321,12 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
 
 /// Reports a change of the leader as a notice. An election that has produced no leader yet is not
 /// reported.
-fn tell_leader<M>(replica: &mut Replica<M>, change: &RoleChange, notices: &mut Notices, now: Time) {
+fn report_leader<M>(
+    replica: &mut Replica<M>,
+    change: &RoleChange,
+    notices: &mut Notices,
+    now: Time,
+) {
     let (group, term) = (replica.group, change.term);
     let leader = change.leader.map(|leader| (term, leader));
     let before = std::mem::replace(&mut replica.led_by, leader);

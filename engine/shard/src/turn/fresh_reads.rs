@@ -125,12 +125,12 @@ impl FreshReads {
         true
     }
 
-    /// Ends the rounds that have succeeded, have failed, or are older than `patience` nanoseconds.
+    /// Ends the rounds that have succeeded, have failed, or are older than `timeout` nanoseconds.
     /// Returns the reads that can be answered now, and those that must fall back to the leader.
     pub(crate) fn settle<M>(
         &mut self,
         replica: &Replica<M>,
-        patience: u64,
+        timeout: u64,
         now: Time,
     ) -> (Vec<Request>, Vec<Request>) {
         self.demanded = self.demanded.filter(|(_, at)| now.since(*at) < AHEAD_NS);
@@ -151,7 +151,7 @@ impl FreshReads {
                 return false;
             }
             let may_succeed = applied.is_none() && (round.index.is_some() || round.open > 0);
-            let stays = may_succeed && now.since(round.began) < patience;
+            let stays = may_succeed && now.since(round.began) < timeout;
             if !stays {
                 failed.append(&mut round.reads);
             }

@@ -19,12 +19,12 @@ const HELD_MAX: usize = 4096;
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that
-/// have waited `patience` nanoseconds, exceed the limits, or whose group this node no longer leads.
+/// have waited `timeout` nanoseconds, exceed the limits, or whose group this node no longer leads.
 pub(crate) fn release<M>(
     replies: &mut Replies,
     groups: &Groups<M>,
     placements: &Placements,
-    patience: u64,
+    timeout: u64,
     now: Time,
 ) {
     let mut bytes = 0;
@@ -34,7 +34,7 @@ pub(crate) fn release<M>(
             connection,
             head,
             stamps,
-        } = held.asked;
+        } = held.request;
         let raft = &groups.replicas[groups.slots[&held.group] as usize].raft;
         let holders = || {
             raft.peers()
@@ -51,7 +51,7 @@ pub(crate) fn release<M>(
             || is_planted(Mutant::CopiesNotAwaited)
         {
             replies.answer(connection, &head, held.position, held.body, stamps);
-        } else if raft.role() == Role::Leader && now.since(stamps.applied) < patience && has_room {
+        } else if raft.role() == Role::Leader && now.since(stamps.applied) < timeout && has_room {
             bytes += held.body.len();
             replies.held.push(held);
         } else {

@@ -374,7 +374,7 @@ mod tests {
 
     /// Returns a replica that has just received entry 1 from a leader that reports it as committed.
     /// The entry is not in its log yet.
-    fn told_of_one_commitment() -> Replica<()> {
+    fn with_one_committed_entry() -> Replica<()> {
         let membership =
             Membership::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).expect("three voters");
         let raft = Raft::new(
@@ -430,7 +430,7 @@ mod tests {
             },
         );
         assert_eq!(
-            write_queue.write(&mut wal, &mut [told_of_one_commitment()], Time(0)),
+            write_queue.write(&mut wal, &mut [with_one_committed_entry()], Time(0)),
             Persisted::All
         );
         while write_queue.durable(wal.durable()).is_none() {

@@ -15,7 +15,7 @@ use raft::old_history::{Recall, Wait};
 use raft::state_machine::{Asker, QueryProgress, Refusal, StateMachine};
 
 use crate::group::entry::{Entry, EntryHead, EntryKind};
-use crate::group::prefetches::Parked;
+use crate::group::prefetches::ParkedWrite;
 use crate::group::replica::{Replica, Request};
 use crate::limits;
 use crate::turn::reply::Status;
@@ -24,11 +24,11 @@ use crate::turn::{Turn, decide, receive};
 /// Shows a new leader's state machine the horizons that earlier leaders have left in the log.
 fn show_tail<M: StateMachine>(replica: &mut Replica<M>) {
     let now = (replica.raft.term(), replica.restores);
-    if replica.recalls.shown != now
+    if replica.prefetches.shown != now
         && let Some(old) = replica.machine.old_history_mut()
     {
-        replica.recalls.shown = now;
-        replica.recalls.deferred.clear();
+        replica.prefetches.shown = now;
+        replica.prefetches.deferred.clear();
         let tail = (replica.applied.0 + 1..).map_while(|index| replica.window.get(Index(index)));
         for entry in
             tail.filter(|entry| entry.head.kind() == EntryKind::Command && !entry.head.is_packed())
@@ -47,8 +47,8 @@ pub(crate) fn begin<M: StateMachine>(
     was_refused: bool,
 ) -> Result<Option<Request>, Status> {
     show_tail(replica);
-    let mut progress = replica.recalls.resume(&request);
-    if !replica.recalls.has_one_of(&request) {
+    let mut progress = replica.prefetches.resume(&request);
+    if !replica.prefetches.has_one_of(&request) {
         match replica
             .machine
             .recall(request.head.operation, &request.payload, &mut progress)
@@ -61,11 +61,13 @@ pub(crate) fn begin<M: StateMachine>(
             _ => {}
         }
     }
-    let recalls = &mut replica.recalls;
-    if recalls.parked.len() >= limits::RECALLS_MAX || recalls.bytes >= limits::RECALL_BYTES_MAX {
+    let prefetches = &mut replica.prefetches;
+    if prefetches.parked.len() >= limits::RECALLS_MAX
+        || prefetches.bytes >= limits::RECALL_BYTES_MAX
+    {
         return Err(Status::Busy);
     }
-    recalls.park(Parked {
+    prefetches.park(ParkedWrite {
         request,
         progress: progress.into(),
         was_refused,
@@ -97,20 +99,20 @@ pub(crate) fn advance<M: StateMachine>(
         return needs;
     }
     show_tail(replica);
-    let (mut steps, all) = (0, std::mem::take(&mut replica.recalls.parked));
-    replica.recalls.bytes = 0;
+    let (mut steps, all) = (0, std::mem::take(&mut replica.prefetches.parked));
+    replica.prefetches.bytes = 0;
     for parked in all {
         let wait = wait_of(&replica.machine, &parked.progress());
-        let recall = match wait {
+        let prefetched = match wait {
             Wait::Remote | Wait::Failed => {
                 let (request, leader) = (&parked.request, replica.raft.leader());
                 turn.replies
                     .defer(request.connection, &request.head, leader);
-                replica.recalls.defer(parked);
+                replica.prefetches.defer(parked);
                 needs.turn = true;
                 continue;
             }
-            Wait::None if replica.recalls.has_one_of(&parked.request) => Recall::Unfinished,
+            Wait::None if replica.prefetches.has_one_of(&parked.request) => Recall::Unfinished,
             Wait::None if steps < limits::RECALL_STEPS_PER_TURN => {
                 let Request { head, payload, .. } = &parked.request;
                 (steps, needs.turn, needs.pages) = (steps + 1, true, true);
@@ -120,9 +122,9 @@ pub(crate) fn advance<M: StateMachine>(
             }
             _ => Recall::Unfinished,
         };
-        let refusal = match recall {
+        let refusal = match prefetched {
             Recall::Unfinished => {
-                replica.recalls.park(parked);
+                replica.prefetches.park(parked);
                 continue;
             }
             Recall::Ready(entries) if entries.is_empty() && is_still_full(replica, &parked) => {
@@ -155,25 +157,28 @@ pub(crate) fn advance<M: StateMachine>(
 /// Refuses the writes that wait on a replica which no longer leads.
 fn redirect_all<M>(replica: &mut Replica<M>, turn: &mut Turn) {
     let leader = replica.raft.leader();
-    for request in replica.recalls.take_all() {
+    for request in replica.prefetches.take_all() {
         (turn.replies).refuse(request.connection, &request.head, Status::NotLeader, leader);
     }
 }
 
-fn is_still_full<M: StateMachine>(replica: &Replica<M>, parked: &Parked) -> bool {
+fn is_still_full<M: StateMachine>(replica: &Replica<M>, parked: &ParkedWrite) -> bool {
     let Request { head, payload, .. } = &parked.request;
-    let asker = Asker {
+    let requester = Asker {
         client: head.client,
         number: head.number,
     };
     parked.was_refused
-        && replica.machine.admit_for(asker, head.operation, payload) == Err(Refusal::Full)
+        && replica
+            .machine
+            .admit_for(requester, head.operation, payload)
+            == Err(Refusal::Full)
 }
 
 /// Returns whether the prefetch stage has something to do for this replica.
 pub(crate) fn is_due<M: StateMachine>(replica: &Replica<M>) -> bool {
-    let may_go = |parked: &Parked| wait_of(&replica.machine, &parked.progress()) != Wait::Disk;
-    replica.recalls.parked.iter().any(may_go) || due_horizon(replica).is_some()
+    let may_go = |parked: &ParkedWrite| wait_of(&replica.machine, &parked.progress()) != Wait::Disk;
+    replica.prefetches.parked.iter().any(may_go) || due_horizon(replica).is_some()
 }
 
 /// Returns why the read or the prefetch with this progress is unfinished.
@@ -184,7 +189,7 @@ pub(crate) fn wait_of(machine: &impl StateMachine, progress: &QueryProgress) -> 
 }
 
 fn due_horizon<M: StateMachine>(replica: &Replica<M>) -> Option<(u8, Vec<u8>)> {
-    let (term, index) = replica.recalls.moved;
+    let (term, index) = replica.prefetches.moved;
     let is_under_way = term == replica.raft.term() && replica.applied < index;
     (replica.raft.role() == Role::Leader && !is_under_way).then_some(())?;
     replica.machine.old_history()?.due_horizon()
@@ -202,7 +207,7 @@ fn move_horizon<M: StateMachine>(
         && let Some(old) = replica.machine.old_history_mut()
     {
         old.expect(operation, &payload);
-        replica.recalls.moved = (replica.raft.term(), replica.raft.last_index());
+        replica.prefetches.moved = (replica.raft.term(), replica.raft.last_index());
     }
 }
 

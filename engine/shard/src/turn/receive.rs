@@ -198,11 +198,11 @@ fn admit<M: StateMachine>(
     body: &[u8],
     now: Time,
 ) -> Result<Admission, Refusal> {
-    let asker = Asker {
+    let requester = Asker {
         client: head.client,
         number: head.number,
     };
-    let admitted = replica.machine.admit_for(asker, head.operation, body);
+    let admitted = replica.machine.admit_for(requester, head.operation, body);
     if admitted == Err(Refusal::Full) {
         replica.filling.refuses(now);
     }

@@ -21,7 +21,7 @@ use crate::turn::unsent::Unsent;
 #[derive(Debug, Default)]
 pub struct Replies {
     queue: Vec<(ConnectionId, Outgoing)>,
-    pub(crate) held: Vec<Held>,
+    pub(crate) held: Vec<HeldReply>,
     /// The number of unanswered requests on each connection.
     pub open: FxHashMap<ConnectionId, u32>,
     /// The timestamps of the requests whose reply the transport has not yet handed to the kernel.
@@ -37,11 +37,11 @@ pub struct Replies {
 /// A reply that is held back until its entry has as many copies as the client demands, at as many
 /// sites as the state machine does.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct HeldReply {
     pub(crate) group: GroupId,
     pub(crate) durability: Option<Durability>,
     pub(crate) sites: u8,
-    pub(crate) asked: Asked,
+    pub(crate) request: Asked,
     pub(crate) position: Position,
     pub(crate) body: Vec<u8>,
 }

@@ -11,7 +11,7 @@ use shard::setup::Accepted;
 use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
-use crate::disks::{await_whole, payload, place_of, whole};
+use crate::disks::{await_whole, locate, payload, whole};
 use crate::world::{SECOND, World};
 
 /// Returns a cluster with one group, in which every node has applied `count` payloads.
@@ -123,7 +123,7 @@ fn a_late_replica_joins_the_acceptance_although_every_commit_needs_it() {
         ..Target::default()
     };
     let leader = world.elect();
-    world.ask(leader, CORE, ORDER, &order_body(1, &target), false);
+    world.request(leader, CORE, ORDER, &order_body(1, &target), false);
     world.run_for(5 * SECOND);
     let quorum = world.shard(3).replicas()[0].raft.membership().quorum();
     assert_eq!(quorum.commit(), 3);
@@ -192,7 +192,7 @@ fn entries_behind_a_lost_one_are_not_overwritten_before_they_are_set_aside() {
     for (node, lost) in [(1, &[1, 4][..]), (2, &[4]), (3, &[2, 4])] {
         world.kill(node, Crash::Everything);
         for &number in lost {
-            let (slot, at) = place_of(&world, node, number);
+            let (slot, at) = locate(&world, node, number);
             world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
         }
     }

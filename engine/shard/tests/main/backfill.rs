@@ -5,7 +5,7 @@ use raft::ids::GroupId;
 use shard::sealed_segments::History;
 use wal::device::memory::Crash;
 
-use crate::sealed_segments::{TINY, is_without_gap, whole_history};
+use crate::sealed_segments::{TINY, is_without_gap, whole_archived_log};
 use crate::snapshots::{SMALL, add_many, noise};
 use crate::world::{SECOND, World};
 
@@ -17,8 +17,8 @@ fn add_all(world: &mut World) {
 
 /// Returns a cluster of three nodes that archive their logs, and the one node whose disk was then
 /// replaced by an empty one.
-fn emptied(history: History, add: impl FnOnce(&mut World)) -> (World, u32) {
-    let mut world = World::retention(3, 1, SMALL, Some(history), None);
+fn emptied(archived_log: History, add: impl FnOnce(&mut World)) -> (World, u32) {
+    let mut world = World::retention(3, 1, SMALL, Some(archived_log), None);
     let leader = world.elect();
     add(&mut world);
     world.settle(0);
@@ -54,7 +54,7 @@ fn log_and_reach(world: &World, node: u32) -> (u64, u64) {
     (begins, sealed.reach(1))
 }
 
-fn wait_for_its_history(world: &mut World, node: u32) {
+fn await_backfill(world: &mut World, node: u32) {
     world.run_until(60 * SECOND, "its past has no gap", |world| {
         let (begins, reach) = log_and_reach(world, node);
         reach + 1 >= begins
@@ -64,36 +64,36 @@ fn wait_for_its_history(world: &mut World, node: u32) {
 #[test]
 fn an_emptied_node_is_a_copy_of_the_history_again() {
     let (mut world, node) = emptied(TINY, add_all);
-    wait_for_its_history(&mut world, node);
+    await_backfill(&mut world, node);
     let backfilled = world.shard(node).maintenance_counts().entries_backfilled;
     assert!(backfilled > 20, "{backfilled} entries were fetched");
-    let found = whole_history(&world, node, 0);
+    let found = whole_archived_log(&world, node, 0);
     assert!(
         found.len() as u64 >= backfilled / 2 && is_without_gap(&found),
         "{backfilled} recalled: {found:?}"
     );
-    let other = whole_history(&world, 1 + node % 3, 0);
+    let other = whole_archived_log(&world, 1 + node % 3, 0);
     assert!(other.iter().all(|number| *number < ADDED) && other[..20] == found[..20]);
 
     // The node does not fetch the entries again, not even after a restart.
     world.restart(node, Crash::Nothing);
     world.run_for(10 * SECOND);
     assert_eq!(world.shard(node).maintenance_counts().entries_backfilled, 0);
-    assert_eq!(whole_history(&world, node, 0), found);
+    assert_eq!(whole_archived_log(&world, node, 0), found);
 }
 
 #[test]
 fn its_copy_is_as_good_when_those_that_it_had_it_from_are_gone() {
     let (mut world, node) = emptied(TINY, add_all);
-    wait_for_its_history(&mut world, node);
+    await_backfill(&mut world, node);
     let next = 1 + node % 3;
-    let found = whole_history(&world, node, 0);
+    let found = whole_archived_log(&world, node, 0);
     empty(&mut world, next);
     // Stop the third node, so that the backfilled node is the only source of the archived log.
     let third = 1 + next % 3;
     world.kill(third, Crash::Nothing);
-    wait_for_its_history(&mut world, next);
-    let again = whole_history(&world, next, 0);
+    await_backfill(&mut world, next);
+    let again = whole_archived_log(&world, next, 0);
     assert!(
         is_without_gap(&again) && again[..20] == found[..20],
         "{again:?}"
@@ -102,11 +102,11 @@ fn its_copy_is_as_good_when_those_that_it_had_it_from_are_gone() {
 
 #[test]
 fn what_no_peer_keeps_is_passed_over_and_no_more_is_fetched_than_there_is_room_for() {
-    let history = History {
+    let archived_log = History {
         bytes_max: 400 << 10,
         ..TINY
     };
-    let (mut world, node) = emptied(history, |world| {
+    let (mut world, node) = emptied(archived_log, |world| {
         for number in 0..600 {
             world.add(0, &noise(number + 1, 9_000));
         }
@@ -119,7 +119,7 @@ fn what_no_peer_keeps_is_passed_over_and_no_more_is_fetched_than_there_is_room_f
     let (first, last) = (sealed.files()[0].first, sealed.reach(1));
     assert!(first > 100 && last > first, "{first}, {last}");
     // A file ends only after the entry that fills it, so the limit can be exceeded slightly.
-    assert!(sealed.bytes() <= history.bytes_max + history.file_bytes / 2);
+    assert!(sealed.bytes() <= archived_log.bytes_max + archived_log.file_bytes / 2);
     let backfilled = shard.maintenance_counts().entries_backfilled;
     assert!(backfilled >= last - first, "{backfilled}");
     world.run_for(20 * SECOND);

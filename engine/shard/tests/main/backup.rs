@@ -10,12 +10,12 @@ use wal::device::memory::Crash;
 
 use crate::sealed_segments::TINY;
 use crate::snapshots::{SMALL, add_many, noise};
-use crate::tally::MARK;
+use crate::tally::BARRIER;
 use crate::vault::Vault;
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
 /// The settings for a cluster that neither truncates its log nor takes snapshots by itself.
-pub(crate) const ROOMY: Terms = Terms {
+pub(crate) const ROOMY: WorldOptions = WorldOptions {
     retention: RetentionOptions {
         snapshot_bytes: 1 << 30,
         log_bytes: 1 << 30,
@@ -25,17 +25,17 @@ pub(crate) const ROOMY: Terms = Terms {
     ..SMALL
 };
 
-fn cluster(nodes: u32, terms: Terms, vault: &Vault) -> World {
+fn cluster(nodes: u32, terms: WorldOptions, vault: &Vault) -> World {
     let mut world = World::retention(nodes, 1, terms, Some(TINY), Some(vault.clone()));
     world.elect();
     world
 }
 
 /// Writes a backup barrier into group 0, and returns its index.
-fn mark(world: &mut World, asks_for_snapshot: bool) -> u64 {
+fn write_barrier(world: &mut World, requests_snapshot: bool) -> u64 {
     let leader = world.elect();
-    let payload = vec![1; asks_for_snapshot.into()];
-    let id = world.ask(leader, 0, MARK, &payload, false);
+    let payload = vec![1; requests_snapshot.into()];
+    let id = world.request(leader, 0, BARRIER, &payload, false);
     let (head, _) = world.await_reply(SECOND, id);
     assert_eq!(head.status, Status::Ok);
     head.index
@@ -60,7 +60,7 @@ fn only_the_leader_seals_and_only_for_marks() {
     assert_eq!(vault.files(0), []);
     for round in 0..40 {
         add_many(&mut world, round * 2..round * 2 + 2, 30_000);
-        let index = mark(&mut world, false);
+        let index = write_barrier(&mut world, false);
         await_stored(&mut world, &vault, index);
     }
     world.run_for(SECOND);
@@ -84,7 +84,7 @@ fn an_outage_leaves_one_small_file_and_its_backlog_drains_in_large_ones() {
     let mut index = 0;
     for round in 1..=60 {
         world.add(0, &noise(round, 9_000));
-        index = mark(&mut world, false);
+        index = write_barrier(&mut world, false);
         world.run_for(SECOND / 2);
     }
     assert_eq!(world.shard(1).seal_counts().sealed_files, 1);
@@ -102,12 +102,12 @@ fn a_new_leader_stores_the_log_and_the_state_that_its_predecessor_owed() {
     let vault = Vault::default();
     let mut world = cluster(3, ROOMY, &vault);
     add_many(&mut world, 0..40, 1_000);
-    let index = mark(&mut world, false);
+    let index = write_barrier(&mut world, false);
     await_stored(&mut world, &vault, index);
     let leader = world.elect();
     vault.cut(&[leader.into()]);
     add_many(&mut world, 40..50, 1_000);
-    let index = mark(&mut world, true);
+    let index = write_barrier(&mut world, true);
     world.run_for(SECOND);
     assert_eq!((vault.entry(0, index), vault.states()), (None, vec![]));
     world.kill(leader, Crash::Nothing);
@@ -125,12 +125,12 @@ fn a_snapshot_outlives_its_replacement_until_it_is_stored_and_the_log_goes_on_me
     let mut world = cluster(1, SMALL, &vault);
     vault.hold_states(true);
     add_many(&mut world, 0..20, 1_000);
-    mark(&mut world, true);
+    write_barrier(&mut world, true);
     world.run_for(SECOND);
     let snapshot = |world: &World| world.shard(1).replicas()[0].files.snapshot_index();
     let first = snapshot(&world);
     add_many(&mut world, 20..40, 10_000);
-    let index = mark(&mut world, false);
+    let index = write_barrier(&mut world, false);
     await_stored(&mut world, &vault, index);
     world.run_for(SECOND);
     assert!(Index(0) < first && first < snapshot(&world));
@@ -145,11 +145,11 @@ fn a_cluster_from_an_old_copy_writes_nothing_until_it_gets_an_empty_store() {
     let vault = Vault::default();
     let mut world = cluster(1, ROOMY, &vault);
     add_many(&mut world, 0..5, 1_000);
-    mark(&mut world, false);
+    write_barrier(&mut world, false);
     world.run_for(SECOND);
     let mut copy = world.after_crash(Crash::Everything, 0, 0);
     add_many(&mut world, 5..15, 1_000);
-    let stored = mark(&mut world, false);
+    let stored = write_barrier(&mut world, false);
     await_stored(&mut world, &vault, stored);
     drop(world);
     let (files, tended) = (vault.files(0), vault.tended(0));
@@ -160,7 +160,7 @@ fn a_cluster_from_an_old_copy_writes_nothing_until_it_gets_an_empty_store() {
     assert!(matches!(vault.mismatches()[..], [Mismatch::Beyond { .. }]));
     // The copy's log grows beyond the stored one, and has the same commands.
     add_many(&mut copy, 5..40, 1_000);
-    mark(&mut copy, true);
+    write_barrier(&mut copy, true);
     copy.run_for(30 * SECOND);
     assert_eq!(vault.mismatches().last(), Some(&Mismatch::Differs(stored)));
     assert_eq!((vault.files(0), vault.tended(0)), (files, tended));
@@ -182,7 +182,7 @@ fn a_cluster_that_is_formatted_again_differs_although_its_terms_and_commands_are
         let mut world = cluster(1, ROOMY, &vault);
         world.ahead[0] = is_again.into();
         add_many(&mut world, 0..30, 1_000);
-        let index = mark(&mut world, false);
+        let index = write_barrier(&mut world, false);
         add_many(&mut world, 30..60, 1_000);
         world.run_for(30 * SECOND);
         if !is_again {

@@ -22,7 +22,7 @@ fn is_held(world: &World) -> bool {
 /// Makes a reservation of one minute, and returns how long it was held in nanoseconds.
 fn held_for(world: &mut World) -> u64 {
     let leader = world.elect();
-    let id = world.ask(leader, 0, HOLD, &MINUTE.to_le_bytes(), false);
+    let id = world.request(leader, 0, HOLD, &MINUTE.to_le_bytes(), false);
     world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
     world.run_for(SECOND / 10);
     assert!(is_held(world));
@@ -43,7 +43,7 @@ fn a_scheduled_operation_is_proposed_although_every_turn_brings_a_command() {
     };
     assert!(is_held(&world));
     for _ in 0..200 {
-        world.ask(1, 0, ADD, b"load", false);
+        world.request(1, 0, ADD, b"load", false);
         world.wire.0.borrow_mut().now += SECOND / 100;
         world.step();
     }
@@ -90,7 +90,7 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
 /// Makes a reservation of one minute in a group, and returns the timestamp of its entry.
 fn hold(world: &mut World, group: u64) -> u64 {
     let leader = world.leader(group).expect("somebody leads");
-    let id = world.ask(leader, group, HOLD, &MINUTE.to_le_bytes(), false);
+    let id = world.request(leader, group, HOLD, &MINUTE.to_le_bytes(), false);
     world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
     let machine = world.shard(leader).machine_of(GroupId(group));
     machine.expect("it is there").time()
@@ -100,7 +100,7 @@ fn hold(world: &mut World, group: u64) -> u64 {
 /// of reservations is measured.
 fn resolvers_time(world: &mut World, node: u32) -> u64 {
     world.run_for(SECOND / 10);
-    let id = world.ask(node, 0, UNFINISHED, &[], true);
+    let id = world.request(node, 0, UNFINISHED, &[], true);
     let (_, body) = world.await_reply(SECOND, id);
     let (numbers, _) = body.as_chunks();
     assert_eq!(u64::from_le_bytes(numbers[0]), 0, "the group");
@@ -146,8 +146,8 @@ fn a_time_that_is_ahead_of_the_clocks_is_a_trouble_until_they_catch_up() {
         let mut report = shard::metrics::report::CoreReport::default();
         let now = raft::ids::Time(world.now());
         world.shard(follower).report(&mut report, now, 1);
-        let is_told = report.troubles.iter().any(|it| it.what == "ledger_ahead");
-        (is_told, report.ahead_ns / SECOND)
+        let is_reported = report.troubles.iter().any(|it| it.what == "ledger_ahead");
+        (is_reported, report.ahead_ns / SECOND)
     };
     world.ahead.fill(20 * SECOND);
     world.run_for(5 * SECOND);

@@ -5,9 +5,9 @@ use raft::config::Damage;
 use shard::setup::RetentionOptions;
 use wal::device::memory::Crash;
 
-use crate::damage::place_of;
+use crate::damage::locate;
 use crate::snapshots::{SMALL, add_many, numbers, payload};
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
 pub(crate) const BYTES: usize = 3_000;
 
@@ -46,14 +46,14 @@ fn a_node_that_takes_no_snapshots_takes_one_for_what_is_corrupt() {
         snapshot_bytes: 0,
         ..SMALL.retention
     };
-    let terms = Terms { retention, ..SMALL };
+    let terms = WorldOptions { retention, ..SMALL };
     let world = scrubbing(World::with(1, 2, terms), 12);
     assert_eq!(world.shard(1).maintenance_counts().snapshots, 0);
     outlives_corruption(world);
 }
 
 fn outlives_corruption(mut world: World) {
-    let (slot, at) = place_of(&world.disks[0], &payload(7, BYTES));
+    let (slot, at) = locate(&world.disks[0], &payload(7, BYTES));
     world.disks[0].flip(slot, at as u64 + 1_500, 3);
     world.run_until(20 * SECOND, "it is repaired", |world| {
         world.shard(1).maintenance_counts().groups_covered > 0
@@ -72,7 +72,7 @@ fn corruption_that_nobody_looked_for_is_missed_by_the_next_start() {
     world.elect();
     add_many(&mut world, 0..12, BYTES);
     world.run_for(SECOND);
-    let (slot, at) = place_of(&world.disks[0], &payload(7, BYTES));
+    let (slot, at) = locate(&world.disks[0], &payload(7, BYTES));
     world.disks[0].flip(slot, at as u64 + 1_500, 3);
     world.run_for(20 * SECOND);
     world.restart(1, Crash::Everything);
@@ -85,7 +85,7 @@ fn corruption_that_nobody_looked_for_is_missed_by_the_next_start() {
 #[test]
 fn a_block_without_names_has_every_group_covered() {
     let mut world = scrubbed(3, 12);
-    let (slot, at) = place_of(&world.disks[2], &payload(5, BYTES));
+    let (slot, at) = locate(&world.disks[2], &payload(5, BYTES));
     // Corrupt the three pages around the payload, including the record headers.
     for page in 0..3_u64 {
         let begin = (at as u64 & !4_095).saturating_sub(4_096) + page * 4_096;
@@ -108,7 +108,7 @@ fn a_block_without_names_has_every_group_covered() {
 fn a_crash_before_the_snapshot_is_durable_finds_the_damage_as_ever_and_peers_repair_it() {
     for delay in 0..12_u64 {
         let mut world = scrubbed(3, 12);
-        let (slot, at) = place_of(&world.disks[2], &payload(7, BYTES));
+        let (slot, at) = locate(&world.disks[2], &payload(7, BYTES));
         world.disks[2].flip(slot, at as u64 + 1_500, 3);
         let before = world.shard(3).maintenance_counts().snapshots;
         world.run_until(20 * SECOND, "it is found", |world| {

@@ -23,7 +23,7 @@ fn everything_acknowledged_survives_the_death_of_all() {
         }
         let leader = world.leader(0).expect("a leader");
         for number in 100..110u8 {
-            world.ask(leader, 0, ADD, &[number; 300], false);
+            world.request(leader, 0, ADD, &[number; 300], false);
         }
         world.run_for(seed * 37_000);
         for node in 1..=3 {

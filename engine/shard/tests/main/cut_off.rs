@@ -9,13 +9,13 @@ use sealed::Codec;
 use shard::sealed_segments::History;
 use wal::device::memory::Crash;
 
-use crate::sealed_segments::{TINY, whole_history};
+use crate::sealed_segments::{TINY, whole_archived_log};
 use crate::snapshots::{SMALL, numbers, payload};
 use crate::tally::ADD;
 use crate::vault::Vault;
 use crate::world::{SECOND, World};
 
-const HISTORY: History = History {
+const ARCHIVED_LOG: History = History {
     codec: Codec::Plain,
     bytes_max: 300 << 10,
     ..TINY
@@ -37,7 +37,7 @@ fn all_steps() -> Vec<u64> {
 
 impl Cut {
     fn new(nodes: u32, vault: Vault) -> Self {
-        let world = World::retention(nodes, 1, SMALL, Some(HISTORY), Some(vault.clone()));
+        let world = World::retention(nodes, 1, SMALL, Some(ARCHIVED_LOG), Some(vault.clone()));
         Self {
             world,
             vault,
@@ -48,10 +48,10 @@ impl Cut {
     }
 
     /// Sends one write without retrying it, and returns its status if a reply arrives.
-    fn ask(&mut self) -> Option<Status> {
+    fn write_once(&mut self) -> Option<Status> {
         let leader = self.world.elect();
         let body = payload(self.sent, 30_000);
-        let id = self.world.ask(leader, 0, ADD, &body, false);
+        let id = self.world.request(leader, 0, ADD, &body, false);
         for _ in 0..40 {
             self.world.run_for(SECOND / 20);
             if self.world.reply(id).is_some() {
@@ -75,7 +75,7 @@ impl Cut {
     fn fill(&mut self) {
         let mut refused = 0;
         while refused < 10 {
-            refused += u32::from(self.ask() == Some(Status::StorageFull));
+            refused += u32::from(self.write_once() == Some(Status::StorageFull));
             assert!(self.sent < 600, "the log holds no more than this");
         }
     }
@@ -87,7 +87,7 @@ impl Cut {
             if self.acknowledged.len() >= wanted {
                 return;
             }
-            self.ask();
+            self.write_once();
         }
         let counts = self.world.shard(1).seal_counts();
         panic!("{} of {wanted}: {counts:?}", self.acknowledged.len());
@@ -103,7 +103,7 @@ impl Cut {
         // earlier entries.
         self.world.run_for(5 * SECOND);
         for node in 1..=self.nodes {
-            assert!(found.starts_with(&whole_history(&self.world, node, 0)));
+            assert!(found.starts_with(&whole_archived_log(&self.world, node, 0)));
         }
     }
 }
@@ -163,7 +163,7 @@ fn leaders_that_change_while_nothing_leaves_change_nothing() {
             world.leader(0).is_some_and(|other| other != leader)
         });
         assert_eq!(
-            cut.ask(),
+            cut.write_once(),
             Some(Status::StorageFull),
             "it has no room either"
         );

@@ -12,7 +12,7 @@ use crate::world::{ELECTION_NS, SECOND, World};
 pub(crate) const PAGE: usize = 4096;
 
 /// Returns the file slot and the offset at which these bytes are on a disk.
-pub(crate) fn place_of(disk: &MemoryDisk, wanted: &[u8]) -> (u32, usize) {
+pub(crate) fn locate(disk: &MemoryDisk, wanted: &[u8]) -> (u32, usize) {
     let snapshot = disk.image();
     let found = snapshot.iter().find_map(|(&slot, bytes)| {
         let at = bytes
@@ -58,7 +58,7 @@ fn all_of(group: u8, count: u8) -> Vec<Vec<u8>> {
 fn a_damaged_entry_is_named_and_fetched_from_the_peers() {
     let mut world = world(12);
     world.kill(3, Crash::Everything);
-    let (slot, at) = place_of(&world.disks[2], &payload(4));
+    let (slot, at) = locate(&world.disks[2], &payload(4));
     world.disks[2].flip(slot, at as u64 + 1_500, 3);
     world.start(3);
     let found = world.found[2].clone();
@@ -100,7 +100,7 @@ fn a_damaged_replica_votes_only_for_who_has_what_it_had() {
             world.add(u64::from(number % 2), &payload(number));
         }
         world.kill_all(Crash::Everything);
-        let (slot, at) = place_of(&world.disks[2], &payload(6));
+        let (slot, at) = locate(&world.disks[2], &payload(6));
         world.disks[2].flip(slot, at as u64 + 10, 0);
         world.start(2);
         world.start(3);
@@ -120,7 +120,7 @@ fn a_damaged_replica_votes_only_for_who_has_what_it_had() {
 fn corruption_gone() -> World {
     let mut world = world(8);
     world.kill_all(Crash::Everything);
-    let (slot, at) = place_of(&world.disks[2], &payload(6));
+    let (slot, at) = locate(&world.disks[2], &payload(6));
     world.disks[2].flip(slot, at as u64 + 10, 0);
     world.start(3);
     world.run_for(SECOND);
@@ -157,21 +157,21 @@ fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
 
 #[test]
 fn a_crash_during_the_repair_leaves_the_replica_damaged() {
-    for moment in 1..12 {
+    for step in 1..12 {
         let mut world = world(16);
         world.kill(3, Crash::Everything);
-        let (slot, at) = place_of(&world.disks[2], &payload(2));
+        let (slot, at) = locate(&world.disks[2], &payload(2));
         world.disks[2].flip(slot, at as u64 + 10, 0);
         world.start(3);
-        world.run_for(moment * 150_000);
+        world.run_for(step * 150_000);
         let was = damage_of(&world, 3, 0);
-        world.restart(3, Crash::Seeded(moment));
+        world.restart(3, Crash::Seeded(step));
         let is_healed = was == Damage::None;
         assert!(
             is_healed || damage_of(&world, 3, 0) == Damage::Entries,
-            "moment {moment}: half a repair is none"
+            "moment {step}: half a repair is none"
         );
-        assert_eq!(world.settle(0), all_of(0, 16), "moment {moment}");
+        assert_eq!(world.settle(0), all_of(0, 16), "moment {step}");
         world.run_until(10 * SECOND, "the repair", |world| {
             damage_of(world, 3, 0) == Damage::None
         });
@@ -186,7 +186,7 @@ fn damage_that_no_peer_can_repair_stops_its_group_alone() {
         world.add(u64::from(number % 2), &payload(number));
     }
     world.kill(1, Crash::Everything);
-    let (slot, at) = place_of(&world.disks[0], &payload(2));
+    let (slot, at) = locate(&world.disks[0], &payload(2));
     world.disks[0].flip(slot, at as u64 + 10, 0);
     world.start(1);
     let found = world.found[0][0];

@@ -42,7 +42,7 @@ fn a_node_that_is_cut_off_answers_until_its_state_is_too_old() {
     world.run_for(5 * SECOND);
     world.wire.cut(3, 1);
     world.wire.cut(3, 2);
-    world.ask(1, 0, ADD, b"y", false);
+    world.request(1, 0, ADD, b"y", false);
     world.run_for(SECOND);
     assert_eq!(read(&mut world, 3, two_seconds), Some(1));
     world.run_for(SECOND);
@@ -56,15 +56,15 @@ fn a_write_waits_for_its_copy_and_others_do_not() {
         let mut world = settled();
         let group = Demand::Durable(durability).encode(0);
         world.disks[2].set_latency_ns(SECOND / 4, SECOND / 4);
-        let asked = [group, 0].map(|group| world.ask(1, group, ADD, b"y", false));
+        let ids = [group, 0].map(|group| world.request(1, group, ADD, b"y", false));
         world.run_for(SECOND / 5);
-        assert_eq!(asked.map(|id| world.status(id)), [None, Some(Status::Ok)]);
+        assert_eq!(ids.map(|id| world.status(id)), [None, Some(Status::Ok)]);
         world.run_for(SECOND);
-        assert_eq!(world.status(asked[0]), Some(Status::Ok));
+        assert_eq!(world.status(ids[0]), Some(Status::Ok));
 
         world.kill(3, Crash::Everything);
         for refusal in [Status::Unavailable, Status::Busy] {
-            let id = world.ask(1, group, ADD, b"z", false);
+            let id = world.request(1, group, ADD, b"z", false);
             world.run_for(SECOND + ELECTION_NS);
             assert_eq!(world.status(id), Some(refusal));
         }

@@ -60,7 +60,7 @@ pub(crate) fn await_whole(world: &mut World, limit_ns: u64) {
 fn struck(fate: Fate) -> World {
     let mut world = filled(3, 4);
     let disk = world.disks[2].clone();
-    let (earlier, marks) = (disk.image(), disk.marks());
+    let (earlier, watermarks) = (disk.image(), disk.marks());
     world.kill(2, Crash::Everything);
     (4..8).for_each(|number| world.add(0, &payload(number)));
     world.run_for(SECOND);
@@ -77,7 +77,7 @@ fn struck(fate: Fate) -> World {
                 bytes[from..].fill(0);
             });
         }
-        Fate::PutBack => disk.exchange_all(earlier, marks),
+        Fate::PutBack => disk.exchange_all(earlier, watermarks),
         Fate::LogPutBack => {
             for (slot, bytes) in earlier {
                 disk.edit(slot, |now| now.copy_from_slice(&bytes));
@@ -241,8 +241,8 @@ fn machines_that_lose_their_power_together_go_on_with_any_two() {
 }
 
 /// Returns the file slot and the offset at which the payload with this number is on a node's disk.
-pub(crate) fn place_of(world: &World, node: u32, number: u8) -> (u32, usize) {
-    crate::damage::place_of(&world.disks[node as usize - 1], &payload(number))
+pub(crate) fn locate(world: &World, node: u32, number: u8) -> (u32, usize) {
+    crate::damage::locate(&world.disks[node as usize - 1], &payload(number))
 }
 
 /// Every replica has lost different entries. Each entry has an intact copy somewhere, so the group
@@ -264,7 +264,7 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
         world.kill_all(Crash::Everything);
         for (node, numbers) in (1..=3).zip(damaged) {
             for &number in numbers {
-                let (slot, at) = place_of(&world, node, number);
+                let (slot, at) = locate(&world, node, number);
                 let disk = &world.disks[node as usize - 1];
                 if wipes {
                     let page = at / 4_096 * 4_096;
@@ -301,7 +301,7 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     world.run_for(SECOND);
     world.kill_all(Crash::Everything);
     for node in 1..=3 {
-        let (slot, at) = place_of(&world, node, 3);
+        let (slot, at) = locate(&world, node, 3);
         world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
     }
     world.start_all();
@@ -316,13 +316,14 @@ fn an_entry_without_a_good_copy_halts_its_group() {
         assert_eq!(lacks.map(|(first, _)| first.0), Some(5), "node {node}");
         let mut report = shard::metrics::report::CoreReport::default();
         world.shard(node).report(&mut report, raft::ids::Time(0), 1);
-        let told = &report.troubles[0];
+        let reported = &report.troubles[0];
         assert!(
-            told.text
+            reported
+                .text
                 .starts_with("group 0: this replica lost entries 5 to"),
-            "{told:?}"
+            "{reported:?}"
         );
-        assert!(told.what_to_do.contains("--accept-loss") && told.since_ns.is_some());
+        assert!(reported.what_to_do.contains("--accept-loss") && reported.since_ns.is_some());
     }
     // Once the loss is accepted on two nodes, the group continues without that entry and the later
     // ones.
@@ -351,7 +352,7 @@ fn a_lone_node_goes_on_when_its_loss_is_accepted() {
     world.elect();
     (0..4).for_each(|number| world.add(0, &payload(number)));
     world.kill(1, Crash::Everything);
-    let (slot, at) = place_of(&world, 1, 2);
+    let (slot, at) = locate(&world, 1, 2);
     world.disks[0].flip(slot, at as u64 + 7, 1);
     world.start(1);
     world.run_for(20 * SECOND);

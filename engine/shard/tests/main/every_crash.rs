@@ -18,18 +18,18 @@ use shard::sealed_segments::History;
 use shard::setup::RetentionOptions;
 use wal::device::memory::{Crash, MemoryDisk};
 
-use crate::sealed_segments::{TINY, is_without_gap, whole_history};
+use crate::sealed_segments::{TINY, is_without_gap, whole_archived_log};
 use crate::snapshots::{SMALL, numbers, payload};
 use crate::tally::ADD;
 use crate::vault::Vault;
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
 const BYTES: usize = 24_000;
 const COUNT: u32 = 36;
 /// By default, one in this many crashes is followed by further crashes during the recovery.
 const SECOND_ONE_OF: u64 = 48;
 
-const TERMS: Terms = Terms {
+const TERMS: WorldOptions = WorldOptions {
     retention: RetentionOptions {
         snapshot_bytes: 96 << 10,
         log_bytes: 256 << 10,
@@ -42,7 +42,7 @@ const TERMS: Terms = Terms {
 
 /// Returns the numbers of log writes, file operations and uploads so far. A change of any of them
 /// is a new crash point.
-fn moment(world: &World) -> (u64, u64, u64) {
+fn crash_point(world: &World) -> (u64, u64, u64) {
     let vault = world.vault.as_ref().map_or(0, Vault::steps);
     (
         world.disks[0].writes_begun(),
@@ -83,8 +83,8 @@ fn check(mut world: World, acknowledged: u32, sent: u32, what: &str) {
         "{what}: {count} of {acknowledged} to {sent}"
     );
     assert_eq!(found, (0..count).collect::<Vec<u32>>(), "{what}");
-    if world.keeps_history() {
-        let sealed = whole_history(&world, 1, 0);
+    if world.archives_log() {
+        let sealed = whole_archived_log(&world, 1, 0);
         assert!(is_without_gap(&sealed), "{what}: {sealed:?}");
     }
 }
@@ -178,7 +178,7 @@ fn crashes_until_led(world: &World, case: &Case) -> u64 {
     let mut world = world.after_crash(Crash::Nothing, 0, 0);
     world.start(1);
     let mut crashes = 0;
-    let mut last = moment(&world);
+    let mut last = crash_point(&world);
     let mut again = |world: &World, last| {
         for rule in [Crash::Nothing, Crash::Everything, Crash::Torn(0, 1)] {
             let happened = if rule == Crash::Everything {
@@ -195,8 +195,8 @@ fn crashes_until_led(world: &World, case: &Case) -> u64 {
     again(&world, last);
     while world.leader(0).is_none() {
         world.step();
-        if moment(&world) != last {
-            last = moment(&world);
+        if crash_point(&world) != last {
+            last = crash_point(&world);
             again(&world, last);
         }
     }
@@ -231,20 +231,20 @@ fn crashes_at(world: &World, point: u64, case: &Case, counts: &mut (u64, u64)) {
 }
 
 #[expect(clippy::print_stdout, reason = "how many there were is the result")]
-fn every_crash_of(history: Option<History>, vault: Option<Vault>) {
-    let mut world = World::retention(1, 1, TERMS, history, vault);
+fn every_crash_of(archived_log: Option<History>, vault: Option<Vault>) {
+    let mut world = World::retention(1, 1, TERMS, archived_log, vault);
     world.elect();
     let (mut points, mut counts, mut carried) = (0, (0, 0), 0);
-    let mut last = (moment(&world), 0);
+    let mut last = (crash_point(&world), 0);
     for number in 0..COUNT {
-        let id = world.ask(1, 0, ADD, &payload(number, BYTES), false);
+        let id = world.request(1, 0, ADD, &payload(number, BYTES), false);
         while world.reply(id).is_none() {
             world.step();
             let in_flight = world.vault.as_ref().map_or(0, Vault::in_flight);
-            if (moment(&world), in_flight) == last {
+            if (crash_point(&world), in_flight) == last {
                 continue;
             }
-            last = (moment(&world), in_flight);
+            last = (crash_point(&world), in_flight);
             points += 1;
             carried += u64::from(in_flight > 0);
             let case = Case {
@@ -274,7 +274,7 @@ fn every_crash_of(history: Option<History>, vault: Option<Vault>) {
         begun > files,
         "some files were written a second time: {log:?}"
     );
-    if history.is_some() {
+    if archived_log.is_some() {
         assert!(sealing.sealed_files > 1, "{sealing:?}");
     }
     if world.vault.is_some() {

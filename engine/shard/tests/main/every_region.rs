@@ -7,9 +7,9 @@ use wal::device::memory::Crash;
 
 use crate::sealed_segments::TINY;
 use crate::snapshots::{SMALL, add_many, numbers};
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
-const TERMS: Terms = Terms {
+const TERMS: WorldOptions = WorldOptions {
     retention: RetentionOptions {
         snapshot_bytes: 48 << 10,
         log_bytes: 128 << 10,

@@ -5,27 +5,27 @@ use shard::fuzz::{check_record, check_sessions};
 
 /// Returns random bytes that are mostly zero or small, like valid input. Uniform bytes would never
 /// pass a parser's first check.
-fn bytes(dice: &mut u64, length: usize) -> Vec<u8> {
-    let byte = |dice: &mut u64| {
-        *dice = dice
+fn bytes(random: &mut u64, length: usize) -> Vec<u8> {
+    let byte = |random: &mut u64| {
+        *random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        match *dice >> 60 {
+        match *random >> 60 {
             0..11 => 0,
-            11..15 => (*dice >> 40) as u8 % 4,
-            _ => (*dice >> 48) as u8,
+            11..15 => (*random >> 40) as u8 % 4,
+            _ => (*random >> 48) as u8,
         }
     };
-    (0..length).map(|_| byte(dice)).collect()
+    (0..length).map(|_| byte(random)).collect()
 }
 
 #[test]
 fn no_record_panics() {
-    let mut dice = 1;
+    let mut random = 1;
     for length in 0..200 {
         for _ in 0..30 {
-            let record = bytes(&mut dice, length);
-            let bulk = bytes(&mut dice, length % 17);
+            let record = bytes(&mut random, length);
+            let bulk = bytes(&mut random, length % 17);
             check_record(&record, &bulk);
         }
     }
@@ -33,10 +33,10 @@ fn no_record_panics() {
 
 #[test]
 fn no_sessions_of_a_snapshot_panic() {
-    let mut dice = 2;
+    let mut random = 2;
     for length in 0..300 {
         for cut in [1, 7, 40, 300] {
-            check_sessions(&bytes(&mut dice, length), cut);
+            check_sessions(&bytes(&mut random, length), cut);
         }
     }
     // Build a valid encoding of two sessions with three-byte replies, and then flip each of its

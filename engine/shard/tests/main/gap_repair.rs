@@ -6,11 +6,11 @@ use raft::ids::Index;
 use shard::mutants::{Mutant, plant};
 use wal::device::memory::Crash;
 
-use crate::disks::{payload, place_of};
-use crate::world::{SECOND, Terms, World};
+use crate::disks::{locate, payload};
+use crate::world::{SECOND, World, WorldOptions};
 
 /// Returns a cluster of three nodes that have applied `entries` payloads.
-fn written(entries: u8, terms: Terms) -> World {
+fn written(entries: u8, terms: WorldOptions) -> World {
     let mut world = World::with(3, 1, terms);
     world.elect();
     (0..entries).for_each(|number| world.add(0, &payload(number)));
@@ -28,7 +28,7 @@ fn cut_power(world: &mut World) {
 /// Damages one entry on each of the stopped nodes, and starts them.
 fn damage(world: &mut World, numbers: [u8; 3]) {
     for (node, number) in (1..=3).zip(numbers) {
-        let (slot, at) = place_of(world, node, number);
+        let (slot, at) = locate(world, node, number);
         world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
     }
     world.start_all();
@@ -41,12 +41,12 @@ fn assert_goes_on(world: &mut World, entries: u8) {
     assert!(found.iter().cloned().eq(expected), "{}", found.len());
 }
 
-fn with_snapshots() -> Terms {
-    Terms {
+fn with_snapshots() -> WorldOptions {
+    WorldOptions {
         chapter: 1_000,
         segment_bytes: 128 << 10,
         segments_max: 64,
-        ..Terms::default()
+        ..WorldOptions::default()
     }
 }
 
@@ -86,7 +86,7 @@ fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
 
 /// Starts the nodes on damaged disks, cuts the power `nanos` nanoseconds later, and restarts them.
 fn interrupted(nanos: u64, damaged: [u8; 3]) -> World {
-    let mut world = written(10, Terms::default());
+    let mut world = written(10, WorldOptions::default());
     world.run_for(SECOND);
     cut_power(&mut world);
     damage(&mut world, damaged);
@@ -114,7 +114,7 @@ fn a_power_failure_at_any_moment_of_the_repair_halts_nothing() {
 /// terms.
 #[test]
 fn neighbouring_holes_at_changes_of_term_are_filled() {
-    let mut world = written(1, Terms::default());
+    let mut world = written(1, WorldOptions::default());
     let restart = |world: &mut World| {
         world.kill_all(Crash::Everything);
         world.start_all();
@@ -132,7 +132,7 @@ fn neighbouring_holes_at_changes_of_term_are_filled() {
     world.kill_all(Crash::Everything);
     let damaged = [&payload(0), header.as_flattened(), header.as_flattened()];
     for (disk, bytes) in world.disks.iter().zip(damaged) {
-        let (slot, at) = crate::damage::place_of(disk, bytes);
+        let (slot, at) = crate::damage::locate(disk, bytes);
         disk.flip(slot, at as u64 + 7, 1);
     }
     world.start_all();

@@ -15,9 +15,15 @@ use crate::vault::Vault;
 use crate::world::{SECOND, World};
 
 /// Sends one read of the archived log to a node, and returns the status and the body of the reply.
-fn ask(world: &mut World, node: u32, group: u64, index: u64, offset: u64) -> (Status, Vec<u8>) {
+fn read_once(
+    world: &mut World,
+    node: u32,
+    group: u64,
+    index: u64,
+    offset: u64,
+) -> (Status, Vec<u8>) {
     let body = [index, offset].map(u64::to_le_bytes).concat();
-    let id = world.ask(node, group, ENTRIES, &body, true);
+    let id = world.request(node, group, ENTRIES, &body, true);
     let (head, body) = world.await_reply(20 * SECOND, id);
     (head.status, body)
 }
@@ -33,7 +39,7 @@ fn read_all(world: &mut World, node: u32, from: u64) -> (Read, Gaps) {
     let (mut found, mut gaps) = (Read::new(), Gaps::new());
     let (mut index, mut offset) = (from, 0);
     loop {
-        let (status, body) = ask(world, node, 0, index, offset);
+        let (status, body) = read_once(world, node, 0, index, offset);
         assert_eq!(status, Status::Ok, "node {node}, entry {index}");
         let (head, pieces) = parse(&body).expect("an answer");
         let is_of_old = |piece: &PieceHead| piece.head[42..] == [0; 6];
@@ -68,7 +74,7 @@ fn read_all(world: &mut World, node: u32, from: u64) -> (Read, Gaps) {
 }
 
 /// Returns the numbers of the clients' payloads among the entries that were read.
-fn told(found: &[(u64, Vec<u8>)]) -> Vec<u32> {
+fn payload_numbers(found: &[(u64, Vec<u8>)]) -> Vec<u32> {
     let payloads = found.iter().map(|(_, payload)| payload.clone());
     let large: Vec<_> = payloads.filter(|payload| payload.len() > 80).collect();
     numbers(&large)
@@ -90,7 +96,11 @@ fn entries_are_read_from_any_index_from_log_files_and_store_on_every_node() {
             let (found, gaps) = read_all(&mut world, node, 1);
             assert_eq!(gaps, [], "node {node}");
             assert!(is_in_order(&found) && found[0].0 == 1, "node {node}");
-            assert_eq!(told(&found), (0..160).collect::<Vec<u32>>(), "node {node}");
+            assert_eq!(
+                payload_numbers(&found),
+                (0..160).collect::<Vec<u32>>(),
+                "node {node}"
+            );
             let counts = world.shard(node).history_counts();
             assert!(counts.history_from_log > 0, "{counts:?}");
             let from_files = counts.history_from_files > 20;
@@ -117,7 +127,7 @@ fn an_entry_that_does_not_fit_an_answer_comes_in_pieces() {
     world.run_for(2 * SECOND);
     let (mut index, mut cut) = (1, 0);
     while index < 30 {
-        let (_, body) = ask(&mut world, 1, 0, index, 0);
+        let (_, body) = read_once(&mut world, 1, 0, index, 0);
         let (head, pieces) = parse(&body).expect("an answer");
         assert!(body.len() <= limits::HISTORY_REPLY_BYTES && !pieces.is_empty());
         let (last, _) = pieces.last().expect("one");
@@ -129,7 +139,7 @@ fn an_entry_that_does_not_fit_an_answer_comes_in_pieces() {
     assert!(cut > 5, "{cut} answers ended within an entry");
     let (found, gaps) = read_all(&mut world, 1, 1);
     assert_eq!(
-        (told(&found), gaps),
+        (payload_numbers(&found), gaps),
         ((0..60).collect::<Vec<u32>>(), Vec::new())
     );
 }
@@ -138,18 +148,18 @@ fn an_entry_that_does_not_fit_an_answer_comes_in_pieces() {
 fn what_is_kept_nowhere_is_told_as_a_gap() {
     // The cases are a local archived log with a size limit, a store that deleted the oldest
     // entries, and no archived log at all.
-    let history = History {
+    let archived_log = History {
         bytes_max: 100 << 10,
         ..TINY
     };
     let vault = Vault::default();
     let cases = [
-        (Some(history), None),
+        (Some(archived_log), None),
         (Some(TINY), Some(vault.clone())),
         (None, None),
     ];
-    for (history, with) in cases {
-        let mut world = World::retention(1, 1, SMALL, history, with.clone());
+    for (archived_log, with) in cases {
+        let mut world = World::retention(1, 1, SMALL, archived_log, with.clone());
         world.elect();
         for number in 0..300_u32 {
             let mut body = noise(u64::from(number) + 1, 9_000);
@@ -179,13 +189,13 @@ fn a_store_that_does_not_answer_holds_nobody_up_and_reads_are_bounded() {
     world.run_for(2 * SECOND);
     vault.silence(true, false);
     let body: Vec<u8> = [1_u64, 0].iter().flat_map(|n| n.to_le_bytes()).collect();
-    let asked: Vec<u64> = (0..limits::HISTORY_READS_MAX + 3)
-        .map(|_| world.ask(1, 0, ENTRIES, &body, true))
+    let ids: Vec<u64> = (0..limits::HISTORY_READS_MAX + 3)
+        .map(|_| world.request(1, 0, ENTRIES, &body, true))
         .collect();
     world.run_for(SECOND);
     let count = |world: &World, status| {
         let has_status = |id: &&u64| world.status(**id) == Some(status);
-        asked.iter().filter(has_status).count()
+        ids.iter().filter(has_status).count()
     };
     let busy = count(&world, Status::Busy);
     assert_eq!(busy, 3, "more than may be are busy at once");
@@ -195,10 +205,10 @@ fn a_store_that_does_not_answer_holds_nobody_up_and_reads_are_bounded() {
     let late = count(&world, Status::Unavailable);
     assert_eq!(late, limits::HISTORY_READS_MAX);
     vault.silence(false, true);
-    assert_eq!(ask(&mut world, 1, 0, 1, 0).0, Status::Unavailable);
+    assert_eq!(read_once(&mut world, 1, 0, 1, 0).0, Status::Unavailable);
     vault.silence(false, false);
     let (found, _) = read_all(&mut world, 1, 1);
-    assert_eq!(told(&found).len(), 161);
+    assert_eq!(payload_numbers(&found).len(), 161);
 }
 
 #[test]
@@ -222,7 +232,7 @@ fn a_corrupt_file_is_no_gap_and_its_neighbours_are_read() {
     let mut index = 1;
     let (mut given, mut refused) = (0, 0);
     while index <= corrupt.last + 5 {
-        let (status, body) = ask(&mut world, 1, 0, index, 0);
+        let (status, body) = read_once(&mut world, 1, 0, index, 0);
         if status == Status::Unavailable {
             assert!(
                 (corrupt.first..=corrupt.last).contains(&index),
@@ -248,22 +258,22 @@ fn questions_that_are_none_are_refused_and_the_future_is_not_there_yet() {
     world.elect();
     add_many(&mut world, 0..3, 100);
     for body in [&[][..], &[0; 16], &[1; 15]] {
-        let id = world.ask(1, 0, ENTRIES, body, true);
+        let id = world.request(1, 0, ENTRIES, body, true);
         world.run_for(SECOND / 10);
         let status = world.status(id);
         assert_eq!(status, Some(Status::Malformed));
     }
     for index in [1_000, u64::MAX] {
-        let (status, body) = ask(&mut world, 1, 0, index, 0);
+        let (status, body) = read_once(&mut world, 1, 0, index, 0);
         let (head, pieces) = parse(&body).expect("an answer");
         assert_eq!((status, pieces.len()), (Status::Ok, 0));
         assert_eq!(head.next.index.get(), index, "ask again for the same");
         // A non-zero offset means that the entry's beginning came from a node that is further
         // ahead.
-        let (status, _) = ask(&mut world, 1, 0, index, 1);
+        let (status, _) = read_once(&mut world, 1, 0, index, 1);
         assert_eq!(status, Status::Unavailable);
     }
-    let (_, body) = ask(&mut world, 1, 0, 1, u64::MAX);
+    let (_, body) = read_once(&mut world, 1, 0, 1, u64::MAX);
     let (_, pieces) = parse(&body).expect("an answer");
     assert_eq!(
         pieces[0].0.here.get(),

@@ -103,7 +103,7 @@ fn unread_replies_hold_up_none_of_the_reads_that_a_payment_needs() {
     flood(&mut world, leader, None, SMALL);
     assert_eq!(world.shard(leader).reads_open().1, READ_REPLY_BYTES_MAX);
     let [payer, node] = [payer(), Holder::Node(2)].map(|it| connect_as(&world, leader, it));
-    let mut ask = |connection, operation| {
+    let mut request = |connection, operation| {
         promptly(
             &mut world,
             connection,
@@ -112,11 +112,14 @@ fn unread_replies_hold_up_none_of_the_reads_that_a_payment_needs() {
         )
     };
     assert_eq!(
-        [ask(payer, LOOK), ask(payer, LOOK)],
+        [request(payer, LOOK), request(payer, LOOK)],
         [Some(Status::Ok), None]
     );
-    assert_eq!(ask(payer, SESSION_OF), Some(Status::Ok));
-    assert_eq!([ask(node, LOOK), ask(node, LOOK)], [Some(Status::Ok); 2]);
+    assert_eq!(request(payer, SESSION_OF), Some(Status::Ok));
+    assert_eq!(
+        [request(node, LOOK), request(node, LOOK)],
+        [Some(Status::Ok); 2]
+    );
 }
 
 #[test]
@@ -164,13 +167,13 @@ fn requests_behind_unread_replies_lose_their_memory_to_others() {
             promptly(&mut world, connection, &head(LOOK, 1), &large);
         }
     }
-    let ask = |world: &mut World, holder| {
+    let request = |world: &mut World, holder| {
         promptly(world, connect_as(world, leader, holder), &lookup, &large)
     };
-    assert_eq!(ask(&mut world, auditor()), Some(Status::Busy));
-    assert_eq!(ask(&mut world, payer()), Some(Status::Ok));
+    assert_eq!(request(&mut world, auditor()), Some(Status::Busy));
+    assert_eq!(request(&mut world, payer()), Some(Status::Ok));
     world.run_for(READ_DEAF_NS);
-    let statuses = [(); 2].map(|()| ask(&mut world, auditor()));
+    let statuses = [(); 2].map(|()| request(&mut world, auditor()));
     assert_eq!(statuses, [Some(Status::Busy), Some(Status::Ok)]);
     let deaf = world.shard(leader).reply_counts().deaf;
     assert_eq!(deaf, 2, "the payer has not read its reply either");

@@ -9,13 +9,13 @@ use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, add_many, numbers, payload};
-use crate::world::{ELECTION_NS, SECOND, Terms, World};
+use crate::world::{ELECTION_NS, SECOND, World, WorldOptions};
 
 pub(crate) const BYTES: usize = 9_000;
 
 /// Creates a cluster of three nodes, one of which is killed early and misses more entries than the
 /// other logs keep. Returns the cluster, that node and the number of payloads.
-fn one_is_left_behind(terms: Terms) -> (World, u32, u32) {
+fn one_is_left_behind(terms: WorldOptions) -> (World, u32, u32) {
     let mut world = World::with(3, 1, terms);
     let leader = world.elect();
     add_many(&mut world, 0..30, BYTES);
@@ -138,7 +138,7 @@ fn a_crash_at_any_step_of_an_installation_is_gone_on_from() {
 
 #[test]
 fn newer_states_and_new_leaders_and_lost_connections_interrupt_it() {
-    let slow = Terms {
+    let slow = WorldOptions {
         retention: RetentionOptions {
             fetch_bytes_per_second: 2 << 20,
             ..SMALL.retention
@@ -286,7 +286,7 @@ fn a_peer_whose_state_is_older_than_ones_own_ends_no_fetch() {
 #[test]
 fn no_more_is_moved_than_the_rate_and_nothing_is_kept_for_ever() {
     let rate = 512 << 10;
-    let slow = Terms {
+    let slow = WorldOptions {
         retention: RetentionOptions {
             fetch_bytes_per_second: rate,
             ..SMALL.retention

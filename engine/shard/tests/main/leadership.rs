@@ -43,7 +43,7 @@ fn check_that_another_leads_and_stays(world: &mut World, mut strain: impl FnMut(
 fn a_second_of_writes(world: &mut World) {
     for _ in 0..10 {
         if let Some(leader) = world.leader(0) {
-            world.ask(leader, 0, ADD, b"x", false);
+            world.request(leader, 0, ADD, b"x", false);
         }
         world.run_for(SECOND / 10);
     }
@@ -74,16 +74,17 @@ fn a_leader_whose_disk_is_slow_gives_way() {
 fn a_disk_that_stalls_is_in_the_log_and_in_the_status() {
     let mut world = led_by_the_first();
     world.disks[0].set_latency_ns(5 * SECOND, 5 * SECOND);
-    world.ask(1, 0, crate::tally::ADD, b"slow", false);
+    world.request(1, 0, crate::tally::ADD, b"slow", false);
     world.run_for(SECOND);
     let mut report = shard::metrics::report::CoreReport::default();
     let now = raft::ids::Time(world.now());
     world.shard(1).report(&mut report, now, 100 * SECOND);
     let slow = report.troubles.iter().find(|it| it.what == "disk_slow");
     assert!(slow.expect("it says so").since_ns.is_some());
-    let mut is_told = false;
-    (world.shard_mut(1)).take_notices(|notice| is_told |= matches!(notice, Notice::DiskStalls(_)));
-    assert!(is_told);
+    let mut is_reported = false;
+    (world.shard_mut(1))
+        .take_notices(|notice| is_reported |= matches!(notice, Notice::DiskStalls(_)));
+    assert!(is_reported);
 }
 
 #[test]
@@ -125,22 +126,22 @@ fn a_pause_moves_nobody() {
 #[test]
 fn a_leader_that_stops_hands_over_first_and_clients_hardly_notice() {
     let mut world = led_by_the_first();
-    let (mut answered_at, mut longest, mut asked) = (world.now(), 0, 1);
+    let (mut answered_at, mut longest, mut target) = (world.now(), 0, 1);
     let mut is_stopping = false;
     while !is_stopping || world.is_up(1) || world.payloads(2, 0).len() < 500 {
         assert!(world.now() < answered_at + SECOND, "nobody answers");
         // Act as a client that sends each request to the node that was last named as the leader.
-        let id = world.ask(asked, 0, ADD, b"x", false);
+        let id = world.request(target, 0, ADD, b"x", false);
         world.run_until(SECOND, "an answer", |world| {
-            world.reply(id).is_some() || !world.is_up(asked)
+            world.reply(id).is_some() || !world.is_up(target)
         });
         match world.reply(id).map(|(head, _)| *head) {
             Some(head) if head.status == Status::Ok => {
                 longest = longest.max(world.now() - answered_at);
                 answered_at = world.now();
             }
-            Some(head) if head.leader != 0 => asked = head.leader,
-            _ => asked = asked % 3 + 1,
+            Some(head) if head.leader != 0 => target = head.leader,
+            _ => target = target % 3 + 1,
         }
         if !is_stopping && world.payloads(2, 0).len() > 50 {
             is_stopping = true;
@@ -216,7 +217,7 @@ fn newest_leader(world: &World) -> Option<u32> {
 fn successors(sites: [&str; 3]) -> [u32; 2] {
     [true, false].map(|is_killed| {
         let mut world = World::new(3, 1);
-        world.place(&sites);
+        world.set_sites(&sites);
         world.run_for(3 * SECOND);
         assert_eq!(world.leader(0), Some(1));
         match is_killed {
@@ -242,7 +243,7 @@ fn the_successor_is_at_another_site_and_at_a_permitted_one() {
 fn a_leader_that_hears_fewer_sites_than_a_rule_demands_gives_way_to_one_that_hears_enough() {
     SITES.set(3);
     let mut world = World::new(3, 1);
-    world.place(&["a", "b", "c"]);
+    world.set_sites(&["a", "b", "c"]);
     world.run_for(3 * SECOND);
     let before = transfers(&world);
     (1..=2).for_each(|other| world.wire.cut(3, other));

@@ -40,8 +40,8 @@ fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
         world.settle(0);
         world.run_for(delay);
         world.kill_all(Crash::Everything);
-        for (disk, (slots, marks)) in world.disks.iter().zip(copies) {
-            disk.exchange_all(slots, marks);
+        for (disk, (slots, watermarks)) in world.disks.iter().zip(copies) {
+            disk.exchange_all(slots, watermarks);
         }
         world.start_all();
         world.run_for(10 * SECOND);
@@ -90,7 +90,7 @@ fn an_original_catches_up_after_its_copy_has_taken_its_place_for_a_while() {
 fn a_leader_that_insists_on_the_acknowledgements_of_the_copy_stands_still_and_says_so() {
     let (mut world, leader) = after_a_copy_has_stood_in();
     world.shard_mut(leader).plant(Mutant::MatchedNeverFalls);
-    let id = world.ask(leader, 0, ADD, b"waits", false);
+    let id = world.request(leader, 0, ADD, b"waits", false);
     world.run_for(5 * SECOND);
     assert_eq!((world.leader(0), world.reply(id)), (Some(leader), None));
     assert_eq!(troubles(&world, leader), ["writes_stall"]);
@@ -101,7 +101,7 @@ fn a_group_whose_disks_hang_reports_that_writes_stall() {
     let mut world = filled(3, 1);
     let leader = world.elect();
     world.disks.iter().for_each(|disk| disk.hold(true));
-    world.ask(leader, 0, ADD, b"waits", false);
+    world.request(leader, 0, ADD, b"waits", false);
     world.run_for(5 * SECOND);
     let stalls =
         |world: &World| (1..=3).any(|node| troubles(world, node).contains(&"writes_stall"));

@@ -48,7 +48,7 @@ pub(crate) struct Vault(Rc<RefCell<Inner>>);
 pub(crate) struct VaultClient {
     vault: Vault,
     number: u64,
-    questions: Vec<(u64, u64, u64)>,
+    lookups: Vec<(u64, u64, u64)>,
     events: Vec<(u64, Event)>,
     /// The snapshot that is being stored, and the number of its files that were read.
     state: Option<(Manifest, usize)>,
@@ -88,7 +88,7 @@ impl Vault {
         VaultClient {
             vault: self.clone(),
             number: inner.store_clients,
-            questions: Vec::new(),
+            lookups: Vec::new(),
             events: Vec::new(),
             state: None,
             is_reading: false,
@@ -272,10 +272,10 @@ impl StoreClient for VaultClient {
     }
 
     fn find(&mut self, token: u64, group: u64, index: u64) -> bool {
-        if self.questions.len() >= 2 {
+        if self.lookups.len() >= 2 {
             return false;
         }
-        self.questions.push((token, group, index));
+        self.lookups.push((token, group, index));
         true
     }
 
@@ -284,7 +284,7 @@ impl StoreClient for VaultClient {
         if inner.is_deaf {
             return;
         }
-        lookup_results.extend(self.questions.drain(..).map(|(token, group, index)| {
+        lookup_results.extend(self.lookups.drain(..).map(|(token, group, index)| {
             let holding = inner.files.range((group, 0)..=(group, index)).next_back();
             let holding = holding.filter(|(_, (last, _))| *last >= index);
             let later = inner.files.range((group, index + 1)..=(group, u64::MAX));
@@ -308,9 +308,9 @@ impl StoreClient for VaultClient {
         true
     }
 
-    fn order(&mut self, group: u64, order: Order) {
+    fn order(&mut self, group: u64, command: Order) {
         let mut inner = self.vault.0.borrow_mut();
-        match order {
+        match command {
             Order::Survey { term, .. } => {
                 let log = Some(inner.survey(group));
                 self.events.push((group, Event::Surveyed { term, log }));

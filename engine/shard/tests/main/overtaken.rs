@@ -29,7 +29,7 @@ fn what_a_fetched_state_overtook_does_not_come_back() {
             .iter()
             .for_each(|other| world.wire.cut(leader, *other));
         for number in 10_000..10_400 {
-            world.ask(leader, 0, ADD, &payload(number, 100), false);
+            world.request(leader, 0, ADD, &payload(number, 100), false);
         }
         let last = |world: &World| {
             world

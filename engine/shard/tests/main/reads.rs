@@ -182,7 +182,7 @@ fn a_read_is_refused_when_a_snapshot_replaces_its_state() {
         .iter()
         .for_each(|other| world.wire.cut(behind, *other));
     for number in 0..300 {
-        world.ask(leader, 0, ADD, &payload(number, BYTES), false);
+        world.request(leader, 0, ADD, &payload(number, BYTES), false);
         world.run_for(SECOND / 1_000);
     }
     world.run_for(SECOND / 5);

@@ -12,7 +12,7 @@ use crate::world::{SECOND, World};
 /// Sends a request, and checks the status of its reply.
 #[track_caller]
 fn check(world: &mut World, node: u32, group: u64, operation: u8, body: &[u8], status: Status) {
-    let id = world.ask(node, group, operation, body, false);
+    let id = world.request(node, group, operation, body, false);
     assert_eq!(world.await_reply(SECOND, id).0.status, status);
 }
 
@@ -46,7 +46,7 @@ fn a_full_disk_refuses_and_recovers_without_a_restart() {
     world.disks[0].set_slots_max(Some(2));
     let mut acknowledged = 0;
     let in_doubt = loop {
-        let id = world.ask(1, 0, ADD, &noise(7, 60_000), false);
+        let id = world.request(1, 0, ADD, &noise(7, 60_000), false);
         world.run_for(SECOND / 5);
         match world.status(id) {
             Some(Status::Ok) => acknowledged += 1,
@@ -74,7 +74,7 @@ fn a_log_that_waits_for_files_in_the_making_makes_clients_wait_and_refuses_none(
     let taken = |world: &mut World, numbers: std::ops::Range<u32>| {
         let mut ids = Vec::new();
         for number in numbers {
-            ids.push(world.ask(1, 0, ADD, &payload(number, 30_000), false));
+            ids.push(world.request(1, 0, ADD, &payload(number, 30_000), false));
             world.run_for(SECOND / 1_000);
         }
         let is_over = |world: &World| ids.iter().all(|id| world.reply(*id).is_some());
@@ -92,7 +92,7 @@ fn a_log_that_waits_for_files_in_the_making_makes_clients_wait_and_refuses_none(
     // When snapshots cannot be written, clients must be refused instead of waiting.
     world.stores[0].set_full(true);
     let refused = (300..700).any(|number| {
-        let id = world.ask(1, 0, ADD, &payload(number, 30_000), false);
+        let id = world.request(1, 0, ADD, &payload(number, 30_000), false);
         // The request that filled the log gets no reply, because its outcome is still open.
         world.run_for(SECOND);
         let status = world.status(id);
@@ -110,9 +110,9 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
     world.elect();
     world.stores[0].set_latency_ns(SECOND, SECOND);
     let mut number = 0;
-    let mut ask = |world: &mut World| {
+    let mut request = |world: &mut World| {
         number += 1;
-        let id = world.ask(1, 0, ADD, &payload(number, 100), false);
+        let id = world.request(1, 0, ADD, &payload(number, 100), false);
         world.run_for(SECOND / 200);
         id
     };
@@ -120,7 +120,7 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
     // The second limit is smaller than a chapter, and requests must still get through.
     for most in [40, 8] {
         WAITING_MAX.set(most);
-        let ids: Vec<u64> = (0..100).map(|_| ask(&mut world)).collect();
+        let ids: Vec<u64> = (0..100).map(|_| request(&mut world)).collect();
         let answered = ids.iter().filter(|id| world.reply(**id).is_some());
         let answered = answered.count() as u64;
         assert!(
@@ -133,15 +133,15 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
         assert!(ids.iter().all(is_taken), "none is refused");
     }
     world.stores[0].set_full(true);
-    let is_told = (0..100).any(|_| {
-        let id = ask(&mut world);
+    let is_reported = (0..100).any(|_| {
+        let id = request(&mut world);
         world.run_for(SECOND / 4);
         world.status(id) == Some(Status::Busy)
     });
-    assert!(is_told, "no chapter comes, and nobody says so");
+    assert!(is_reported, "no chapter comes, and nobody says so");
     world.stores[0].set_full(false);
     world.run_for(5 * SECOND);
-    let id = ask(&mut world);
+    let id = request(&mut world);
     world.run_until(10 * SECOND, "an answer", |world| world.reply(id).is_some());
     assert_eq!(world.status(id), Some(Status::Ok));
 }
@@ -152,7 +152,7 @@ fn a_leader_with_a_full_disk_hands_over_and_is_given_nothing_back_while_it_is_fu
     world.disks[0].set_slots_max(Some(2));
     let (mut acknowledged, mut tries) = (0, 0);
     while world.leader(0) == Some(1) {
-        let id = world.ask(1, 0, ADD, &noise(7, 60_000), false);
+        let id = world.request(1, 0, ADD, &noise(7, 60_000), false);
         world.run_for(SECOND / 5);
         let status = world.status(id);
         acknowledged += usize::from(status == Some(Status::Ok));
@@ -185,7 +185,7 @@ fn a_client_that_does_not_read_is_disconnected() {
     let mut world = World::new(1, 1);
     world.elect();
     world.wire.0.borrow_mut().deaf.insert(1000);
-    world.ask(1, 0, ADD, b"x", false);
+    world.request(1, 0, ADD, b"x", false);
     world.run_for(SECOND);
     assert_eq!(world.shard(1).reply_counts().deaf, 1);
     assert_eq!(

@@ -32,7 +32,7 @@ fn orphaned(payloads: &[(u32, usize)]) -> (World, u64) {
     };
     let all = last(&world, lost) + payloads.len() as u64;
     for &(number, bytes) in payloads {
-        world.ask(lost, group, ADD, &payload(number, bytes), false);
+        world.request(lost, group, ADD, &payload(number, bytes), false);
     }
     world.run_until(SECOND, "the others have them", |world| {
         (1..=3).all(|node| last(world, node) >= all)

@@ -5,10 +5,10 @@ use shard::setup::RetentionOptions;
 use wal::device::memory::{Crash, MemoryDisk};
 
 use crate::corruption_snapshot::{BYTES, is_whole, scrubbing};
-use crate::damage::place_of;
-use crate::sealed_segments::{TINY, is_without_gap, whole_history};
+use crate::damage::locate;
+use crate::sealed_segments::{TINY, is_without_gap, whole_archived_log};
 use crate::snapshots::{SMALL, add_many, numbers, payload};
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
 /// Returns a cluster of three nodes that take no snapshots and scrub their logs at one megabyte per
 /// second.
@@ -24,7 +24,7 @@ fn with_snapshots(nodes: u32) -> World {
 /// Flips a bit inside a payload if `before` is 0, and otherwise `before` bytes ahead of the
 /// payload.
 fn corrupt(disk: &MemoryDisk, number: u32, before: u64) {
-    let (slot, at) = place_of(disk, &payload(number, BYTES));
+    let (slot, at) = locate(disk, &payload(number, BYTES));
     disk.flip(slot, at as u64 + 1_500 * u64::from(before == 0) - before, 3);
 }
 
@@ -71,7 +71,7 @@ fn an_entry_that_is_corrupt_is_asked_of_a_peer_and_written_where_it_lies() {
             assert_eq!(world.shard(node).maintenance_counts().entries_refetched, 1);
             assert!(is_whole(&world, node), "it went on meanwhile");
             let same = world.disks[node as usize - 1].image();
-            let (slot, at) = place_of(&world.disks[node as usize - 1], &payload(3, BYTES));
+            let (slot, at) = locate(&world.disks[node as usize - 1], &payload(3, BYTES));
             let around = at - 88..at + BYTES;
             assert_eq!(same[&slot][around.clone()], snapshot[&slot][around]);
             starts_sound(&mut world);
@@ -178,7 +178,7 @@ fn sealing_waits_for_the_repair_and_leaves_nothing_out() {
         log_bytes: 4 << 20,
         ..SMALL.retention
     };
-    let terms = Terms {
+    let terms = WorldOptions {
         retention,
         segments_max: 40,
         ..SMALL
@@ -191,7 +191,7 @@ fn sealing_waits_for_the_repair_and_leaves_nothing_out() {
     world.elect();
     add_many(&mut world, 0..60, 50_000);
     world.settle(0);
-    let (slot, at) = place_of(&world.disks[2], &payload(20, 50_000));
+    let (slot, at) = locate(&world.disks[2], &payload(20, 50_000));
     world.disks[2].flip(slot, at as u64 + 1_500, 3);
     // Sealing works from the beginning of the log, so it reaches the corrupt entry before the scrub
     // does.
@@ -203,6 +203,6 @@ fn sealing_waits_for_the_repair_and_leaves_nothing_out() {
     world.run_for(5 * SECOND);
     assert_eq!(world.shard(3).seal_counts().unsealable_entries, 0);
     assert_eq!(world.shard(3).maintenance_counts().entries_repaired, 1);
-    let sealed = whole_history(&world, 3, 0);
+    let sealed = whole_archived_log(&world, 3, 0);
     assert!(sealed.len() > 40 && is_without_gap(&sealed), "{sealed:?}");
 }

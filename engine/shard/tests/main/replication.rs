@@ -22,7 +22,7 @@ fn one_replica_alone_acknowledges_what_is_durable() {
     let mut world = World::new(1, 1);
     world.elect();
     world.disks[0].hold(true);
-    let id = world.ask(1, 0, ADD, b"held", false);
+    let id = world.request(1, 0, ADD, b"held", false);
     world.run_for(SECOND);
     assert!(world.reply(id).is_none(), "not durable, not acknowledged");
     world.disks[0].hold(false);
@@ -75,7 +75,7 @@ fn requests_of_many_sessions_share_a_write() {
     world.elect();
     let before = world.shard(1).log_stats().writes;
     let ids: Vec<u64> = (0..64u8)
-        .map(|number| world.ask(1, 0, ADD, &[number], false))
+        .map(|number| world.request(1, 0, ADD, &[number], false))
         .collect();
     world.run_until(SECOND, "all answers", |world| {
         ids.iter().all(|id| world.reply(*id).is_some())
@@ -92,7 +92,7 @@ fn a_follower_refuses_and_names_the_leader() {
     let mut world = World::new(3, 1);
     let leader = world.elect();
     let follower = leader % 3 + 1;
-    let id = world.ask(follower, 0, ADD, b"x", false);
+    let id = world.request(follower, 0, ADD, b"x", false);
     let (head, _) = world.await_reply(SECOND, id);
     assert_eq!((head.status, head.leader), (Status::NotLeader, leader));
 }
@@ -118,7 +118,7 @@ fn a_leader_that_is_cut_off_answers_no_linearizable_read() {
     for other in (1..=3).filter(|node| *node != leader) {
         world.wire.cut(leader, other);
     }
-    let id = world.ask(leader, 0, LOOK, &[], false);
+    let id = world.request(leader, 0, LOOK, &[], false);
     world.run_for(4 * ELECTION_NS);
     let answer = world.status(id);
     assert_ne!(answer, Some(Status::Ok));
@@ -193,7 +193,7 @@ fn a_request_in_the_log_of_a_deposed_leader_is_in_doubt() {
     for other in (1..=3).filter(|node| *node != leader) {
         world.wire.cut(leader, other);
     }
-    let id = world.ask(leader, 0, ADD, b"in doubt", false);
+    let id = world.request(leader, 0, ADD, b"in doubt", false);
     let (head, _) = world.await_reply(10 * SECOND, id);
     assert_eq!(head.status, Status::Unavailable);
 }
@@ -216,8 +216,8 @@ fn groups_of_a_core_take_turns_and_a_small_request_waits_for_none() {
     world.elect();
     let large = vec![7; shard::limits::APPLY_BYTES_PER_TURN];
     let [first, second, third, other] =
-        [0, 0, 0, 1].map(|group| world.ask(1, group, ADD, &large, false));
-    let small = world.ask(1, 2, ADD, b"small", false);
+        [0, 0, 0, 1].map(|group| world.request(1, group, ADD, &large, false));
+    let small = world.request(1, 2, ADD, b"small", false);
     world.run_for(SECOND);
     let done = world
         .replies

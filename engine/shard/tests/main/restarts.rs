@@ -18,7 +18,7 @@ use wal::device::memory::Crash;
 use crate::laggards::{BYTES, settled};
 use crate::snapshots::{SMALL, add_many, payload};
 use crate::tally::ADD;
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
 /// A number of payloads that exceeds what the log keeps.
 const COUNT: u32 = 150;
@@ -140,7 +140,7 @@ fn a_lone_node_keeps_all_files_until_the_damaged_one_is_put_back() {
         let damaged = trouble(&world, 1, "replica_damaged").expect("it is reported");
         assert!(damaged.is_failure);
         assert!(kind != FileKind::Chapter || damaged.text.contains(&name.to_string()));
-        let id = world.ask(1, 0, ADD, b"refused", false);
+        let id = world.request(1, 0, ADD, b"refused", false);
         let status = world.await_reply(SECOND, id).0.status;
         assert!(matches!(status, Status::Unavailable | Status::NotLeader));
         world.kill(1, Crash::Everything);
@@ -152,7 +152,7 @@ fn a_lone_node_keeps_all_files_until_the_damaged_one_is_put_back() {
 
 #[test]
 fn a_log_that_reaches_back_rebuilds_a_chapter_that_nobody_has() {
-    let mut terms: Terms = SMALL;
+    let mut terms: WorldOptions = SMALL;
     (terms.retention.log_bytes, terms.segments_max) = (1 << 30, 4_096);
     terms.retention.snapshot_bytes = 400_000;
     let mut world = World::with(1, 1, terms);
@@ -209,14 +209,14 @@ fn a_shortage_at_any_file_stops_the_start_and_changes_nothing() {
 
 #[test]
 fn a_shortage_at_a_sealed_segment_is_an_error() {
-    let history = History::of(7);
-    let mut world = World::retention(1, 1, SMALL, Some(history), None);
+    let archived_log = History::of(7);
+    let mut world = World::retention(1, 1, SMALL, Some(archived_log), None);
     add_many(&mut world, 0..COUNT, BYTES);
     world.run_for(SECOND);
     world.stores[0].begin_shortage(Shortage::Descriptors, 0);
     let error = world
         .shard_mut(1)
-        .open_history(history)
+        .open_history(archived_log)
         .expect_err("none opens");
     assert_eq!(error.shortage(), Some(Shortage::Descriptors));
 }
@@ -244,13 +244,13 @@ fn a_running_node_names_the_shortage_that_keeps_its_files_from_being_written() {
 
 #[test]
 fn a_log_that_cannot_open_its_next_segment_does_not_ask_for_disk_space() {
-    let mut terms: Terms = SMALL;
+    let mut terms: WorldOptions = SMALL;
     terms.chapter = 0;
     let mut world = World::with(1, 1, terms);
     world.elect();
     world.disks[0].set_shortage(Some(Shortage::Descriptors));
     for number in 0..40 {
-        world.ask(1, 0, ADD, &payload(number, 50_000), false);
+        world.request(1, 0, ADD, &payload(number, 50_000), false);
         world.run_for(SECOND / 10);
     }
     let troubles = report(&world, 1).troubles;

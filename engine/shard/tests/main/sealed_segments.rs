@@ -23,7 +23,7 @@ pub(crate) const TINY: History = History {
 /// Checks that every entry which the node has applied is in its log, in one of its sealed segments
 /// or in the object store, and that all confirmed uploads are really in the store. Returns the
 /// numbers of the sealed and stored payloads, in order.
-pub(crate) fn whole_history(world: &World, node: u32, group: u64) -> Vec<u32> {
+pub(crate) fn whole_archived_log(world: &World, node: u32, group: u64) -> Vec<u32> {
     let shard = world.shard(node);
     let sealed = shard.sealed_of(GroupId(group)).expect("a group");
     let (applied, _) = shard.digest_of(GroupId(group)).expect("a group");
@@ -73,12 +73,12 @@ fn what_the_log_gives_up_is_in_sealed_files_that_are_the_same_after_a_restart() 
             "{counts:?}, {given_up}"
         );
         assert_eq!((counts.seal_failures, counts.unsealable_entries), (0, 0));
-        let before = whole_history(&world, node, 0);
+        let before = whole_archived_log(&world, node, 0);
         assert!(before.len() > 20 && is_without_gap(&before), "{before:?}");
         let files = world.files(node, FileKind::Sealed).len();
         world.restart(node, Crash::Nothing);
         assert_eq!(world.files(node, FileKind::Sealed).len(), files);
-        assert_eq!(whole_history(&world, node, 0), before);
+        assert_eq!(whole_archived_log(&world, node, 0), before);
         world.elect();
     }
     add_many(&mut world, 160..200, 50_000);
@@ -108,7 +108,7 @@ fn a_crash_at_any_step_of_sealing_leaves_each_entry_in_the_log_or_in_a_file() {
             );
             world.elect();
             assert!(
-                is_without_gap(&whole_history(&world, 1, 0)),
+                is_without_gap(&whole_archived_log(&world, 1, 0)),
                 "seed {seed}, crash {crash}"
             );
         }
@@ -123,18 +123,18 @@ fn a_crash_at_any_step_of_sealing_leaves_each_entry_in_the_log_or_in_a_file() {
 
 #[test]
 fn a_history_that_is_kept_here_alone_is_bounded() {
-    let history = History {
+    let archived_log = History {
         bytes_max: 300 << 10,
         ..TINY
     };
-    let mut world = World::retention(1, 1, SMALL, Some(history), None);
+    let mut world = World::retention(1, 1, SMALL, Some(archived_log), None);
     world.elect();
     for number in 0..600_u64 {
         world.add(0, &noise(number + 1, 9_000));
     }
     world.run_for(SECOND);
     let sealed = world.shard(1).sealed_of(GroupId(0)).expect("a group");
-    let most = history.bytes_max + 2 * history.file_bytes;
+    let most = archived_log.bytes_max + 2 * archived_log.file_bytes;
     assert!(sealed.bytes() <= most, "{sealed:?}");
     let counts = world.shard(1).seal_counts();
     assert!(counts.sealed_files_gone > 3, "{counts:?}");
@@ -160,7 +160,7 @@ fn small_files_of_a_quiet_group_become_one() {
         counts.sealed_anew > 0 && sealed.files().len() <= 8,
         "{counts:?}, {sealed:?}"
     );
-    assert!(is_without_gap(&whole_history(&world, 1, 1)));
+    assert!(is_without_gap(&whole_archived_log(&world, 1, 1)));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn copies_go_when_the_groups_log_says_that_the_store_has_them_and_not_before() {
     for round in 0..40 {
         add_many(&mut world, round * 5..(round + 1) * 5, 50_000);
         for node in 1..=3 {
-            whole_history(&world, node, 0);
+            whole_archived_log(&world, node, 0);
         }
     }
     world.settle(0);
@@ -209,7 +209,7 @@ fn copies_go_when_the_groups_log_says_that_the_store_has_them_and_not_before() {
     for node in 1..=3 {
         let counts = world.shard(node).seal_counts();
         assert!(counts.receipts > 5, "{counts:?}");
-        assert!(is_without_gap(&whole_history(&world, node, 0)));
+        assert!(is_without_gap(&whole_archived_log(&world, node, 0)));
     }
 }
 
@@ -220,16 +220,16 @@ fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
     for nodes in [1, 3] {
         let vault = Vault::default();
         vault.fail(&(0..1_000_000).collect::<Vec<u64>>(), &[]);
-        let history = History {
+        let archived_log = History {
             codec: Codec::Plain,
             bytes_max: 300 << 10,
             ..TINY
         };
-        let mut world = World::retention(nodes, 1, SMALL, Some(history), Some(vault.clone()));
+        let mut world = World::retention(nodes, 1, SMALL, Some(archived_log), Some(vault.clone()));
         let (mut sent, mut acknowledged, mut refused) = (0, Vec::new(), 0);
         while refused < 20 {
             let leader = world.elect();
-            let id = world.ask(leader, 0, ADD, &payload(sent, 30_000), false);
+            let id = world.request(leader, 0, ADD, &payload(sent, 30_000), false);
             for _ in 0..40 {
                 world.run_for(SECOND / 20);
                 if world.reply(id).is_some() {
@@ -268,7 +268,7 @@ fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
         assert!(found.iter().all(|number| *number < sent + 60), "{found:?}");
         for node in 1..=nodes {
             assert!(
-                found.starts_with(&whole_history(&world, node, 0)),
+                found.starts_with(&whole_archived_log(&world, node, 0)),
                 "node {node}"
             );
         }
@@ -311,7 +311,7 @@ fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() 
             world.start(leader);
             world.run_for(SECOND / 2);
             for node in 1..=3 {
-                let sealed = whole_history(&world, node, 0);
+                let sealed = whole_archived_log(&world, node, 0);
                 assert!(
                     is_without_gap(&sealed),
                     "seed {seed}, crash {crash}, node {node}"
@@ -329,7 +329,7 @@ fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() 
             "{files:?}"
         );
         for node in 1..=3 {
-            assert!(is_without_gap(&whole_history(&world, node, 0)));
+            assert!(is_without_gap(&whole_archived_log(&world, node, 0)));
         }
     }
 }

@@ -108,9 +108,9 @@ fn a_request_is_carried_out_once_and_answered_the_same() {
         assert_eq!(again, first);
     }
     assert_eq!(group.count(), 2);
-    let (results, told, outcome) = verdict(&first).expect("a verdict");
+    let (results, trailer, outcome) = verdict(&first).expect("a verdict");
     assert_eq!(
-        (outcome, told.index.get(), told.time.get()),
+        (outcome, trailer.index.get(), trailer.time.get()),
         (Outcome::Done, 2, 2000)
     );
     let counts: Vec<usize> = batches::Batches::parse(results, 8)
@@ -307,9 +307,9 @@ fn what_is_no_list_of_batches_is_not_admitted() {
         Err(Refusal::MalformedBody),
         "the inner machine's word"
     );
-    let told = [&body(&[2])[..], &[1, 0, 0, 127]].concat();
-    assert_eq!(admit(252, &told), Ok(Admission::Write));
-    for short in [&told[..3], &told[..4], &body(&[2])[..], &[]] {
+    let trailer = [&body(&[2])[..], &[1, 0, 0, 127]].concat();
+    assert_eq!(admit(252, &trailer), Ok(Admission::Write));
+    for short in [&trailer[..3], &trailer[..4], &body(&[2])[..], &[]] {
         assert_eq!(admit(252, short), Err(Refusal::MalformedBody));
     }
     assert_eq!(admit(REGISTER, &[1]), Err(Refusal::MalformedBody));

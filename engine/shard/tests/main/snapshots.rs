@@ -11,10 +11,10 @@ use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
 use crate::tally::{IS_OLDER, OVERTAKING, WAITING_MAX};
-use crate::world::{SECOND, Terms, World};
+use crate::world::{SECOND, World, WorldOptions};
 
 /// The settings for a cluster with a small log, frequent snapshots and small chapters.
-pub(crate) const SMALL: Terms = Terms {
+pub(crate) const SMALL: WorldOptions = WorldOptions {
     retention: RetentionOptions {
         snapshot_bytes: 64 << 10,
         log_bytes: 512 << 10,
@@ -45,12 +45,12 @@ pub(crate) fn payload(number: u32, bytes: usize) -> Vec<u8> {
 
 /// Returns pseudo-random bytes that do not compress.
 pub(crate) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut dice = seed;
+    let mut random = seed;
     let roll = |_| {
-        dice ^= dice << 13;
-        dice ^= dice >> 7;
-        dice ^= dice << 17;
-        dice as u8
+        random ^= random << 13;
+        random ^= random >> 7;
+        random ^= random << 17;
+        random as u8
     };
     (0..bytes).map(roll).collect()
 }

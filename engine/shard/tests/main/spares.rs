@@ -12,7 +12,7 @@ use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, numbers, payload};
 use crate::tally::{ADD, SITES};
-use crate::world::{ELECTION_NS, SECOND, Terms, World};
+use crate::world::{ELECTION_NS, SECOND, World, WorldOptions};
 
 const BYTES: usize = 9_000;
 
@@ -38,7 +38,7 @@ fn add(world: &mut World, nodes: &[u32], numbers: std::ops::Range<u32>) {
     for number in numbers {
         let is_added = (0..50).any(|_| {
             let node = leader(world, nodes);
-            let id = world.ask(node, 0, ADD, &payload(number, BYTES), false);
+            let id = world.request(node, 0, ADD, &payload(number, BYTES), false);
             world.run_for(ELECTION_NS);
             let reply = world.reply(id);
             reply.is_some_and(|(head, _)| head.status == net::request::Status::Ok)
@@ -78,7 +78,7 @@ fn settled(world: &mut World, nodes: &[u32], end: u32) {
 
 #[test]
 fn a_spare_node_takes_the_place_of_a_founder_that_comes_back_in_vain() {
-    let terms = Terms { spares: 1, ..SMALL };
+    let terms = WorldOptions { spares: 1, ..SMALL };
     let mut world = World::with(4, 1, terms);
     add(&mut world, &[1, 2, 3], 0..60);
     let spare = raft(&world, 4);
@@ -122,7 +122,7 @@ fn a_group_moves_to_nodes_that_never_had_it() {
         log_bytes: 0,
         ..SMALL.retention
     };
-    let terms = Terms {
+    let terms = WorldOptions {
         spares: 3,
         retention,
         ..SMALL
@@ -155,7 +155,7 @@ fn a_group_moves_to_nodes_that_never_had_it() {
 /// Returns five nodes with automatic quorums, of which the last three are this far from the leader, node 1.
 fn automatic(sites: [&str; 5], remoteness_ns: u64) -> World {
     let mut world = World::new(5, 1);
-    world.place(&sites);
+    world.set_sites(&sites);
     let remoteness = [2_000_000, remoteness_ns, remoteness_ns, remoteness_ns];
     world
         .wire
@@ -171,7 +171,7 @@ fn automatic(sites: [&str; 5], remoteness_ns: u64) -> World {
         sizes: Sizes::Auto,
         ..Target::default()
     };
-    world.ask(1, CORE, ORDER, &order_body(1, &target), false);
+    world.request(1, CORE, ORDER, &order_body(1, &target), false);
     world
 }
 

@@ -7,7 +7,7 @@ use wal::device::memory::Crash;
 use wal::{Kind, Record, Wal};
 use zerocopy::IntoBytes;
 
-use crate::damage::{PAGE, place_of};
+use crate::damage::{PAGE, locate};
 use crate::tally::ADD;
 use crate::world::World;
 
@@ -68,7 +68,7 @@ fn a_log_that_is_read_twice_ends_at_the_loss_both_times() {
         ],
         0,
     );
-    let (slot, at) = place_of(&world.disks[0], &payload(3, 2));
+    let (slot, at) = locate(&world.disks[0], &payload(3, 2));
     world.disks[0].edit(slot, |bytes| {
         bytes[at / PAGE * PAGE..][..PAGE].fill(0);
     });

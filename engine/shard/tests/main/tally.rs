@@ -29,7 +29,7 @@ const LET_GO: u8 = 4;
 /// bytes in its payload.
 pub(crate) const SCAN: u8 = 5;
 /// The operation whose entry is a backup barrier. With a payload, it also requests a snapshot.
-pub(crate) const MARK: u8 = 6;
+pub(crate) const BARRIER: u8 = 6;
 
 thread_local! {
     /// The number of scans that this thread's state machines have begun.
@@ -63,17 +63,17 @@ pub(crate) struct Tally {
     /// so far.
     due: Vec<u8>,
     given: usize,
-    /// The number of chapters that were handed to the archive's thread. `is_asked` is true after
+    /// The number of chapters that were handed to the archive's thread. `is_requested` is true after
     /// the next one was requested once.
     handed: usize,
-    is_asked: bool,
+    is_requested: bool,
     /// The latest timestamp of a command that made or released a reservation.
     newest: u64,
     /// The time at which the current reservation expires.
     pub(crate) held_until: Option<u64>,
     /// The bytes of the snapshot that is being restored, as far as they were received.
     taken: Option<Vec<u8>>,
-    mark: Option<BackupMark>,
+    barrier: Option<BackupMark>,
 }
 
 impl Tally {
@@ -176,7 +176,7 @@ impl StateMachine for Tally {
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),
-            ADD | MARK => Ok(Admission::Write),
+            ADD | BARRIER => Ok(Admission::Write),
             LOOK | SCAN | SESSION_OF => Ok(Admission::Read),
             HOLD if payload.len() == 8 => Ok(Admission::Write),
             _ => Err(Refusal::UnknownOperation),
@@ -194,10 +194,10 @@ impl StateMachine for Tally {
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
-        if command.operation == MARK {
-            let asks = (!command.payload.is_empty()).then_some(command.index);
-            let snapshot_at = asks.or(self.mark.and_then(|mark| mark.snapshot_at));
-            self.mark = Some(BackupMark::new(command.index, snapshot_at));
+        if command.operation == BARRIER {
+            let requested = (!command.payload.is_empty()).then_some(command.index);
+            let snapshot_at = requested.or(self.barrier.and_then(|barrier| barrier.snapshot_at));
+            self.barrier = Some(BackupMark::new(command.index, snapshot_at));
             return;
         }
         if [HOLD, LET_GO].contains(&command.operation) {
@@ -255,7 +255,7 @@ impl StateMachine for Tally {
     }
 
     fn backup_mark(&self) -> Option<BackupMark> {
-        self.mark
+        self.barrier
     }
 
     fn is_unfinished(&self) -> bool {
@@ -334,8 +334,8 @@ impl StateMachine for Tally {
         if self.chapter % 2 == 1 || self.chapter == 0 || self.payloads.len() < needed {
             return Handover::Never;
         }
-        self.is_asked = !self.is_asked;
-        if self.is_asked {
+        self.is_requested = !self.is_requested;
+        if self.is_requested {
             return Handover::Later;
         }
         let work = InProgress {
@@ -348,7 +348,7 @@ impl StateMachine for Tally {
     }
 
     fn take_back_chapters(&mut self) {
-        (self.handed, self.is_asked) = (0, false);
+        (self.handed, self.is_requested) = (0, false);
     }
 
     fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
@@ -384,9 +384,9 @@ impl StateMachine for Tally {
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
-        let place = self.chapters.get_mut(chapter as usize);
-        let place = place.filter(|_| chapter_of(bytes.bytes()).is_some());
-        *place.ok_or(RestoreError::Malformed(0))? = bytes;
+        let slot = self.chapters.get_mut(chapter as usize);
+        let slot = slot.filter(|_| chapter_of(bytes.bytes()).is_some());
+        *slot.ok_or(RestoreError::Malformed(0))? = bytes;
         Ok(())
     }
 

@@ -51,7 +51,7 @@ impl Clock for TestClock {
 
 /// The settings of a simulated cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub(crate) struct WorldOptions {
     pub(crate) retention: RetentionOptions,
     /// The number of payloads per chapter. The value 0 turns off both chapters and snapshots.
     pub(crate) chapter: usize,
@@ -61,7 +61,7 @@ pub(crate) struct Terms {
     pub(crate) spares: usize,
 }
 
-impl Default for Terms {
+impl Default for WorldOptions {
     fn default() -> Self {
         Self {
             retention: RetentionOptions::default(),
@@ -81,8 +81,8 @@ pub(crate) struct World {
     pub(crate) rejoining: Option<u32>,
     /// The losses that are accepted on every node that starts from now on.
     pub(crate) accepts: Accepted,
-    terms: Terms,
-    history: Option<History>,
+    terms: WorldOptions,
+    archived_log: Option<History>,
     /// The scrub rate in bytes per second for nodes that start from now on.
     pub(crate) scrub: u64,
     pub(crate) vault: Option<Vault>,
@@ -106,27 +106,27 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(nodes: u32, groups: u64) -> Self {
-        Self::with(nodes, groups, Terms::default())
+        Self::with(nodes, groups, WorldOptions::default())
     }
 
-    pub(crate) fn with(nodes: u32, groups: u64, terms: Terms) -> Self {
+    pub(crate) fn with(nodes: u32, groups: u64, terms: WorldOptions) -> Self {
         Self::retention(nodes, groups, terms, None, None)
     }
 
-    /// Creates and starts a cluster that keeps truncated entries if `history` is given, and uploads
+    /// Creates and starts a cluster that keeps truncated entries if `archived_log` is given, and uploads
     /// them if `vault` is given.
     pub(crate) fn retention(
         nodes: u32,
         groups: u64,
-        terms: Terms,
-        history: Option<History>,
+        terms: WorldOptions,
+        archived_log: Option<History>,
         vault: Option<Vault>,
     ) -> Self {
         let seeds = || 0..u64::from(nodes);
         let disks = seeds().map(|seed| MemoryDisk::new(terms.segment_bytes, seed));
         let stores = seeds().map(MemoryStore::new).collect();
         let mut world = Self::on_disks(disks.collect(), stores, groups, terms);
-        (world.history, world.vault) = (history, vault);
+        (world.archived_log, world.vault) = (archived_log, vault);
         world.wire.0.borrow_mut().now = SECOND;
         world.start_all();
         world
@@ -137,7 +137,7 @@ impl World {
         disks: Vec<MemoryDisk>,
         stores: Vec<MemoryStore>,
         groups: u64,
-        terms: Terms,
+        terms: WorldOptions,
     ) -> Self {
         for (disk, store) in disks.iter().zip(&stores) {
             disk.set_latency_ns(50_000, 150_000);
@@ -151,7 +151,7 @@ impl World {
             rejoining: None,
             accepts: Accepted::Nothing,
             terms,
-            history: None,
+            archived_log: None,
             scrub: 0,
             vault: None,
             shards: (0..count).map(|_| None).collect(),
@@ -169,8 +169,8 @@ impl World {
         }
     }
 
-    pub(crate) const fn keeps_history(&self) -> bool {
-        self.history.is_some()
+    pub(crate) const fn archives_log(&self) -> bool {
+        self.archived_log.is_some()
     }
 
     /// Returns a stopped copy of a single-node cluster as a power failure would leave it. `rule`
@@ -182,7 +182,7 @@ impl World {
         let world = Self {
             rejoining: self.rejoining,
             accepts: self.accepts.clone(),
-            history: self.history,
+            archived_log: self.archived_log,
             scrub: self.scrub,
             vault: self.vault.as_ref().map(|vault| vault.copy_after(arrived)),
             ..Self::on_disks(disks.collect(), stores.collect(), self.groups, self.terms)
@@ -247,8 +247,8 @@ impl World {
             Time(self.now()),
         )?;
         self.found[at] = opening.damage;
-        if let Some(history) = self.history {
-            shard.keep_history(history);
+        if let Some(archived_log) = self.archived_log {
+            shard.keep_history(archived_log);
         }
         if let Some(vault) = &self.vault {
             shard.set_store_client(Box::new(vault.store_client()));
@@ -260,7 +260,7 @@ impl World {
     }
 
     /// Names the site of each running node, in the order of their ids.
-    pub(crate) fn place(&mut self, sites: &[&str]) {
+    pub(crate) fn set_sites(&mut self, sites: &[&str]) {
         (1..)
             .zip(sites)
             .for_each(|(node, site)| self.shard_mut(node).set_placement(site, None));
@@ -442,7 +442,7 @@ impl World {
     }
 
     /// Sends a request to a node, and returns the request's id.
-    pub(crate) fn ask(
+    pub(crate) fn request(
         &mut self,
         node: u32,
         group: u64,
@@ -532,7 +532,7 @@ impl World {
                 world.leader(group).is_some()
             });
             let leader = self.leader(group).expect("just seen");
-            let id = self.ask(leader, group, ADD, payload, false);
+            let id = self.request(leader, group, ADD, payload, false);
             self.run_until(10 * SECOND, "an answer", |world| {
                 world.reply(id).is_some() || world.client[leader as usize - 1].is_none()
             });
@@ -545,7 +545,7 @@ impl World {
     }
 
     pub(crate) fn look(&mut self, node: u32, group: u64, local: bool) -> Option<(Status, u64)> {
-        let id = self.ask(node, group, LOOK, &[], local);
+        let id = self.request(node, group, LOOK, &[], local);
         let (head, body) = self.await_reply(10 * SECOND, id);
         let count = body
             .first_chunk::<8>()

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use raft::ids::Time;
 
-use crate::network::addresses::name_resolver::{self, Answer, PAUSE, Subscription};
+use crate::network::addresses::name_resolver::{self, LookupResult, PAUSE, Subscription};
 use crate::network::addresses::place::Place;
 
 /// The addresses of one host and port, as one owner knows them. An IP address is never looked up.
 #[derive(Debug)]
 pub struct HostName {
-    place: Place,
+    endpoint: Place,
     addresses: Vec<SocketAddr>,
-    lookups: Option<(Subscription, Receiver<Answer>)>,
+    lookups: Option<(Subscription, Receiver<LookupResult>)>,
     /// The time from which a new connection triggers a lookup.
     next_lookup: Time,
     /// True if the last lookup has failed.
@@ -26,10 +26,10 @@ pub struct HostName {
 }
 
 impl HostName {
-    pub(crate) fn new(place: Place) -> Self {
+    pub(crate) fn new(endpoint: Place) -> Self {
         Self {
-            addresses: place.fixed().into_iter().collect(),
-            place,
+            addresses: endpoint.fixed().into_iter().collect(),
+            endpoint,
             lookups: None,
             next_lookup: Time(0),
             has_failed: false,
@@ -37,10 +37,10 @@ impl HostName {
     }
 
     /// Creates a name, and waits for its first lookup.
-    pub(crate) fn resolved(place: Place) -> Self {
+    pub(crate) fn resolved(endpoint: Place) -> Self {
         Self {
-            addresses: place.resolve().unwrap_or_default(),
-            ..Self::new(place)
+            addresses: endpoint.resolve().unwrap_or_default(),
+            ..Self::new(endpoint)
         }
     }
 
@@ -49,8 +49,8 @@ impl HostName {
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
-    pub fn followed(place: Place, wake: impl Fn() + Send + 'static) -> io::Result<Self> {
-        let mut name = Self::new(place);
+    pub fn followed(endpoint: Place, wake: impl Fn() + Send + 'static) -> io::Result<Self> {
+        let mut name = Self::new(endpoint);
         name.subscribe(Some(PAUSE), wake)?;
         Ok(name)
     }
@@ -58,7 +58,7 @@ impl HostName {
     /// Returns the host and the port.
     #[must_use]
     pub const fn place(&self) -> &Place {
-        &self.place
+        &self.endpoint
     }
 
     /// Returns the address to dial, if one is known.
@@ -114,7 +114,7 @@ impl HostName {
         self.address().inspect(|address| self.skip(*address))
     }
 
-    pub(super) fn take_answer(&mut self, answer: Answer) -> io::Result<()> {
+    pub(super) fn take_answer(&mut self, answer: LookupResult) -> io::Result<()> {
         self.has_failed = answer.is_err();
         let mut found = answer?;
         let in_use = found.iter().position(|one| Some(*one) == self.address());
@@ -129,9 +129,9 @@ impl HostName {
         pause: Option<Duration>,
         wake: impl Fn() + Send + 'static,
     ) -> io::Result<()> {
-        if self.place.fixed().is_none() {
+        if self.endpoint.fixed().is_none() {
             let (sender, answers) = sync_channel(1);
-            let subscription = name_resolver::subscribe(self.place.clone(), move |answer| {
+            let subscription = name_resolver::subscribe(self.endpoint.clone(), move |answer| {
                 sender.send(answer).ok()?;
                 wake();
                 pause
@@ -148,7 +148,7 @@ fn addresses_are_used_in_turn_and_outlive_their_name_server() {
     let mut name = HostName::new("localhost:4900".parse().expect("a name"));
     name.next_lookup = Time(u64::MAX);
     assert_eq!(name.next_address(Time(0), drop), None);
-    let mut next_after = |answer: Answer| {
+    let mut next_after = |answer: LookupResult| {
         _ = name.take_answer(answer);
         name.next_address(Time(0), drop)
     };

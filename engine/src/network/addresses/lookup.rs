@@ -17,7 +17,7 @@ use std::{io, thread};
 use raft::ids::NodeId;
 
 use crate::network::addresses::host_name::HostName;
-use crate::network::addresses::name_resolver::{Answer, PAUSE, Subscription, subscribe};
+use crate::network::addresses::name_resolver::{LookupResult, PAUSE, Subscription, subscribe};
 use crate::network::addresses::place::Place;
 use crate::telemetry::notices::{Notice, Notices, Severity};
 
@@ -29,7 +29,7 @@ const PAUSE_CONNECTED: Duration = Duration::from_secs(10);
 pub(crate) struct Lookup {
     core: u16,
     events: Sender<PeerEvent>,
-    shared: Arc<Shared>,
+    shared: Arc<PeerAddresses>,
     /// The last version of the addresses that this core has processed.
     seen: u64,
 }
@@ -46,7 +46,7 @@ enum PeerEvent {
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct PeerAddresses {
     version: AtomicU64,
     peers: Mutex<Peers>,
     notices: Notices,
@@ -75,9 +75,9 @@ impl Lookup {
     /// Fails if the system cannot start a thread.
     pub(crate) fn start(names: Vec<(NodeId, Place)>, notices: Notices) -> io::Result<Self> {
         let (events, inbox) = channel();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(PeerAddresses {
             notices,
-            ..Shared::default()
+            ..PeerAddresses::default()
         });
         let own = Arc::clone(&shared);
         let run = move || {
@@ -128,14 +128,14 @@ impl Lookup {
         // that it did not know yet.
         self.seen = 0;
         if self.core == 0 {
-            let names = peers.filter(|(_, place)| place.fixed().is_none());
+            let names = peers.filter(|(_, endpoint)| endpoint.fixed().is_none());
             let _ = self.events.send(PeerEvent::Names(names.collect()));
         }
     }
 
-    /// Calls `tell` with the resolved core 0 address of every named node, if any address has
+    /// Calls `notify` with the resolved core 0 address of every named node, if any address has
     /// changed since the last call.
-    pub(crate) fn moved(&mut self, mut tell: impl FnMut(NodeId, SocketAddr)) {
+    pub(crate) fn moved(&mut self, mut notify: impl FnMut(NodeId, SocketAddr)) {
         let version = self.shared.version.load(Ordering::Acquire);
         // A core must not block on the lock. The next turn tries again.
         if version != self.seen
@@ -146,7 +146,7 @@ impl Lookup {
                 peer.name
                     .address()
                     .into_iter()
-                    .for_each(|at| tell(*node, at));
+                    .for_each(|at| notify(*node, at));
             }
         }
     }
@@ -171,9 +171,9 @@ impl Peers {
             PeerEvent::Names(names) => {
                 (self.named)
                     .retain(|node, peer| names.contains(&(*node, peer.name.place().clone())));
-                for (node, place) in names {
+                for (node, endpoint) in names {
                     self.named.entry(node).or_insert(NamedPeer {
-                        name: HostName::new(place),
+                        name: HostName::new(endpoint),
                         subscription: None,
                         is_unknown: false,
                     });
@@ -183,24 +183,30 @@ impl Peers {
     }
 
     /// Subscribes to the new names. If a thread cannot be started, the next event tries again.
-    fn subscribe(&mut self, shared: &Arc<Shared>) {
+    fn subscribe(&mut self, shared: &Arc<PeerAddresses>) {
         for (&node, peer) in &mut self.named {
             if peer.subscription.is_none() {
-                let (shared, place) = (Arc::downgrade(shared), peer.name.place().clone());
-                let subscriber = move |answer| shared.upgrade()?.take_answer(node, &place, answer);
+                let (shared, endpoint) = (Arc::downgrade(shared), peer.name.place().clone());
+                let subscriber =
+                    move |answer| shared.upgrade()?.take_answer(node, &endpoint, answer);
                 peer.subscription = subscribe(peer.name.place().clone(), subscriber).ok();
             }
         }
     }
 }
 
-impl Shared {
+impl PeerAddresses {
     /// Takes the answer about a peer's name, and returns the pause before the next lookup. While the peer
     /// is unreachable, each answer moves on to the next of its addresses.
-    fn take_answer(&self, node: NodeId, place: &Place, answer: Answer) -> Option<Duration> {
+    fn take_answer(
+        &self,
+        node: NodeId,
+        endpoint: &Place,
+        answer: LookupResult,
+    ) -> Option<Duration> {
         let mut peers = self.peers.lock().ok()?;
         let Peers { named, connected } = &mut *peers;
-        let peer = (named.get_mut(&node)).filter(|peer| peer.name.place() == place)?;
+        let peer = (named.get_mut(&node)).filter(|peer| peer.name.place() == endpoint)?;
         let before = peer.name.address();
         // A connection alone is not enough: the peer may have dialled this node, and clients still need
         // the peer's address.
@@ -212,7 +218,7 @@ impl Shared {
                 peer.is_unknown = false;
                 let address = peer.name.address()?;
                 if before != Some(address) {
-                    let text = format!("node {node}, {place}, is at {address}");
+                    let text = format!("node {node}, {endpoint}, is at {address}");
                     say(Severity::Info, "a node has moved", text);
                 } else if !is_settled {
                     peer.name.skip(address);
@@ -234,8 +240,8 @@ impl Shared {
 
 #[test]
 fn a_node_is_followed_to_its_new_address_whether_it_is_connected_or_not() {
-    let (shared, node) = (Arc::<Shared>::default(), NodeId(2));
-    let place: Place = "db2:4000".parse().expect("a name");
+    let (shared, node) = (Arc::<PeerAddresses>::default(), NodeId(2));
+    let endpoint: Place = "db2:4000".parse().expect("a name");
     let mut core = Lookup {
         core: 1,
         events: channel().0,
@@ -243,8 +249,8 @@ fn a_node_is_followed_to_its_new_address_whether_it_is_connected_or_not() {
         seen: 0,
     };
     let at = |last| SocketAddr::from(([10, 0, 0, last], 4000));
-    let mut moves_after = |answer: Answer| {
-        shared.take_answer(node, &place, answer);
+    let mut moves_after = |answer: LookupResult| {
+        shared.take_answer(node, &endpoint, answer);
         let mut moves = Vec::new();
         core.moved(|node, address| moves.push((node, address)));
         moves
@@ -255,7 +261,7 @@ fn a_node_is_followed_to_its_new_address_whether_it_is_connected_or_not() {
         node,
         is_connected,
     };
-    report(PeerEvent::Names(vec![(node, place.clone())]));
+    report(PeerEvent::Names(vec![(node, endpoint.clone())]));
     assert_eq!(moves_after(Ok(vec![at(2)])), [(node, at(2))]);
     report(link(true));
     let both = || Ok(vec![at(2), at(3)]);

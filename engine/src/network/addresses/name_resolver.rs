@@ -14,24 +14,24 @@ use crate::network::addresses::place::Place;
 pub(super) const PAUSE: Duration = Duration::from_secs(2);
 
 /// The result of one lookup, which has at least one address unless it is an error.
-pub(crate) type Answer = io::Result<Vec<SocketAddr>>;
+pub(crate) type LookupResult = io::Result<Vec<SocketAddr>>;
 
 /// A subscription to the addresses of one name. No further lookup follows once it is dropped.
 #[derive(Debug)]
 pub(crate) struct Subscription(SyncSender<()>);
 
-/// Looks up `place`, and calls `subscriber` with the answer on the subscription's thread. The subscriber
+/// Looks up `endpoint`, and calls `subscriber` with the answer on the subscription's thread. The subscriber
 /// returns the pause before the next lookup, or `None` to end the subscription.
 ///
 /// # Errors
 /// Fails if the system cannot start a thread.
 pub(crate) fn subscribe(
-    place: Place,
-    mut subscriber: impl FnMut(Answer) -> Option<Duration> + Send + 'static,
+    endpoint: Place,
+    mut subscriber: impl FnMut(LookupResult) -> Option<Duration> + Send + 'static,
 ) -> io::Result<Subscription> {
     let (sender, refreshes) = sync_channel(1);
     let run = move || {
-        while let Some(pause) = subscriber(place.resolve())
+        while let Some(pause) = subscriber(endpoint.resolve())
             && refreshes.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected)
         {}
     };

@@ -173,9 +173,12 @@ mod tests {
             "db1:4000",
             "db_1.ledger.svc:4000",
         ] {
-            let place: Place = text.parse().expect(text);
-            assert_eq!((place.to_string().as_str(), place.port()), (text, 4000));
-            assert_eq!(format!(" {text}\r").parse(), Ok(place));
+            let endpoint: Place = text.parse().expect(text);
+            assert_eq!(
+                (endpoint.to_string().as_str(), endpoint.port()),
+                (text, 4000)
+            );
+            assert_eq!(format!(" {text}\r").parse(), Ok(endpoint));
         }
     }
 

@@ -16,9 +16,9 @@ fn layout() -> Layout {
     Layout::new(7, nodes.collect(), 2, 4)
 }
 
-fn with(node: u32, place: &str) -> Addresses {
-    let place = place.parse().expect("a place");
-    Addresses::default().with_node(node, place)
+fn with(node: u32, endpoint: &str) -> Addresses {
+    let endpoint = endpoint.parse().expect("a place");
+    Addresses::default().with_node(node, endpoint)
 }
 
 #[test]
@@ -29,17 +29,20 @@ fn what_is_given_wins_over_the_file_and_the_file_over_the_layout() {
     let read = Addresses::read(dir.path()).expect("it was written so");
     assert_eq!(read, written);
     let names: Vec<u32> = read
-        .places()
-        .filter(|(_, place)| place.fixed().is_none())
+        .endpoints()
+        .filter(|(_, endpoint)| endpoint.fixed().is_none())
         .map(|(node, _)| node.0)
         .collect();
     assert_eq!(names, [2]);
     let now = with(3, "10.0.2.3:4000").or(read).apply(&layout());
     let now = now.expect("a layout as good as before");
-    let places: Vec<String> = (now.nodes.iter())
+    let endpoints: Vec<String> = (now.nodes.iter())
         .map(|node| node.address.to_string())
         .collect();
-    assert_eq!(places, ["10.0.0.1:4000", "10.0.0.2:4000", "10.0.2.3:4000"]);
+    assert_eq!(
+        endpoints,
+        ["10.0.0.1:4000", "10.0.0.2:4000", "10.0.2.3:4000"]
+    );
     assert_eq!(now.layout_digest(), layout().layout_digest());
 }
 
@@ -76,8 +79,8 @@ fn a_node_listens_where_it_is_told_else_where_it_is_found() {
     };
     let found = listen(&Addresses::default());
     assert_eq!(found.ok().as_deref(), Some("10.0.0.1:4000"));
-    let told = Addresses::default().with_listen("0.0.0.0:4000".parse().expect("a place"));
-    assert_eq!(listen(&told).ok().as_deref(), Some("0.0.0.0:4000"));
+    let explicit = Addresses::default().with_listen("0.0.0.0:4000".parse().expect("a place"));
+    assert_eq!(listen(&explicit).ok().as_deref(), Some("0.0.0.0:4000"));
     // Many systems resolve a machine's own name to 127.0.1.1, where other nodes could never reach
     // it.
     let cut_off = listen(&with(1, "localhost:4000"));

@@ -12,16 +12,20 @@ fn troubles(address: &str, security: &Security) -> Vec<String> {
         anywhere: true,
     };
     let gateway = Some(&gateway).filter(|_| !address.ip().is_loopback());
-    let report = Report::new(security, &layout, address, gateway, &Arc::default());
-    let told = report.to_json();
-    let told = told["troubles"].as_array().cloned().unwrap_or_default();
-    told.iter().map(ToString::to_string).collect()
+    let report = SecurityReport::new(security, &layout, address, gateway, &Arc::default());
+    let reported = report.to_json();
+    let reported = reported["troubles"].as_array().cloned().unwrap_or_default();
+    reported.iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn a_clock_before_the_own_certificate_is_told() {
-    let told = clock_behind(1_800_000_000, 1_700_000_000).expect("it is behind");
-    assert!(told.text.contains("2027-01-15T08:00:00Z"), "{}", told.text);
+    let reported = clock_behind(1_800_000_000, 1_700_000_000).expect("it is behind");
+    assert!(
+        reported.text.contains("2027-01-15T08:00:00Z"),
+        "{}",
+        reported.text
+    );
     assert!(clock_behind(1_800_000_000, 1_800_000_000).is_none());
 }
 

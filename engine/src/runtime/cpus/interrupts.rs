@@ -71,8 +71,8 @@ fn busiest(table: &str, numbers: &[u32]) -> Option<usize> {
     let all = counts
         .iter()
         .fold(0_u64, |all, &count| all.saturating_add(count));
-    let place = counts.iter().position(|&count| count > all / 2)?;
-    processors.get(place).copied()
+    let position = counts.iter().position(|&count| count > all / 2)?;
+    processors.get(position).copied()
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The CPU reservations that one node holds.
 #[derive(Debug, Default)]
-pub(crate) struct Claims(Vec<UnixDatagram>);
+pub(crate) struct CpuReservations(Vec<UnixDatagram>);
 
-impl Claims {
+impl CpuReservations {
     /// Reserves a CPU. Returns false if another node holds it. If the system does not support
     /// reservations, every CPU counts as free.
     pub(super) fn take(&mut self, cpu: usize) -> bool {
@@ -21,7 +21,7 @@ impl Claims {
         let claimed =
             SocketAddr::from_abstract_name(name).and_then(|name| UnixDatagram::bind_addr(&name));
         match claimed {
-            Ok(claim) => self.0.push(claim),
+            Ok(reservation) => self.0.push(reservation),
             Err(error) => return error.kind() != io::ErrorKind::AddrInUse,
         }
         true
@@ -37,7 +37,7 @@ impl Claims {
 fn a_processor_is_taken_once_until_its_node_ends() {
     // No machine has a CPU with this number, so no running node has reserved it.
     const CPU: usize = 1 << 40;
-    let (mut one, mut other) = (Claims::default(), Claims::default());
+    let (mut one, mut other) = (CpuReservations::default(), CpuReservations::default());
     assert!(one.take(CPU) && !other.take(CPU) && other.take(CPU + 1));
     drop(one);
     assert!(other.take(CPU));

@@ -33,7 +33,7 @@ struct Pinned {
     /// The CPUs that the thread was allowed to use before it was pinned.
     before: libc::cpu_set_t,
     /// The thread's `schedstat` file in `/proc`.
-    told: File,
+    schedstat: File,
     looked_at: Time,
     waited_ns: u64,
     crowded: u32,
@@ -61,7 +61,7 @@ impl Contention {
             };
             Some(Pinned {
                 before,
-                told: File::open("/proc/thread-self/schedstat").ok()?,
+                schedstat: File::open("/proc/thread-self/schedstat").ok()?,
                 looked_at: Time(0),
                 waited_ns: 0,
                 crowded: 0,
@@ -99,7 +99,7 @@ impl Contention {
 impl Pinned {
     fn is_crowded(&mut self, now: Time) -> bool {
         let mut bytes = [0; 96];
-        let count = self.told.read_at(&mut bytes, 0).unwrap_or(0);
+        let count = self.schedstat.read_at(&mut bytes, 0).unwrap_or(0);
         let Some(waited_ns) = waited(&bytes[..count]) else {
             return false;
         };
@@ -117,9 +117,9 @@ impl Pinned {
 
 /// Parses a `schedstat` line. Its second number is the total time in nanoseconds that the thread
 /// has waited for a CPU.
-fn waited(told: &[u8]) -> Option<u64> {
-    let told = std::str::from_utf8(told).ok()?;
-    told.split_whitespace().nth(1)?.parse().ok()
+fn waited(schedstat: &[u8]) -> Option<u64> {
+    let schedstat = std::str::from_utf8(schedstat).ok()?;
+    schedstat.split_whitespace().nth(1)?.parse().ok()
 }
 
 #[cfg(test)]

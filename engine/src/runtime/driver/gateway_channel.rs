@@ -30,7 +30,7 @@ const fn connection_of(lane: usize) -> ConnectionId {
 /// The number of request bytes after which one poll stops taking requests from a lane.
 const LOOK_BYTES: usize = 8 << 20;
 /// The maximum number of requests that one poll takes from a lane.
-const LOOK_QUESTIONS: usize = 1024;
+const POLL_REQUESTS_MAX: usize = 1024;
 
 /// Both directions between one core and the gateway. One per core of a node with a gateway; cloning
 /// clones the handle.
@@ -51,7 +51,7 @@ impl Default for GatewayChannel {
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Lane {
-    questions: Direction<Frame>,
+    requests: Direction<Frame>,
     answers: Direction<Outgoing>,
 }
 
@@ -160,8 +160,8 @@ impl GatewayChannel {
     }
 
     /// Queues requests for the core.
-    pub(crate) fn ask(&self, questions: impl Iterator<Item = Frame>) {
-        self.lane().questions.put(questions);
+    pub(crate) fn send_requests(&self, requests: impl Iterator<Item = Frame>) {
+        self.lane().requests.put(requests);
     }
 
     /// Passes all queued answers to `to`.
@@ -192,7 +192,7 @@ impl CoreEnd {
     /// Creates the core's end of a channel. `wake` is used to wake the core when requests arrive.
     pub(crate) fn of(GatewayChannel { lanes, .. }: GatewayChannel, wake: Wake) -> Self {
         for lane in lanes.iter() {
-            let _ = lane.questions.wake.set(wake.clone());
+            let _ = lane.requests.wake.set(wake.clone());
         }
         Self {
             answers: lanes.iter().map(|_| Vec::new()).collect(),
@@ -220,13 +220,13 @@ impl CoreEnd {
         for (number, lane) in self.lanes.iter().enumerate() {
             let (mut bytes, mut count) = (0, 0);
             let wants = |frame: &Frame| {
-                let fits = bytes < LOOK_BYTES && count < LOOK_QUESTIONS;
+                let fits = bytes < LOOK_BYTES && count < POLL_REQUESTS_MAX;
                 bytes += frame.bulk.len();
                 count += 1;
                 fits
             };
             let received = |frame| events.push(Event::Received(connection_of(number), frame));
-            lane.questions.take(wants, received);
+            lane.requests.take(wants, received);
         }
     }
 
@@ -256,7 +256,7 @@ impl CoreEnd {
 
     /// Returns true if no request is queued. The next request then wakes the core.
     pub(crate) fn may_sleep(&self) -> bool {
-        self.lanes.iter().all(|lane| lane.questions.may_sleep())
+        self.lanes.iter().all(|lane| lane.requests.may_sleep())
     }
 }
 
@@ -282,7 +282,7 @@ mod tests {
         (wake, count)
     }
 
-    fn question(bulk: &Bytes) -> Frame {
+    fn request_frame(bulk: &Bytes) -> Frame {
         Frame {
             kind: Kind::REQUEST,
             head: Bytes::new(),
@@ -293,14 +293,14 @@ mod tests {
         }
     }
 
-    fn questions_of(core_end: &mut CoreEnd) -> Vec<Bytes> {
+    fn requests_of(core_end: &mut CoreEnd) -> Vec<Bytes> {
         let mut events = Vec::new();
         core_end.poll(&mut events);
-        let questions = events.into_iter().filter_map(|event| match event {
+        let requests = events.into_iter().filter_map(|event| match event {
             Event::Received(CONNECTION, frame) => Some(frame.bulk),
             _ => None,
         });
-        questions.collect()
+        requests.collect()
     }
 
     #[test]
@@ -323,7 +323,7 @@ mod tests {
         let mut core_end = CoreEnd::of(channel.clone(), counting().0);
         channel
             .of_thread(2)
-            .ask([question(&Bytes::new())].into_iter());
+            .send_requests([request_frame(&Bytes::new())].into_iter());
         assert!(!core_end.may_sleep());
         let mut events = Vec::new();
         core_end.poll(&mut events);
@@ -344,17 +344,17 @@ mod tests {
         let channel = GatewayChannel::default();
         let mut core_end = CoreEnd::of(channel.clone(), wake);
         let bodies = [Bytes::from(vec![1; 64]), Bytes::from(vec![2; 64])];
-        channel.ask(bodies.iter().map(question));
+        channel.send_requests(bodies.iter().map(request_frame));
         assert_eq!(woken.load(Ordering::Relaxed), 0, "it had not gone to sleep");
         assert!(!core_end.may_sleep(), "there is news");
-        let came = questions_of(&mut core_end);
+        let came = requests_of(&mut core_end);
         assert_eq!(came, bodies);
         assert_eq!(came[0].as_ptr(), bodies[0].as_ptr());
         assert!(core_end.may_sleep());
-        channel.ask(bodies.iter().map(question));
-        channel.ask(bodies.iter().map(question));
+        channel.send_requests(bodies.iter().map(request_frame));
+        channel.send_requests(bodies.iter().map(request_frame));
         assert_eq!(woken.load(Ordering::Relaxed), 1, "who was woken is awake");
-        assert_eq!(questions_of(&mut core_end).len(), 4);
+        assert_eq!(requests_of(&mut core_end).len(), 4);
     }
 
     #[test]
@@ -363,10 +363,10 @@ mod tests {
         let channel = GatewayChannel::default();
         let mut core_end = CoreEnd::of(channel.clone(), wake);
         let quarter = Bytes::from(vec![0; LOOK_BYTES / 4]);
-        channel.ask(std::iter::repeat_with(|| question(&quarter)).take(6));
-        assert_eq!(questions_of(&mut core_end).len(), 4);
+        channel.send_requests(std::iter::repeat_with(|| request_frame(&quarter)).take(6));
+        assert_eq!(requests_of(&mut core_end).len(), 4);
         assert!(!core_end.may_sleep());
-        assert_eq!(questions_of(&mut core_end).len(), 2);
+        assert_eq!(requests_of(&mut core_end).len(), 2);
         assert!(core_end.may_sleep());
     }
 
@@ -389,9 +389,9 @@ mod tests {
         core_end.flush(|| Time(9));
         core_end.flush(|| unreachable!("nothing is left to hand over"));
         assert_eq!(woken.load(Ordering::Relaxed), 1);
-        let mut heard = Vec::new();
-        channel.hear(|answer| heard.push(answer.head));
-        assert_eq!(heard, [[5]]);
+        let mut received = Vec::new();
+        channel.hear(|answer| received.push(answer.head));
+        assert_eq!(received, [[5]]);
         let mut events = Vec::new();
         core_end.poll(&mut events);
         assert!(matches!(events[1], Event::Sent(CONNECTION, 7, 9)));
@@ -401,8 +401,8 @@ mod tests {
     fn between_threads_nothing_is_lost_or_overslept() {
         const ROUNDS: u64 = 2_000;
         let channel = GatewayChannel::default();
-        let asker = std::thread::current();
-        channel.wakes_gateway(Wake::new(Arc::new(move || asker.unpark())));
+        let requester = std::thread::current();
+        channel.wakes_gateway(Wake::new(Arc::new(move || requester.unpark())));
         let core = {
             let channel = channel.clone();
             std::thread::spawn(move || {
@@ -411,7 +411,7 @@ mod tests {
                 let mut core_end = CoreEnd::of(channel, wake);
                 let mut seen = 0;
                 while seen < ROUNDS {
-                    let came = questions_of(&mut core_end);
+                    let came = requests_of(&mut core_end);
                     seen += came.len() as u64;
                     for body in came {
                         core_end.send(0, Outgoing::bare(Kind::REPLY, &body));
@@ -425,15 +425,15 @@ mod tests {
         };
         for round in 0..ROUNDS {
             let body = Bytes::copy_from_slice(&round.to_le_bytes());
-            channel.ask(std::iter::once(question(&body)));
-            let mut heard = None;
-            while heard.is_none() {
-                channel.hear(|answer| heard = Some(answer.head));
-                if heard.is_none() && channel.gateway_may_sleep() {
+            channel.send_requests(std::iter::once(request_frame(&body)));
+            let mut received = None;
+            while received.is_none() {
+                channel.hear(|answer| received = Some(answer.head));
+                if received.is_none() && channel.gateway_may_sleep() {
                     std::thread::park();
                 }
             }
-            assert_eq!(heard.as_deref(), Some(&body[..]));
+            assert_eq!(received.as_deref(), Some(&body[..]));
         }
         core.join().expect("the core ends");
     }

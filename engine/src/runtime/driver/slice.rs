@@ -13,7 +13,7 @@ use std::mem::{size_of, zeroed};
 const SLICE_NS: u64 = 10_000_000;
 
 /// Sets the slice of the calling thread, if it has the default scheduling policy.
-pub(crate) fn ask() {
+pub(crate) fn request() {
     if let Some(mut now) = attributes()
         && now.sched_policy == libc::SCHED_OTHER.cast_unsigned()
     {
@@ -37,12 +37,12 @@ fn attributes() -> Option<libc::sched_attr> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SLICE_NS, ask, attributes};
+    use super::{SLICE_NS, attributes, request};
 
     #[test]
     fn policy_and_priority_stay_and_the_slice_is_the_one_asked_for_where_there_are_slices() {
         let before = attributes().expect("every Linux tells");
-        ask();
+        request();
         let after = attributes().expect("every Linux tells");
         assert_eq!(before.sched_policy, after.sched_policy);
         assert_eq!(before.sched_nice, after.sched_nice);

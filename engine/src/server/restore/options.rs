@@ -102,9 +102,9 @@ impl RestoreOptions {
             return Err(RestoreFailure::SameCluster(found));
         }
         let nodes = self.nodes.iter().enumerate();
-        let nodes = nodes.map(|(rank, (id, place))| NodeAddress {
+        let nodes = nodes.map(|(rank, (id, endpoint))| NodeAddress {
             id: *id,
-            address: Addresses::layout_address(place, rank),
+            address: Addresses::layout_address(endpoint, rank),
         });
         let cores = self.cores.unwrap_or(backup.cores);
         let mut layout = Layout::new(self.cluster, nodes.collect(), cores, backup.groups);
@@ -125,9 +125,9 @@ impl RestoreOptions {
 
     /// Returns the nodes that are given by host name.
     pub(super) fn names(&self) -> Addresses {
-        let named = (self.nodes.iter()).filter(|(_, place)| place.fixed().is_none());
-        named.fold(Addresses::default(), |names, (id, place)| {
-            names.with_node(*id, place.clone())
+        let named = (self.nodes.iter()).filter(|(_, endpoint)| endpoint.fixed().is_none());
+        named.fold(Addresses::default(), |names, (id, endpoint)| {
+            names.with_node(*id, endpoint.clone())
         })
     }
 }

@@ -62,10 +62,10 @@ pub(super) struct Reached {
 
 impl Reached {
     pub(super) fn of(route: &Route) -> Self {
-        let marks = route.groups.iter().map(|it| (it.mark.index, it.mark.time));
+        let barriers = route.groups.iter().map(|it| (it.mark.index, it.mark.time));
         Self {
             time: route.moment.time(),
-            marks: marks.collect(),
+            marks: barriers.collect(),
         }
     }
 }
@@ -101,7 +101,9 @@ impl Record {
             from: options.from.clone(),
             cluster: options.cluster,
             node: options.node,
-            nodes: nodes.map(|(id, place)| (*id, place.to_string())).collect(),
+            nodes: nodes
+                .map(|(id, endpoint)| (*id, endpoint.to_string()))
+                .collect(),
             cores,
             segment_bytes: options.segment_bytes,
             prewrite_bytes: options.prewrite_bytes,
@@ -113,7 +115,7 @@ impl Record {
     }
 
     pub(super) fn options(&self, dir: &Path) -> Result<RestoreOptions, EngineError> {
-        let parse = |(id, place): &(u32, String)| Some((*id, place.parse().ok()?));
+        let parse = |(id, endpoint): &(u32, String)| Some((*id, endpoint.parse().ok()?));
         let nodes: Option<Vec<_>> = self.nodes.iter().map(parse).collect();
         let nodes = nodes.ok_or_else(|| damaged(dir, "a node's address is invalid"))?;
         let mut options = RestoreOptions::new(dir, &self.from, self.cluster, self.node, nodes);

@@ -35,7 +35,7 @@ use crate::storage::log;
 const DAMAGED_FILES_MAX: usize = 64;
 
 /// A restore in progress.
-pub(super) struct Run<'a> {
+pub(super) struct RestoreRun<'a> {
     options: &'a RestoreOptions,
     report: Report<'a>,
     format: FormatOptions,
@@ -52,7 +52,7 @@ pub(super) struct Run<'a> {
     _lock: Lock,
 }
 
-impl<'a> Run<'a> {
+impl<'a> RestoreRun<'a> {
     /// Validates the options, takes the folder, and continues from its checkpoint if it has one. A
     /// run that `finishes` stops a standby in the folder.
     pub(super) fn open(
@@ -131,7 +131,7 @@ impl<'a> Run<'a> {
 
     /// Fails if a route belongs to another timeline than the one that the folder has.
     pub(super) fn check(&self, source: &mut Source, route: &Route) -> Result<(), RestoreFailure> {
-        check_history(&self.record, self.reached.as_ref(), source, route)
+        check_timeline(&self.record, self.reached.as_ref(), source, route)
     }
 
     /// Fails if the folder has a later state than a route to the newest restore point.
@@ -370,7 +370,7 @@ fn continued(options: &RestoreOptions, new: &Record) -> Result<Option<Record>, R
 }
 
 /// Fails unless a route belongs to the timeline in which a folder has reached a restore point.
-pub(super) fn check_history(
+pub(super) fn check_timeline(
     record: &Record,
     reached: Option<&Reached>,
     source: &mut Source,
@@ -380,8 +380,11 @@ pub(super) fn check_history(
     let origins = record.history.zip(route.identity);
     let is_own = match reached.filter(|own| own.time < route.moment.time()) {
         _ if origins.is_some_and(|(own, identity)| own != identity.origin) => false,
-        Some(Reached { time, marks }) => {
-            source.run(async |store| standby::continues(store, (*time, marks), route).await)?
+        Some(Reached {
+            time,
+            marks: barriers,
+        }) => {
+            source.run(async |store| standby::continues(store, (*time, barriers), route).await)?
         }
         None => true,
     };

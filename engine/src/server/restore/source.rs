@@ -106,7 +106,7 @@ impl Source {
         {
             return Err(RestoreFailure::NoStore(folder.clone()));
         }
-        let keeper: Option<Box<dyn KeyKeeper>> = match access.clone() {
+        let key_provider: Option<Box<dyn KeyKeeper>> = match access.clone() {
             Access {
                 cold_keys: Some(file),
                 ..
@@ -116,7 +116,7 @@ impl Source {
         let (wake, woken) = channel();
         // The send fails only if the source was dropped.
         let wake: Wake = Arc::new(move || wake.send(()).unwrap_or_default());
-        let remote = Remote::open(&access.location, keeper, wake).map_err(|source| {
+        let remote = Remote::open(&access.location, key_provider, wake).map_err(|source| {
             let address = access.location.to_string();
             EngineError::ColdStore { address, source }
         })?;

@@ -18,7 +18,7 @@ use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::gateway::limits::SWEEP_NS;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The token of the one other source for which the thread may wait.
 pub(crate) const OTHER_SOURCE: Token = Token(usize::MAX);
@@ -58,7 +58,7 @@ impl Links {
     pub(crate) fn run(
         mut self,
         mut runner: Runner,
-        mut remote: Option<Abroad>,
+        mut remote: Option<RemoteRegions>,
         stop: &AtomicBool,
     ) -> io::Result<()> {
         let (mut now, mut is_first) = (SystemClock.now(), true);
@@ -131,7 +131,7 @@ impl Links {
         let mut touched = Vec::new();
         for effect in effects {
             let Effect::Ask {
-                place,
+                place: index,
                 core,
                 head,
                 body,
@@ -140,9 +140,9 @@ impl Links {
             else {
                 continue;
             };
-            let (upstream, caller) = (self.upstreams.of(place, core), runner.caller_of(head.id));
-            let question = Question { head, body, crc };
-            match (self.upstreams).ask_for(caller, upstream, question, self.poll.registry(), now) {
+            let (upstream, caller) = (self.upstreams.of(index, core), runner.caller_of(head.id));
+            let request = Question { head, body, crc };
+            match (self.upstreams).queue_for(caller, upstream, request, self.poll.registry(), now) {
                 true => touched.push(upstream),
                 false => runner.unreachable(head.id, now),
             }
@@ -157,8 +157,8 @@ impl Links {
     }
 
     fn lose(&mut self, runner: &mut Runner, upstream: usize, now: Time) {
-        let (place, core) = self.upstreams.end_of(upstream);
+        let (index, core) = self.upstreams.end_of(upstream);
         self.upstreams.lose(upstream, now);
-        runner.upstream_lost(place, core, now);
+        runner.upstream_lost(index, core, now);
     }
 }

@@ -28,17 +28,17 @@ pub struct Position(pub(super) BTreeMap<u64, InGroup>);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct InGroup {
     pub(super) change: Option<Cursor>,
-    pub(super) account: Option<AccountMark>,
+    pub(super) account: Option<AccountCursor>,
 }
 
 /// The identity of an account, with which a reader notices that a restore has removed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AccountMark {
+pub(super) struct AccountCursor {
     pub(super) timestamp: u64,
     hash: u32,
 }
 
-impl AccountMark {
+impl AccountCursor {
     pub(super) fn of(account: &Account) -> Self {
         Self {
             timestamp: account.timestamp.get(),
@@ -64,7 +64,7 @@ impl fmt::Display for Position {
             write!(f, "{}{group}_", if at > 0 { "." } else { "" })?;
             seen.change.iter().try_for_each(|cursor| cursor.fmt(f))?;
             f.write_str("_")?;
-            if let Some(AccountMark { timestamp, hash }) = seen.account {
+            if let Some(AccountCursor { timestamp, hash }) = seen.account {
                 write!(f, "{timestamp}-{hash:08x}")?;
             }
         }
@@ -86,7 +86,7 @@ impl FromStr for Position {
             let (group, rest) = piece.split_once('_')?;
             let (change, account) = rest.split_once('_')?;
             let change = optional(change, |text| text.parse().ok())?;
-            let account = optional(account, AccountMark::parse)?;
+            let account = optional(account, AccountCursor::parse)?;
             Some((group.parse().ok()?, InGroup { change, account }))
         };
         match text {

@@ -18,7 +18,7 @@ use raft::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::service::changes::cursor::Cursor;
-use crate::service::changes::position::{AccountMark, InGroup, Position};
+use crate::service::changes::position::{AccountCursor, InGroup, Position};
 use crate::service::changes::{ChangesError, Source};
 
 /// The fewest changes that a read of one group requests.
@@ -153,7 +153,7 @@ impl Stream {
         let event = event.expect("a group is ready while its page has events");
         let seen = self.position.0.entry(group as u64).or_default();
         match &event.0 {
-            Happened::Account(account) => seen.account = Some(AccountMark::of(account)),
+            Happened::Account(account) => seen.account = Some(AccountCursor::of(account)),
             Happened::Change(_, cursor) => seen.change = Some(*cursor),
         }
         self.schedule(group);
@@ -194,7 +194,7 @@ fn read_page(
     // The accounts are read second, so they include all that the changes name.
     let (mut filter, first) = (
         QueryFilter::new_zeroed(),
-        seen.account.map(|mark| mark.timestamp),
+        seen.account.map(|account_cursor| account_cursor.timestamp),
     );
     filter.timestamp_min = first.unwrap_or(0).into();
     filter.limit = (rows as u32 + u32::from(first.is_some())).into();
@@ -206,7 +206,7 @@ fn read_page(
     }
     let accounts: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
     let mut accounts = &accounts[..];
-    if seen.account.is_some() && accounts.split_off_first().map(AccountMark::of) != seen.account {
+    if seen.account.is_some() && accounts.split_off_first().map(AccountCursor::of) != seen.account {
         return Err(unknown);
     }
     let mut page = Page {

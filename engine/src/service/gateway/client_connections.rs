@@ -45,7 +45,7 @@ struct ClientConnection {
     unsent: Unsent,
     opened_at: Time,
     /// The time at which bytes were last received.
-    heard_at: Time,
+    received_at: Time,
     /// The time at which the partially received message began, if there is one.
     half_since: Option<Time>,
     /// The time since which the socket has accepted no output, if it is blocked.
@@ -62,7 +62,7 @@ struct ClientConnection {
 /// The table of a gateway's client connections.
 #[derive(Debug)]
 pub struct ClientConnections {
-    places: Vec<Option<ClientConnection>>,
+    slots: Vec<Option<ClientConnection>>,
     turn: u64,
     base: usize,
     /// The pool of receive buffers for large requests. A buffer is reused once its log entry has
@@ -86,7 +86,7 @@ impl ClientConnections {
     #[must_use]
     pub fn new(base: usize, counters: Arc<Counters>) -> Self {
         Self {
-            places: (0..limits::CLIENT_CONNECTIONS_MAX).map(|_| None).collect(),
+            slots: (0..limits::CLIENT_CONNECTIONS_MAX).map(|_| None).collect(),
             turn: 0,
             base,
             pool: Pool::new(limits::CLIENT_POOL_BYTES),
@@ -118,8 +118,8 @@ impl ClientConnections {
     /// Returns the connection that is registered under this poll token.
     #[must_use]
     pub fn by_token(&self, token: Token) -> Option<ClientConnectionId> {
-        let place = token.0.checked_sub(self.base)?;
-        Some(self.places.get(place)?.as_ref()?.id)
+        let slot = token.0.checked_sub(self.base)?;
+        Some(self.slots.get(slot)?.as_ref()?.id)
     }
 
     /// Adds an accepted connection from `address`. If the table is full, either another connection
@@ -161,7 +161,7 @@ impl ClientConnections {
             (self.counters).say(Severity::Warning, "client refused", 0, text);
             return Ok(());
         }
-        let free = self.places.iter().position(Option::is_none);
+        let free = self.slots.iter().position(Option::is_none);
         if free.is_none() {
             let most = limits::CLIENT_CONNECTIONS_MAX;
             let text = format!(
@@ -169,18 +169,18 @@ impl ClientConnections {
             );
             (self.counters).say(Severity::Warning, "client disconnected", 0, text);
         }
-        let Some(place) = free.or_else(|| self.crowd_out(origin)) else {
+        let Some(slot) = free.or_else(|| self.crowd_out(origin)) else {
             self.counters.crowded_out.add(1);
             return Ok(());
         };
         stream.set_nodelay(true)?;
-        let token = Token(self.base + place);
+        let token = Token(self.base + slot);
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         self.turn += 1;
         let turn = self.turn;
-        self.places[place] = Some(ClientConnection {
+        self.slots[slot] = Some(ClientConnection {
             id: ClientConnectionId {
-                place: place as u32,
+                place: slot as u32,
                 turn,
                 origin,
             },
@@ -188,7 +188,7 @@ impl ClientConnections {
             reader: Reader::new(self.pool.clone()),
             unsent: Unsent::default(),
             opened_at: now,
-            heard_at: now,
+            received_at: now,
             half_since: None,
             stalled_since: None,
             proven: false,
@@ -206,7 +206,7 @@ impl ClientConnections {
     /// the most connections.
     fn crowd_out(&mut self, newcomer: Origin) -> Option<usize> {
         let strangers = self
-            .places
+            .slots
             .iter()
             .flatten()
             .filter(|connection| !connection.proven);
@@ -222,22 +222,22 @@ impl ClientConnections {
 
     fn dispensable(&self, newcomer: Origin) -> Option<ClientConnectionId> {
         let mut counts: FxHashMap<Origin, usize> = FxHashMap::default();
-        for connection in self.places.iter().flatten() {
+        for connection in self.slots.iter().flatten() {
             *counts.entry(connection.id.origin).or_default() += 1;
         }
         let most = *counts.values().max()?;
         if counts.get(&newcomer) == Some(&most) {
             return None;
         }
-        let contention = self.places.iter().flatten();
+        let contention = self.slots.iter().flatten();
         let contention = contention.filter(|connection| counts[&connection.id.origin] == most);
         contention
-            .min_by_key(|connection| connection.heard_at)
+            .min_by_key(|connection| connection.received_at)
             .map(|connection| connection.id)
     }
 
     fn get(&mut self, id: ClientConnectionId) -> Option<&mut ClientConnection> {
-        self.places[id.place as usize]
+        self.slots[id.place as usize]
             .as_mut()
             .filter(|connection| connection.id.turn == id.turn)
     }
@@ -245,7 +245,7 @@ impl ClientConnections {
     /// Returns the connection's id after a read. Its client identity changes once, from its address
     /// to its certificate's holder, before its first message.
     pub(crate) fn identified(&self, id: ClientConnectionId) -> ClientConnectionId {
-        let open = self.places[id.place as usize].as_ref().map(|open| &open.id);
+        let open = self.slots[id.place as usize].as_ref().map(|open| &open.id);
         let mut known = open.into_iter().chain(self.gone.iter().rev());
         known
             .find(|known| known.turn == id.turn)
@@ -255,7 +255,7 @@ impl ClientConnections {
     /// Ends a connection.
     pub fn close(&mut self, id: ClientConnectionId) {
         if let Some(id) = self.get(id).map(|connection| connection.id) {
-            self.places[id.place as usize] = None;
+            self.slots[id.place as usize] = None;
             self.gone.push(id);
             self.count();
         }
@@ -268,7 +268,7 @@ impl ClientConnections {
     }
 
     fn count(&mut self) {
-        let here = self.places.iter().flatten().count();
+        let here = self.slots.iter().flatten().count();
         self.counters
             .connections
             .set_part(&mut self.open, here as u64);
@@ -290,8 +290,8 @@ impl ClientConnections {
     /// Reads from a connection, up to its quota for one turn, and appends the complete messages to
     /// `frames`.
     pub fn read(&mut self, id: ClientConnectionId, now: Time, frames: &mut Vec<Frame>) {
-        let place = self.places[id.place as usize].as_mut();
-        let Some(connection) = place.filter(|connection| connection.id.turn == id.turn) else {
+        let slot = self.slots[id.place as usize].as_mut();
+        let Some(connection) = slot.filter(|connection| connection.id.turn == id.turn) else {
             return;
         };
         let mut taken = 0;
@@ -310,7 +310,7 @@ impl ClientConnections {
                     }
                     self.last_reader = connection.caller;
                     connection.reader.filled(count);
-                    connection.heard_at = now;
+                    connection.received_at = now;
                     taken += count;
                     if connection.is_misdirected() {
                         return self.misdirected(id);
@@ -375,7 +375,7 @@ impl ClientConnections {
     pub fn sweep(&mut self, now: Time) {
         let is_over = |since: Option<Time>, most| since.is_some_and(|at| now.since(at) > most);
         let slow: Vec<ClientConnectionId> = self
-            .places
+            .slots
             .iter()
             .flatten()
             .filter(|connection| {

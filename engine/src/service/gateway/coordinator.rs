@@ -70,7 +70,7 @@ use crate::config::{Layout, NodeAddress, cluster_number};
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::client_sessions::{ClientSessions, Known};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
-use crate::service::gateway::coordinator::read_leases::ReadClaims;
+use crate::service::gateway::coordinator::read_leases::ReadLeases;
 use crate::service::gateway::coordinator::reads::Reads;
 use crate::service::gateway::coordinator::replies::Replies;
 use crate::service::gateway::coordinator::requests::Requests;
@@ -84,7 +84,7 @@ use crate::service::gateway::origins::Origin;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The time in a ping with which a ledger client queries whether its read is in progress.
 /// TigerBeetle's clients send a reading of their clock, which never gets that far.
@@ -138,7 +138,7 @@ pub struct Coordinator {
     pub(super) requests: Requests,
     sessions: ClientSessions,
     reads: Reads,
-    claims: ReadClaims,
+    read_leases: ReadLeases,
     stale_reads: StaleReads,
     sub_requests: SubRequests,
     replies: Replies,
@@ -149,11 +149,11 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates the coordinator for the gateway of the node at index `place` in the layout.
+    /// Creates the coordinator for the gateway of the node at index `node_index` in the layout.
     #[must_use]
-    pub fn new(layout: Layout, place: usize, counters: Arc<Counters>) -> Self {
-        assert!(place < layout.nodes.len());
-        Self::at(layout, Some(place), counters)
+    pub fn new(layout: Layout, node_index: usize, counters: Arc<Counters>) -> Self {
+        assert!(node_index < layout.nodes.len());
+        Self::at(layout, Some(node_index), counters)
     }
 
     /// Creates a coordinator for a ledger client, which runs in the client's process and sends to
@@ -168,7 +168,7 @@ impl Coordinator {
             requests: Requests::default(),
             sessions: ClientSessions::default(),
             reads: Reads::default(),
-            claims: ReadClaims::default(),
+            read_leases: ReadLeases::default(),
             stale_reads: StaleReads::default(),
             sub_requests: SubRequests::new(Routing::new(layout, own), Arc::clone(&counters)),
             replies: Replies::default(),
@@ -184,7 +184,7 @@ impl Coordinator {
     pub(crate) fn sharing(
         mut self,
         registrations: Arc<Registrations>,
-        remote: Option<Abroad>,
+        remote: Option<RemoteRegions>,
     ) -> Self {
         self.sessions.registrations = registrations;
         self.sub_requests.routing.remote = remote;
@@ -210,7 +210,7 @@ impl Coordinator {
     pub fn in_region(mut self, map: &Arc<Regions>) -> Self {
         let Routing { layout, remote, .. } = &mut self.sub_requests.routing;
         let own = map.all.iter().position(|own| own.cluster == layout.cluster);
-        *remote = own.map(|own| Abroad::of_map(Arc::clone(map), own, layout));
+        *remote = own.map(|own| RemoteRegions::of_map(Arc::clone(map), own, layout));
         self
     }
 
@@ -218,15 +218,15 @@ impl Coordinator {
     /// the routes. The peering ports that no earlier map had get the next node indexes. A request in flight
     /// goes on with the new map, as it would if its client repeated it at another gateway.
     pub fn change_map(&mut self, map: &Arc<Regions>, routes: Routes) {
-        if let Some(abroad) = &mut self.sub_requests.routing.remote {
-            abroad.change(Arc::clone(map), None, routes);
+        if let Some(remote) = &mut self.sub_requests.routing.remote {
+            remote.change(Arc::clone(map), None, routes);
         }
     }
 
     /// Takes the node's present map and routes, and returns the routing state if they have changed.
-    pub(crate) fn take_new_map(&mut self) -> Option<&Abroad> {
-        let abroad = self.sub_requests.routing.remote.as_mut()?;
-        abroad.refresh().then_some(abroad)
+    pub(crate) fn take_new_map(&mut self) -> Option<&RemoteRegions> {
+        let remote = self.sub_requests.routing.remote.as_mut()?;
+        remote.refresh().then_some(remote)
     }
 
     /// Sets the caller to whom the following messages and requests are attributed.
@@ -266,7 +266,7 @@ impl Coordinator {
     pub(crate) fn follow_nodes(&mut self, now: Time, out: &mut Vec<Effect>) {
         let mut sub_requests = self.sub_requests.all.values();
         if !self.requests.is_empty() || sub_requests.any(|one| one.in_flight == CALL) {
-            out.extend(self.sub_requests.routing.roster.question(now));
+            out.extend(self.sub_requests.routing.roster.next_query(now));
         }
     }
 
@@ -310,13 +310,14 @@ impl Coordinator {
         sub_requests.lose(&late, now);
         sub_requests.joining.sweep(now);
         reads.probe(sub_requests, now);
-        self.claims.renew(&self.requests, reads, sub_requests, now);
+        self.read_leases
+            .renew(&self.requests, reads, sub_requests, now);
         self.stale_reads.sweep(&self.requests, now);
     }
 
     /// Handles a lost connection to a core by scheduling its unanswered sub-requests for a retry.
-    pub fn upstream_lost(&mut self, place: usize, core: u16, now: Time) {
-        self.sub_requests.upstream_lost(place, core, now);
+    pub fn upstream_lost(&mut self, node_index: usize, core: u16, now: Time) {
+        self.sub_requests.upstream_lost(node_index, core, now);
     }
 
     /// Schedules a retry of a sub-request that could not be sent because its core is unreachable.
@@ -383,7 +384,7 @@ impl Coordinator {
         for id in self.requests.gone(connection) {
             self.close(id);
         }
-        self.claims.gone(connection, &mut self.sub_requests);
+        self.read_leases.gone(connection, &mut self.sub_requests);
     }
 
     /// Drops this client's request without a reply.

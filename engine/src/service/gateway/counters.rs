@@ -59,7 +59,7 @@ macro_rules! counters {
 
 impl Counters {
     /// Sends later messages to the node's log.
-    pub(crate) fn tell_to(&self, notices: Notices) {
+    pub(crate) fn log_to(&self, notices: Notices) {
         // A gateway belongs to one node, so later calls are ignored.
         let _ = self.notices.set(notices);
     }

@@ -29,7 +29,7 @@ pub const LEDGER_ONCE: &[Once] = COLLECTED.0.split_at(COLLECTED.1).0;
 /// An array that begins with the exactly-once operations, and their number. Building it checks at
 /// compile time that no operation number has two meanings.
 const COLLECTED: ([Once; OPERATIONS.len()], usize) = {
-    const fn claim(taken: &mut [bool; 256], number: u8) {
+    const fn reserve_number(taken: &mut [bool; 256], number: u8) {
         assert!(!taken[number as usize], "an operation number is used twice");
         taken[number as usize] = true;
     }
@@ -43,18 +43,18 @@ const COLLECTED: ([Once; OPERATIONS.len()], usize) = {
     let (mut all, mut count) = ([unused; OPERATIONS.len()], 0);
     let (mut taken, mut at) = ([false; 256], 0);
     while at < RESERVED.len() {
-        claim(&mut taken, RESERVED[at]);
+        reserve_number(&mut taken, RESERVED[at]);
         at += 1;
     }
     at = 0;
     while at < OPERATIONS.len() {
         let row = &OPERATIONS[at];
-        claim(&mut taken, row.number);
+        reserve_number(&mut taken, row.number);
         if let (Some([operation, told]), Body::Elements { bytes, .. }) =
             (row.session_numbers(), row.body)
         {
-            claim(&mut taken, operation);
-            claim(&mut taken, told);
+            reserve_number(&mut taken, operation);
+            reserve_number(&mut taken, told);
             all[count] = Once {
                 operation,
                 told,

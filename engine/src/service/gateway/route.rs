@@ -25,7 +25,7 @@ use transaction::mutants::{Mutant, is_planted};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::service::gateway::coordinator::withdrawal::NOT_BEGUN;
-use crate::service::gateway::route::crossing::{Crossing, Placed};
+use crate::service::gateway::route::crossing::{Crossing, RoutedChain};
 pub use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
 };
@@ -58,19 +58,19 @@ struct Seen {
 trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned {
     /// The status of an event whose chain lies entirely in remote regions. Clients may create and
     /// debit accounts only in the local region.
-    const ABROAD: u32;
+    const ALL_REMOTE: u32;
 
     fn seen(&self) -> Seen;
 
     /// Pairs each event of a chain that runs as a transaction with its group. If the chain may not
     /// do so, returns the status with which each event is refused.
-    fn crossing(_events: &[Self], groups: &[u64], _has_intents: bool) -> Placed {
+    fn crossing(_events: &[Self], groups: &[u64], _has_intents: bool) -> RoutedChain {
         crossing::leaving(groups)
     }
 }
 
 impl Event for Account {
-    const ABROAD: u32 = CreateAccountStatus::LedgerMustNotBeZero.number();
+    const ALL_REMOTE: u32 = CreateAccountStatus::LedgerMustNotBeZero.number();
 
     fn seen(&self) -> Seen {
         Seen {
@@ -80,8 +80,8 @@ impl Event for Account {
         }
     }
 
-    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> Placed {
-        if !has_intents || groups.iter().any(|group| is_abroad(*group)) {
+    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> RoutedChain {
+        if !has_intents || groups.iter().any(|group| is_remote(*group)) {
             return crossing::leaving(groups);
         }
         let events = view::<Transfer>(events.as_bytes());
@@ -90,7 +90,7 @@ impl Event for Account {
 }
 
 impl Event for CreditLimit {
-    const ABROAD: u32 = CreditLimitStatus::AccountNotFound.number();
+    const ALL_REMOTE: u32 = CreditLimitStatus::AccountNotFound.number();
 
     fn seen(&self) -> Seen {
         Seen {
@@ -102,7 +102,7 @@ impl Event for CreditLimit {
 }
 
 impl Event for Transfer {
-    const ABROAD: u32 = CreateTransferStatus::DebitAccountNotFound.number();
+    const ALL_REMOTE: u32 = CreateTransferStatus::DebitAccountNotFound.number();
 
     fn seen(&self) -> Seen {
         Seen {
@@ -112,12 +112,12 @@ impl Event for Transfer {
         }
     }
 
-    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> Placed {
+    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> RoutedChain {
         crossing::chain(events, groups, has_intents)
     }
 }
 
-const fn is_abroad(group: u64) -> bool {
+const fn is_remote(group: u64) -> bool {
     address::cluster(group) != 0
 }
 
@@ -127,7 +127,7 @@ pub struct Spread {
     /// The part of each group concerned. Every part has as many batches as the request.
     pub parts: Vec<Part>,
     /// The source of each event's result, in the order of the request.
-    places: Vec<Source>,
+    sources: Vec<Source>,
     /// The number of events in each batch.
     counts: Vec<u16>,
     /// The request's chains that run as transactions.
@@ -178,10 +178,10 @@ pub(crate) fn unmapped_events(
 ) -> Vec<(usize, Transfer)> {
     let (mut unmapped, mut start) = (Vec::new(), 0);
     let doubts = ledgers.has_intents && !is_planted(Mutant::UnknownLedgerRefused);
-    let Some(abroad) = ledgers.abroad.filter(|_| doubts) else {
+    let Some(remote) = ledgers.remote.filter(|_| doubts) else {
         return unmapped;
     };
-    let keeps = |event: &Transfer| abroad.keeps(event.ledger.get());
+    let keeps = |event: &Transfer| remote.keeps(event.ledger.get());
     let is_unmapped = |event: &Transfer| {
         event.ledger.get() != 0 && keeps(event).is_none() && crossing::is_plain(event)
     };
@@ -204,7 +204,7 @@ pub(crate) fn unmapped_events(
 
 /// Returns whether a request for accounts or transfers may have a chain that spans groups.
 pub(crate) fn may_cross(body: &[u8], ledgers: Ledgers<'_>) -> bool {
-    let (has_groups, has_regions) = (ledgers.groups > 1, ledgers.abroad.is_some());
+    let (has_groups, has_regions) = (ledgers.groups > 1, ledgers.remote.is_some());
     let spans = |pair: &[Transfer]| {
         let (this, next) = (pair[0].ledger.get(), pair[1].ledger.get());
         pair[0].seen().linked
@@ -228,7 +228,7 @@ pub(crate) fn names_no_ledger(transfer: &Transfer) -> bool {
 /// Splits accounts over groups.
 #[must_use]
 pub fn accounts(body: &Bytes, batches: &Batches<'_>, groups: u64) -> Spread {
-    by_ledger::<Account>(body, batches, Ledgers::at_home(groups))
+    by_ledger::<Account>(body, batches, Ledgers::local(groups))
 }
 
 /// Splits events by the ledgers that they name.
@@ -271,16 +271,16 @@ pub fn transfers(
     groups: u64,
     known: impl Fn(u128) -> Option<u32>,
 ) -> Spread {
-    transfers_among(body, batches, Ledgers::at_home(groups), &[], known)
+    transfers_among(body, batches, Ledgers::local(groups), &[], known)
 }
 
-/// Splits transfers over groups and regions. `placed` has the indexes and groups of the events
+/// Splits transfers over groups and regions. `assigned` has the indexes and groups of the events
 /// whose ledgers do not determine their groups.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
-    placed: &[(usize, u64)],
+    assigned: &[(usize, u64)],
     known: impl Fn(u128) -> Option<u32>,
 ) -> Spread {
     let all = view::<Transfer>(batches.elements());
@@ -292,7 +292,7 @@ pub(crate) fn transfers_among(
     } else {
         FxHashMap::default()
     };
-    spread::<Transfer>(body, batches, ledgers, placed, |transfer| {
+    spread::<Transfer>(body, batches, ledgers, assigned, |transfer| {
         if !names_no_ledger(transfer) {
             return transfer.ledger.get();
         }
@@ -310,23 +310,23 @@ fn spread<T: Event>(
     body: &Bytes,
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
-    placed: &[(usize, u64)],
+    assigned: &[(usize, u64)],
     ledger: impl Fn(&T) -> u32,
 ) -> Spread {
     let events = view::<T>(batches.elements());
     let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
     let mut of = ledgers.groups_of(events.iter().map(ledger));
-    placed.iter().for_each(|(at, group)| of[*at] = *group);
+    assigned.iter().for_each(|(at, group)| of[*at] = *group);
     let only = of.first().copied().unwrap_or(0);
     let has_parts = ledgers.chains != Chains::AllTransactions && !ledgers.checks_ids;
-    if has_parts && !is_abroad(only) && of.iter().all(|&group| group == only) {
+    if has_parts && !is_remote(only) && of.iter().all(|&group| group == only) {
         let part = Part {
             group: only,
             body: body.clone(),
         };
         return Spread {
             parts: vec![part],
-            places: vec![Source::In(0); events.len()],
+            sources: vec![Source::In(0); events.len()],
             counts,
             crossings: Vec::new(),
             imports: Vec::new(),
@@ -352,10 +352,10 @@ fn spread<T: Event>(
                 // The whole batch is handed back, because its first event determines whether the batch is an
                 // import.
                 spreading.refuse(vec![NOT_BEGUN; own.len()]);
-            } else if !is_abroad(only) && !must_wait && groups.iter().all(|group| *group == only) {
+            } else if !is_remote(only) && !must_wait && groups.iter().all(|group| *group == only) {
                 spreading.take(only, batch, counts.len(), own);
-            } else if groups.iter().all(|group| is_abroad(*group)) {
-                spreading.refuse(crossing::refused(own.len(), Some(0), T::ABROAD));
+            } else if groups.iter().all(|group| is_remote(*group)) {
+                spreading.refuse(crossing::refused(own.len(), Some(0), T::ALL_REMOTE));
             } else {
                 match T::crossing(own, groups, ledgers.has_intents) {
                     Ok(_) if hands_back => {
@@ -391,7 +391,7 @@ struct Spreading {
     groups: Vec<u64>,
     bodies: Vec<Vec<u8>>,
     counts: Vec<Vec<u16>>,
-    places: Vec<Source>,
+    sources: Vec<Source>,
     crossings: Vec<Crossing>,
     imports: Vec<bool>,
     /// The groups in which a transaction has events so far.
@@ -409,18 +409,18 @@ impl Spreading {
         });
         self.bodies[part].extend_from_slice(events.as_bytes());
         self.counts[part][batch] += events.len() as u16;
-        self.places.extend(events.iter().map(|_| Source::In(part)));
+        self.sources.extend(events.iter().map(|_| Source::In(part)));
     }
 
     fn refuse(&mut self, statuses: Vec<u32>) {
-        self.places
+        self.sources
             .extend(statuses.into_iter().map(Source::Refused));
     }
 
     fn cross(&mut self, first: usize, events: Vec<(u64, Transfer)>, imports: bool) {
         let number = self.crossings.len();
-        let places = (0..events.len()).map(|event| Source::Crossing(number, event));
-        self.places.extend(places);
+        let sources = (0..events.len()).map(|event| Source::Crossing(number, event));
+        self.sources.extend(sources);
         self.crossed.extend(events.iter().map(|(group, _)| *group));
         self.crossings.push(Crossing { first, events });
         self.imports.push(imports);
@@ -435,7 +435,7 @@ impl Spreading {
         let parts = self.groups.into_iter().zip(self.bodies).zip(self.counts);
         Spread {
             parts: parts.map(part).collect(),
-            places: self.places,
+            sources: self.sources,
             counts,
             crossings: self.crossings,
             imports: self.imports,
@@ -452,7 +452,7 @@ impl Spread {
 
     /// Returns the statuses of the events that were refused during routing.
     pub(crate) fn refusals(&self) -> impl Iterator<Item = u32> {
-        self.places.iter().filter_map(|place| match place {
+        self.sources.iter().filter_map(|source| match source {
             Source::Refused(status) => Some(*status),
             Source::In(_) | Source::Crossing(..) => None,
         })
@@ -464,9 +464,9 @@ impl Spread {
         answers: &[Bytes],
         crossings: &[Vec<CreateResult>],
     ) -> Option<Bytes> {
-        if self.parts.len() == 1 && self.places.iter().all(|place| *place == Source::In(0)) {
+        if self.parts.len() == 1 && self.sources.iter().all(|source| *source == Source::In(0)) {
             let results = Batches::parse(&answers[0], RESULT_BYTES).ok()?;
-            let fits = results.elements().len() == self.places.len() * RESULT_BYTES;
+            let fits = results.elements().len() == self.sources.len() * RESULT_BYTES;
             return fits.then(|| answers[0].clone());
         }
         let parsed: Option<Vec<&[[u8; RESULT_BYTES]]>> = answers
@@ -477,9 +477,9 @@ impl Spread {
             })
             .collect();
         let mut parsed: Vec<_> = parsed?.into_iter().map(<[_]>::iter).collect();
-        let mut body = Vec::with_capacity((self.places.len() + 1) * RESULT_BYTES);
-        for place in &self.places {
-            match *place {
+        let mut body = Vec::with_capacity((self.sources.len() + 1) * RESULT_BYTES);
+        for source in &self.sources {
+            match *source {
                 Source::In(part) => body.extend_from_slice(parsed[part].next()?),
                 Source::Crossing(chain, event) => {
                     body.extend_from_slice(crossings.get(chain)?.get(event)?.as_bytes());

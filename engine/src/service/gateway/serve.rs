@@ -61,7 +61,7 @@ pub(crate) struct EventLoop {
 pub(super) struct Common<'a> {
     pub(super) layout: &'a Layout,
     /// The index of the gateway's node in the layout.
-    pub(super) place: usize,
+    pub(super) node_index: usize,
     pub(super) setup: GatewaySetup,
     pub(super) counters: &'a Arc<Counters>,
     pub(super) registrations: Arc<Registrations>,
@@ -75,18 +75,18 @@ impl EventLoop {
         inlet: Inlet,
         channels: &[GatewayChannel],
     ) -> Self {
-        let (layout, place, counters) = (common.layout, common.place, common.counters);
+        let (layout, node_index, counters) = (common.layout, common.node_index, common.counters);
         let (setup, security) = (&common.setup, &common.setup.security);
-        let mut upstreams = Upstreams::with_channels(layout, 0, place, channels);
-        if let Some(abroad) = &setup.remote {
-            upstreams.reach(abroad);
+        let mut upstreams = Upstreams::with_channels(layout, 0, node_index, channels);
+        if let Some(remote) = &setup.remote {
+            upstreams.reach(remote);
         }
         let mut connections = ClientConnections::new(CLIENTS, Arc::clone(counters));
         if let Some((cores, clients)) = security.cores.clone().zip(security.clients.clone()) {
             upstreams.secure(cores);
             connections.secure(clients);
         }
-        let coordinator = Coordinator::new(layout.clone(), place, Arc::clone(counters));
+        let coordinator = Coordinator::new(layout.clone(), node_index, Arc::clone(counters));
         Self {
             connections,
             coordinator: coordinator
@@ -122,8 +122,8 @@ impl EventLoop {
             }
             let now = SystemClock.now();
             self.coordinator.wall_is(SystemClock.wall());
-            if let Some(abroad) = self.coordinator.take_new_map() {
-                for upstream in self.upstreams.reach(abroad) {
+            if let Some(remote) = self.coordinator.take_new_map() {
+                for upstream in self.upstreams.reach(remote) {
                     self.lose(upstream, now);
                 }
             }
@@ -146,8 +146,8 @@ impl EventLoop {
     fn drain(&mut self, events: &mut Events) {
         let mut now = SystemClock.now();
         let deadline = now.plus(limits::DRAIN_NS);
-        for (place, core) in self.upstreams.close_channels() {
-            self.coordinator.upstream_lost(place, core, now);
+        for (node_index, core) in self.upstreams.close_channels() {
+            self.coordinator.upstream_lost(node_index, core, now);
         }
         while self.has_peers && !self.coordinator.requests.is_empty() && now < deadline {
             let due = self
@@ -313,19 +313,22 @@ impl EventLoop {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Ask {
-                    place,
+                    place: node_index,
                     core,
                     head,
                     body,
                     crc,
                 } => {
-                    let upstream = self.upstreams.of(place, core);
-                    let question = Question { head, body, crc };
+                    let upstream = self.upstreams.of(node_index, core);
+                    let request = Question { head, body, crc };
                     let caller = self.coordinator.caller_of(head.id);
-                    if self
-                        .upstreams
-                        .ask_for(caller, upstream, question, self.poll.registry(), now)
-                    {
+                    if self.upstreams.queue_for(
+                        caller,
+                        upstream,
+                        request,
+                        self.poll.registry(),
+                        now,
+                    ) {
                         self.touched.push(upstream);
                     } else {
                         self.coordinator.unreachable(head.id, now);
@@ -368,12 +371,12 @@ impl EventLoop {
     }
 
     fn lose(&mut self, upstream: usize, now: Time) {
-        let (place, core) = self.upstreams.end_of(upstream);
+        let (node_index, core) = self.upstreams.end_of(upstream);
         if let Some((region, fault)) = self.upstreams.take_fault(upstream) {
             let text = format!("{region} cannot be reached for cross-region payments: {fault}");
             (self.counters).say(Severity::Warning, "region refused", 0, text);
         }
         self.upstreams.lose(upstream, now);
-        self.coordinator.upstream_lost(place, core, now);
+        self.coordinator.upstream_lost(node_index, core, now);
     }
 }

@@ -34,7 +34,7 @@ use crate::network::addresses::host_name::HostName;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::coordinator::roster::Found;
 use crate::service::gateway::limits;
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The refusal to record when either side has rejected a certificate. It is permanent, because the
 /// next connection would fail as well.
@@ -124,7 +124,7 @@ pub struct Upstreams {
     /// The TLS configuration for connections to nodes, or `None` for plain TCP.
     reception: Option<Reception>,
     /// The TLS configuration for connections to remote regions.
-    abroad: Option<Reception>,
+    peering_tls: Option<Reception>,
     /// The host names of the remote peering ports, by upstream index.
     hosts: FxHashMap<usize, HostName>,
 }
@@ -146,17 +146,20 @@ impl Upstreams {
         here: usize,
         channels: &[GatewayChannel],
     ) -> Self {
-        let places = 0..layout.nodes.len();
-        let all = places.flat_map(|place| (0..layout.cores).map(move |core| (place, core)));
-        let upstream = |(place, core): (usize, u16)| {
-            let node = NodeId(layout.nodes[place].id);
+        let node_indexes = 0..layout.nodes.len();
+        let all = node_indexes
+            .flat_map(|node_index| (0..layout.cores).map(move |core| (node_index, core)));
+        let upstream = |(node_index, core): (usize, u16)| {
+            let node = NodeId(layout.nodes[node_index].id);
             let address = layout
                 .address_of(node, core)
                 .expect("the layout was checked");
-            let channel = channels.get(usize::from(core)).filter(|_| place == here);
+            let channel = channels
+                .get(usize::from(core))
+                .filter(|_| node_index == here);
             Upstream {
                 channel: channel.cloned(),
-                ..Upstream::new(place, core, node, address)
+                ..Upstream::new(node_index, core, node, address)
             }
         };
         Self {
@@ -165,28 +168,32 @@ impl Upstreams {
             base,
             pool: Pool::new(limits::UPSTREAM_POOL_BYTES),
             reception: None,
-            abroad: None,
+            peering_tls: None,
             hosts: FxHashMap::default(),
         }
     }
 
     /// Adds an upstream for each new peering port. Returns the open upstreams to ports that have left
     /// the map, which the caller must [lose](Self::lose).
-    pub(crate) fn reach(&mut self, abroad: &Abroad) -> Vec<usize> {
-        self.abroad = abroad.reception();
+    pub(crate) fn reach(&mut self, remote_regions: &RemoteRegions) -> Vec<usize> {
+        self.peering_tls = remote_regions.reception();
         let mut left = Vec::new();
-        for (place, way, is_in_map) in abroad.ways() {
-            match self.upstreams.iter().position(|known| known.place == place) {
+        for (node_index, way, is_in_map) in remote_regions.ways() {
+            match self
+                .upstreams
+                .iter()
+                .position(|known| known.place == node_index)
+            {
                 Some(at) if !is_in_map && self.upstreams[at].connection.is_some() => left.push(at),
                 Some(_) => {}
                 None => {
                     self.hosts
-                        .insert(self.upstreams.len(), HostName::new(way.place.clone()));
+                        .insert(self.upstreams.len(), HostName::new(way.endpoint.clone()));
                     // The address is set at every dial.
                     let unknown = SocketAddr::from(([0; 4], 0));
                     self.upstreams.push(Upstream {
                         region: Some((way.cluster, Holder::Region(way.region))),
-                        ..Upstream::new(place, 0, NodeId(0), unknown)
+                        ..Upstream::new(node_index, 0, NodeId(0), unknown)
                     });
                 }
             }
@@ -232,7 +239,7 @@ impl Upstreams {
         };
         let mute = self.upstreams.iter_mut().filter(is_mute);
         let unsent = mute.flat_map(|upstream| upstream.waiting.drain(..));
-        unsent.map(|question| question.0.head.id).collect()
+        unsent.map(|request| request.0.head.id).collect()
     }
 
     /// Sets the TLS configuration for connections that are opened later.
@@ -261,11 +268,11 @@ impl Upstreams {
     /// Adds upstreams for nodes that have joined, and updates those of nodes that have moved.
     /// Returns false if `found` is empty.
     pub(crate) fn learn(&mut self, found: Vec<Found>) -> bool {
-        for &(place, node, address) in &found {
+        for &(node_index, node, address) in &found {
             if self
                 .upstreams
                 .iter()
-                .all(|upstream| upstream.place != place)
+                .all(|upstream| upstream.place != node_index)
             {
                 let cores = self
                     .upstreams
@@ -273,7 +280,7 @@ impl Upstreams {
                     .filter(|upstream| upstream.place == 0)
                     .count() as u16;
                 self.upstreams
-                    .extend((0..cores).map(|core| Upstream::new(place, core, node, address)));
+                    .extend((0..cores).map(|core| Upstream::new(node_index, core, node, address)));
             }
             self.moved(node, address);
         }
@@ -293,13 +300,13 @@ impl Upstreams {
         (at < self.upstreams.len()).then_some(at)
     }
 
-    /// Returns the index of the upstream to a core of the node at index `place`.
+    /// Returns the index of the upstream to a core of the node at index `node_index`.
     #[must_use]
-    pub fn of(&self, place: usize, core: u16) -> usize {
+    pub fn of(&self, node_index: usize, core: u16) -> usize {
         let found = self
             .upstreams
             .iter()
-            .position(|upstream| upstream.place == place && upstream.core == core);
+            .position(|upstream| upstream.place == node_index && upstream.core == core);
         found.expect("every core of every node has an upstream")
     }
 
@@ -323,16 +330,16 @@ impl Upstreams {
 
     /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
     /// connection and none can be opened yet.
-    pub fn ask(&mut self, at: usize, question: Question, registry: &Registry, now: Time) -> bool {
-        self.ask_for(None, at, question, registry, now)
+    pub fn ask(&mut self, at: usize, request: Question, registry: &Registry, now: Time) -> bool {
+        self.queue_for(None, at, request, registry, now)
     }
 
     /// Acts as [`Self::ask`] for a caller. Its name never goes to another region.
-    pub(crate) fn ask_for(
+    pub(crate) fn queue_for(
         &mut self,
         caller: Option<Caller>,
         at: usize,
-        question: Question,
+        request: Question,
         registry: &Registry,
         now: Time,
     ) -> bool {
@@ -353,7 +360,7 @@ impl Upstreams {
                 (upstream.address, codec) = (address, Codec::Lz4);
             }
             let (cluster, reception) = match upstream.region {
-                Some((cluster, _)) => (cluster, self.abroad.as_ref()),
+                Some((cluster, _)) => (cluster, self.peering_tls.as_ref()),
                 None => (self.cluster, self.reception.as_ref()),
             };
             let session = Session::new(cluster, codec, self.pool.clone());
@@ -364,7 +371,7 @@ impl Upstreams {
         upstream.silent_since.get_or_insert(now);
         upstream
             .waiting
-            .push_back((question, caller.filter(|_| upstream.region.is_none())));
+            .push_back((request, caller.filter(|_| upstream.region.is_none())));
         true
     }
 
@@ -437,15 +444,15 @@ impl Upstreams {
             }
             return Some(refused);
         }
-        let places = self.upstreams.iter().map(|upstream| upstream.place);
-        let of_place = |place: usize| {
+        let node_indexes = self.upstreams.iter().map(|upstream| upstream.place);
+        let of_node = |node_index: usize| {
             let mut upstreams = self
                 .upstreams
                 .iter()
-                .filter(|upstream| upstream.place == place);
+                .filter(|upstream| upstream.place == node_index);
             upstreams.find_map(|upstream| upstream.refused)
         };
-        let all: Option<Vec<SessionError>> = places.map(of_place).collect();
+        let all: Option<Vec<SessionError>> = node_indexes.map(of_node).collect();
         let first = *all?.first()?;
         self.upstreams
             .iter_mut()
@@ -466,9 +473,9 @@ impl Upstreams {
 }
 
 impl Upstream {
-    fn new(place: usize, core: u16, node: NodeId, address: SocketAddr) -> Self {
+    fn new(node_index: usize, core: u16, node: NodeId, address: SocketAddr) -> Self {
         Self {
-            place,
+            place: node_index,
             core,
             node,
             address,
@@ -545,10 +552,10 @@ impl Upstream {
             count += 1;
         }
         if count > 0 {
-            channel.ask(
+            channel.send_requests(
                 self.waiting
                     .drain(..count)
-                    .map(|(question, caller)| question.frame(caller, now)),
+                    .map(|(request, caller)| request.frame(caller, now)),
             );
         }
     }

@@ -38,7 +38,7 @@ impl Drop for Charge {
 
 /// A call, with the slot that receives its result.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct QueuedCall {
     pub(super) operation: u8,
     pub(super) caller: Option<Caller>,
     /// The value of `latency` in a request with this call.
@@ -76,11 +76,11 @@ const fn is_open(result: &CreateResult) -> bool {
     matches!(result.status.get(), WITHDRAWN | NOT_BEGUN)
 }
 
-impl Ask {
+impl QueuedCall {
     pub(super) fn new<R>(operation: u8, elements: Vec<u8>) -> (Self, Pending<R>) {
         let slot = Arc::new(Slot::default());
         let pending = Pending::of(Arc::clone(&slot));
-        let ask = Self {
+        let call = Self {
             operation,
             caller: None,
             read_option: 0,
@@ -100,7 +100,7 @@ impl Ask {
             pause_ns: PAUSE_NS_MIN,
             results: Vec::new(),
         };
-        (ask, pending)
+        (call, pending)
     }
 
     pub(super) fn writes(&self) -> bool {
@@ -180,16 +180,16 @@ fn only_the_events_that_were_handed_back_are_sent_again_and_the_results_keep_the
         let results = statuses.iter().map(|status| CreateResult::new(0, *status));
         Vec::from_iter(results).as_bytes().to_vec()
     };
-    let (mut ask, _) = Ask::new::<CreateResult>(CREATE_TRANSFERS, b"aabbccdd".to_vec());
+    let (mut call, _) = QueuedCall::new::<CreateResult>(CREATE_TRANSFERS, b"aabbccdd".to_vec());
     assert_eq!(
-        ask.answer(&reply(&[WITHDRAWN, 2, NOT_BEGUN, WITHDRAWN])),
+        call.answer(&reply(&[WITHDRAWN, 2, NOT_BEGUN, WITHDRAWN])),
         Progress::Withdrawn
     );
-    assert_eq!(ask.elements, b"aaccdd");
-    assert_eq!(ask.answer(&reply(&[1, NOT_BEGUN, 4])), Progress::HasChains);
-    assert_eq!(ask.elements, b"cc");
+    assert_eq!(call.elements, b"aaccdd");
+    assert_eq!(call.answer(&reply(&[1, NOT_BEGUN, 4])), Progress::HasChains);
+    assert_eq!(call.elements, b"cc");
     assert_eq!(
-        ask.answer(&reply(&[3])),
+        call.answer(&reply(&[3])),
         Progress::Done(reply(&[1, 2, 3, 4]))
     );
 }

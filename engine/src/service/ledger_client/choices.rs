@@ -17,10 +17,10 @@ use crate::network::tls::Tls;
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::worker::{Route, Worker};
-use crate::service::ledger_client::{LedgerClient, LedgerClientError, places};
+use crate::service::ledger_client::{LedgerClient, LedgerClientError, endpoints};
 
 /// How long connecting may take, for each gateway.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The reason why a consistency or durability option cannot be applied to a client.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ impl LedgerClient {
         addresses: &[SocketAddr],
         tls: Option<Tls>,
     ) -> Result<Self, LedgerClientError> {
-        Self::connect_to_gateways_by_name(cluster, &places(addresses), tls)
+        Self::connect_to_gateways_by_name(cluster, &endpoints(addresses), tls)
     }
 
     /// Connects like [`LedgerClient::connect_to_gateways`], to gateways that are given by host name
@@ -84,7 +84,7 @@ impl LedgerClient {
         };
         client
             .lookup_accounts(&[])?
-            .wait_for(PATIENCE.saturating_mul(addresses.len() as u32))?;
+            .wait_for(TIMEOUT.saturating_mul(addresses.len() as u32))?;
         Ok(client)
     }
 

@@ -33,7 +33,7 @@ pub(super) struct Demands {
     /// The measurements of each node, by node index.
     nodes: BTreeMap<usize, Node>,
     /// The node index of each read in flight, by sub-request id.
-    asked: BTreeMap<u64, usize>,
+    reads_in_flight: BTreeMap<u64, usize>,
     /// For each client, the number of its last request that closed the groups' time. That request's
     /// reads go to the leaders, because they must see everything up to the closed time.
     closing: BTreeMap<u128, u64>,
@@ -43,8 +43,10 @@ impl Demands {
     pub(super) fn new(demand: Demand, nodes: usize) -> Self {
         Self {
             demand,
-            nodes: (0..nodes).map(|place| (place, Node::default())).collect(),
-            asked: BTreeMap::new(),
+            nodes: (0..nodes)
+                .map(|node_index| (node_index, Node::default()))
+                .collect(),
+            reads_in_flight: BTreeMap::new(),
             closing: BTreeMap::new(),
         }
     }
@@ -57,7 +59,11 @@ impl Demands {
     /// to: `leader`, or the nearest node for a follower read.
     pub(super) fn route(&mut self, head: &mut RequestHead, leader: usize, now: Time) -> usize {
         if matches!(head.group, PROBE | CANCEL) {
-            return self.asked.get(&head.number).copied().unwrap_or(leader);
+            return self
+                .reads_in_flight
+                .get(&head.number)
+                .copied()
+                .unwrap_or(leader);
         }
         if head.operation == CLOSE_TIME {
             self.closing.insert(head.client, head.number);
@@ -72,32 +78,32 @@ impl Demands {
             head.group = self.demand.encode(head.group);
             return leader;
         }
-        if let Some(silent) = self.asked.remove(&head.id) {
+        if let Some(silent) = self.reads_in_flight.remove(&head.id) {
             self.failed(silent, now);
         }
         let nearest = self.nodes.iter().min_by_key(|(_, node)| {
             let shunned = node.failed_at.filter(|at| now.since(*at) < SHUNNED_NS);
             (shunned, node.round_trip)
         });
-        let (&place, node) = nearest.expect("a layout has nodes");
+        let (&node_index, node) = nearest.expect("a layout has nodes");
         if !node.is_older {
             head.group = self.demand.encode(head.group);
         }
-        self.asked.insert(head.id, place);
-        place
+        self.reads_in_flight.insert(head.id, node_index);
+        node_index
     }
 
-    /// Removes the encoded option from a reply of the node at index `place`, and records the node's
+    /// Removes the encoded option from a reply of the node at index `node_index`, and records the node's
     /// round trip or failure.
-    pub(super) fn answered(&mut self, head: &mut ReplyHead, place: usize, now: Time) {
+    pub(super) fn answered(&mut self, head: &mut ReplyHead, node_index: usize, now: Time) {
         head.group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
         // A read that was cancelled is refused late, when another node may have it already.
-        if self.asked.get(&head.id) != Some(&place) && head.status != Status::Ok
-            || self.asked.remove(&head.id).is_none()
+        if self.reads_in_flight.get(&head.id) != Some(&node_index) && head.status != Status::Ok
+            || self.reads_in_flight.remove(&head.id).is_none()
         {
             return;
         }
-        let node = self.nodes.entry(place).or_default();
+        let node = self.nodes.entry(node_index).or_default();
         match head.status {
             Status::Ok => {
                 let inside = head.replied_at.saturating_sub(head.arrived_at);
@@ -105,24 +111,27 @@ impl Demands {
                 node.round_trip = Some(node.round_trip.map_or(way, |least| least.min(way)));
             }
             Status::UnknownGroup if !node.is_older => node.is_older = true,
-            _ => self.failed(place, now),
+            _ => self.failed(node_index, now),
         }
     }
 
     /// Resets the measurements of a node that has joined or moved, so that it is tried again.
-    pub(super) fn found(&mut self, place: usize) {
-        self.nodes.insert(place, Node::default());
+    pub(super) fn found(&mut self, node_index: usize) {
+        self.nodes.insert(node_index, Node::default());
     }
 
     /// Handles a lost connection to a node, and returns the ids of the reads to send again.
-    pub(super) fn lost(&mut self, place: usize) -> Vec<u64> {
-        self.nodes.entry(place).or_default().is_older = false;
-        let there = self.asked.iter().filter(|(_, at)| **at == place);
+    pub(super) fn lost(&mut self, node_index: usize) -> Vec<u64> {
+        self.nodes.entry(node_index).or_default().is_older = false;
+        let there = self
+            .reads_in_flight
+            .iter()
+            .filter(|(_, at)| **at == node_index);
         there.map(|(id, _)| *id).collect()
     }
 
-    fn failed(&mut self, place: usize, now: Time) {
-        let node = self.nodes.entry(place).or_default();
+    fn failed(&mut self, node_index: usize, now: Time) {
+        let node = self.nodes.entry(node_index).or_default();
         node.failed_at = Some(now);
         node.round_trip.get_or_insert(u64::MAX);
     }
@@ -137,13 +146,13 @@ fn reads_go_to_the_nearest_node_that_answers() {
             sent_at: now,
             ..RequestHead::default()
         };
-        let place = demands.route(&mut head, 0, Time(now));
+        let node_index = demands.route(&mut head, 0, Time(now));
         demands.answered(
             &mut head.reply(status),
-            place,
-            Time(now + [90, 10, 40][place]),
+            node_index,
+            Time(now + [90, 10, 40][node_index]),
         );
-        (place, head.group != 0)
+        (node_index, head.group != 0)
     };
     assert_eq!(
         [1, 2, 3, 4].map(|now| read(now, Status::Ok).0),

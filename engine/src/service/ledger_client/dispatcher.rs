@@ -31,7 +31,7 @@ use raft::ids::Time;
 
 use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::ledger_client::call::{Ask, Charge, Key, Progress};
+use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
 use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
 
@@ -72,7 +72,7 @@ struct Lane {
     client: u128,
     session: u64,
     number: u32,
-    asks: Vec<Ask>,
+    calls: Vec<QueuedCall>,
     /// The time at which the request in flight was sent, if there is one.
     sent_at: Option<Time>,
 }
@@ -83,13 +83,13 @@ pub struct Dispatcher {
     way: Way,
     /// The bytes of all calls that are in no lane.
     queued: Arc<AtomicUsize>,
-    queue: VecDeque<Ask>,
+    queue: VecDeque<QueuedCall>,
     /// The calls that were withdrawn alone, the next to be tried first.
-    held: VecDeque<Ask>,
+    held: VecDeque<QueuedCall>,
     lanes: Vec<Lane>,
     sessionless: Sessionless,
     /// The fingerprint and the caller of each call that waits, and its repetitions.
-    originals: BTreeMap<Key, (u128, Option<Caller>, Vec<Ask>)>,
+    originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
     /// True once a gateway of an earlier release has refused a read without a session.
     reads_need_session: bool,
     /// The last client id that was used. Each session and each request without one gets its own.
@@ -133,50 +133,50 @@ impl Dispatcher {
 
     /// Takes a call with these events or this filter, and returns the bytes of its future results.
     pub fn call(&mut self, operation: u8, elements: Vec<u8>) -> Pending<u8> {
-        let (ask, pending) = Ask::new(operation, elements);
-        self.take(ask);
+        let (call, pending) = QueuedCall::new(operation, elements);
+        self.take(call);
         pending
     }
 
-    pub(super) fn take(&mut self, ask: Ask) {
-        let ask = self.join_original(ask);
-        self.queue.extend(ask);
+    pub(super) fn take(&mut self, call: QueuedCall) {
+        let call = self.join_original(call);
+        self.queue.extend(call);
     }
 
     /// Parks a call that repeats a waiting one until that one ends. Returns the call if it is no repetition.
-    fn join_original(&mut self, mut ask: Ask) -> Option<Ask> {
-        if let Some((fingerprint, caller, repetitions)) = self.originals.get_mut(&ask.key)
-            && !ask.is_original
-            && (*fingerprint, *caller) == (ask.fingerprint(), ask.caller)
+    fn join_original(&mut self, mut call: QueuedCall) -> Option<QueuedCall> {
+        if let Some((fingerprint, caller, repetitions)) = self.originals.get_mut(&call.key)
+            && !call.is_original
+            && (*fingerprint, *caller) == (call.fingerprint(), call.caller)
         {
-            ask.slot.set_repetition(true);
-            repetitions.push(ask);
+            call.slot.set_repetition(true);
+            repetitions.push(call);
             return None;
         }
-        Some(ask)
+        Some(call)
     }
 
     /// Registers a call that has to wait, so that later repetitions are parked behind it. Returns `None` if
     /// the call was itself parked as a repetition.
-    fn begin_waiting(&mut self, ask: Ask) -> Option<Ask> {
-        let mut ask = self.join_original(ask)?;
-        if let Entry::Vacant(entry) = self.originals.entry(ask.key) {
-            entry.insert((ask.fingerprint(), ask.caller, Vec::new()));
-            ask.is_original = true;
+    fn begin_waiting(&mut self, call: QueuedCall) -> Option<QueuedCall> {
+        let mut call = self.join_original(call)?;
+        if let Entry::Vacant(entry) = self.originals.entry(call.key) {
+            entry.insert((call.fingerprint(), call.caller, Vec::new()));
+            call.is_original = true;
         }
-        Some(ask)
+        Some(call)
     }
 
-    fn end(&mut self, ask: Ask, result: Result<Vec<u8>, LedgerClientError>) {
-        if ask.is_original
-            && let Some((.., repetitions)) = self.originals.remove(&ask.key)
+    fn end(&mut self, call: QueuedCall, result: Result<Vec<u8>, LedgerClientError>) {
+        if call.is_original
+            && let Some((.., repetitions)) = self.originals.remove(&call.key)
         {
             repetitions
                 .iter()
                 .for_each(|one| one.slot.set_repetition(false));
             self.queue.extend(repetitions);
         }
-        ask.end(result);
+        call.end(result);
     }
 
     /// Returns true if no request is in flight.
@@ -208,8 +208,8 @@ impl Dispatcher {
     /// tried, so that held calls take at most one lane.
     fn next_held_until(&self) -> Option<Time> {
         let until = self.held.front()?.held_until;
-        let mut sent = self.lanes.iter().filter_map(|lane| lane.asks.first());
-        until.filter(|_| !sent.any(|ask| ask.held_until.is_some()))
+        let mut sent = self.lanes.iter().filter_map(|lane| lane.calls.first());
+        until.filter(|_| !sent.any(|call| call.held_until.is_some()))
     }
 
     /// Returns the next request that can be sent. A lane without a session registers one first.
@@ -225,13 +225,13 @@ impl Dispatcher {
         } else if self.way != Way::OnlyReads && self.lanes[at].session == 0 {
             return Some(self.send(at, REGISTER, vec![0; REGISTER_BYTES], now));
         }
-        let mut asks = match has_held {
+        let mut calls = match has_held {
             true => Vec::from_iter(self.held.pop_front()),
-            false => self.next_asks(),
+            false => self.next_calls(),
         };
-        asks.iter_mut().for_each(|ask| ask.charge = None);
-        let (operation, body) = (asks[0].operation, body_of(&asks));
-        self.lanes[at].asks = asks;
+        calls.iter_mut().for_each(|call| call.charge = None);
+        let (operation, body) = (calls[0].operation, body_of(&calls));
+        self.lanes[at].calls = calls;
         Some(self.send(at, operation, body, now))
     }
 
@@ -246,10 +246,10 @@ impl Dispatcher {
             timestamp: 0,
             number: lane.number,
             operation,
-            latency: lane.asks.first().map_or(0, |ask| ask.read_option),
+            latency: lane.calls.first().map_or(0, |call| call.read_option),
             checksum: 0,
         };
-        let caller = lane.asks.first().and_then(|ask| ask.caller);
+        let caller = lane.calls.first().and_then(|call| call.caller);
         Outgoing {
             request,
             body,
@@ -260,8 +260,8 @@ impl Dispatcher {
 
     /// Takes the next calls of one operation from the queue, as many as fit into one request and
     /// its reply.
-    fn next_asks(&mut self) -> Vec<Ask> {
-        let mut asks: Vec<Ask> = Vec::new();
+    fn next_calls(&mut self) -> Vec<QueuedCall> {
+        let mut calls: Vec<QueuedCall> = Vec::new();
         let (mut events, mut results) = (0, 0);
         while let Some(next) = self.queue.front() {
             let shape = shape_of(next.operation).expect("a call is one of these");
@@ -272,21 +272,28 @@ impl Dispatcher {
             } else {
                 count
             };
-            let trailer = |bytes| batches::trailer_bytes(asks.len() + 1, bytes);
+            let trailer = |bytes| batches::trailer_bytes(calls.len() + 1, bytes);
             let fits = (shape.filters || events + count <= events_max(next.operation, shape))
                 && (events + count) * shape.event_bytes + trailer(shape.event_bytes)
                     <= BODY_BYTES_MAX
                 && (results + more) * shape.result_bytes + trailer(shape.result_bytes)
                     <= BODY_BYTES_MAX;
-            let kind = |ask: &Ask| (ask.operation, ask.calls_max, ask.caller, ask.read_option);
-            let same = asks.first().is_none_or(|first| kind(first) == kind(next));
-            if !(asks.is_empty() || fits && same && asks.len() < next.calls_max) {
+            let kind = |call: &QueuedCall| {
+                (
+                    call.operation,
+                    call.calls_max,
+                    call.caller,
+                    call.read_option,
+                )
+            };
+            let same = calls.first().is_none_or(|first| kind(first) == kind(next));
+            if !(calls.is_empty() || fits && same && calls.len() < next.calls_max) {
                 break;
             }
             (events, results) = (events + count, results + more);
-            asks.extend(self.queue.pop_front());
+            calls.extend(self.queue.pop_front());
         }
-        asks
+        calls
     }
 
     /// Takes the reply or the eviction for a request. `is_untouched` says that an evicted request is known
@@ -298,10 +305,10 @@ impl Dispatcher {
             Message::Ping(_) | Message::Pong(_) | Message::Request(_) => return,
         };
         let lane = self.lanes.iter().position(|lane| lane.client == client);
-        let asks = match lane.map(|at| &mut self.lanes[at]) {
+        let calls = match lane.map(|at| &mut self.lanes[at]) {
             Some(lane) => {
                 lane.sent_at = None;
-                std::mem::take(&mut lane.asks)
+                std::mem::take(&mut lane.calls)
             }
             None => Vec::from_iter(self.sessionless.take(client)),
         };
@@ -310,144 +317,145 @@ impl Dispatcher {
                 self.lanes[at].session = reply.commit
             }
             (Message::Eviction(eviction), None)
-                if eviction.reason == Reason::NoSession && asks.iter().any(|ask| !ask.writes()) =>
+                if eviction.reason == Reason::NoSession
+                    && calls.iter().any(|call| !call.writes()) =>
             {
                 self.reads_need_session = true;
-                self.put_back(asks);
+                self.put_back(calls);
             }
             (Message::Eviction(eviction), _) => {
                 // An evicted client id cannot be used again.
                 if let Some(at) = lane {
                     self.lanes[at] = self.new_lane();
                 }
-                match asks.is_empty() && lane.is_some() {
+                match calls.is_empty() && lane.is_some() {
                     true => self.fail_queued(|| LedgerClientError::Refused(eviction.reason)),
-                    false => self.evicted(asks, eviction.reason, is_untouched),
+                    false => self.evicted(calls, eviction.reason, is_untouched),
                 }
             }
-            _ => self.answered(asks, body, now),
+            _ => self.answered(calls, body, now),
         }
     }
 
-    fn answered(&mut self, asks: Vec<Ask>, body: &[u8], now: Time) {
-        let Some(shape) = asks.first().and_then(|ask| shape_of(ask.operation)) else {
+    fn answered(&mut self, calls: Vec<QueuedCall>, body: &[u8], now: Time) {
+        let Some(shape) = calls.first().and_then(|call| shape_of(call.operation)) else {
             return;
         };
         let results = Batches::parse(body, shape.result_bytes).ok();
-        let Some(results) = results.filter(|results| results.len() == asks.len()) else {
-            return self.fail(asks, || LedgerClientError::Forgotten);
+        let Some(results) = results.filter(|results| results.len() == calls.len()) else {
+            return self.fail(calls, || LedgerClientError::Forgotten);
         };
         let mut withdrawn = Vec::new();
-        for (mut ask, rows) in asks.into_iter().zip(results.iter()) {
-            match ask.answer(rows) {
-                Progress::Done(results) => self.end(ask, Ok(results)),
-                Progress::Withdrawn => withdrawn.push(ask),
+        for (mut call, rows) in calls.into_iter().zip(results.iter()) {
+            match call.answer(rows) {
+                Progress::Done(results) => self.end(call, Ok(results)),
+                Progress::Withdrawn => withdrawn.push(call),
                 Progress::HasChains => {
-                    let ask = self.charged(ask);
-                    if let Some(ask) = self.begin_waiting(ask) {
-                        self.sessionless.push(ask);
+                    let call = self.charged(call);
+                    if let Some(call) = self.begin_waiting(call) {
+                        self.sessionless.push(call);
                     }
                 }
             }
         }
         let count = withdrawn.len();
-        withdrawn.iter_mut().for_each(|ask| ask.split(count, now));
+        withdrawn.iter_mut().for_each(|call| call.split(count, now));
         if count > 1 {
             return self.put_back(withdrawn);
         }
-        let held = withdrawn.pop().map(|ask| self.charged(ask));
-        if let Some(held) = held.and_then(|ask| self.begin_waiting(ask)) {
-            let place = self
+        let held = withdrawn.pop().map(|call| self.charged(call));
+        if let Some(held) = held.and_then(|call| self.begin_waiting(call)) {
+            let position = self
                 .held
                 .partition_point(|other| other.held_until <= held.held_until);
-            self.held.insert(place, held);
+            self.held.insert(position, held);
         }
     }
 
-    fn evicted(&mut self, mut asks: Vec<Ask>, reason: Reason, is_untouched: bool) {
+    fn evicted(&mut self, mut calls: Vec<QueuedCall>, reason: Reason, is_untouched: bool) {
         let is_forgotten = matches!(reason, Reason::NoSession | Reason::SessionTooLow);
         // A gateway of an earlier release gives this reason also after it has executed events.
         let is_unknown = self.way == Way::Gateway
             && reason == Reason::InvalidBody
-            && asks.iter().any(Ask::writes);
+            && calls.iter().any(QueuedCall::writes);
         let is_of_one_call = matches!(reason, Reason::InvalidBody | Reason::InvalidBodySize);
         if is_forgotten && is_untouched {
-            self.put_back(asks);
+            self.put_back(calls);
         } else if is_forgotten || is_unknown {
-            self.fail(asks, || LedgerClientError::Forgotten);
-        } else if is_of_one_call && asks.len() > 1 {
-            let half = asks.len().div_ceil(2);
-            asks.iter_mut().for_each(|ask| ask.calls_max = half);
-            self.put_back(asks);
+            self.fail(calls, || LedgerClientError::Forgotten);
+        } else if is_of_one_call && calls.len() > 1 {
+            let half = calls.len().div_ceil(2);
+            calls.iter_mut().for_each(|call| call.calls_max = half);
+            self.put_back(calls);
         } else {
-            self.fail(asks, || LedgerClientError::Refused(reason));
+            self.fail(calls, || LedgerClientError::Refused(reason));
         }
     }
 
-    fn charged(&self, mut ask: Ask) -> Ask {
-        ask.charge = Some(Charge::new(&self.queued, ask.elements.len()));
-        ask
+    fn charged(&self, mut call: QueuedCall) -> QueuedCall {
+        call.charge = Some(Charge::new(&self.queued, call.elements.len()));
+        call
     }
 
     /// Returns calls to the front of the queue, in their original order.
-    fn put_back(&mut self, asks: Vec<Ask>) {
-        for ask in asks.into_iter().rev() {
-            self.queue.push_front(self.charged(ask));
+    fn put_back(&mut self, calls: Vec<QueuedCall>) {
+        for call in calls.into_iter().rev() {
+            self.queue.push_front(self.charged(call));
         }
     }
 
-    fn fail(&mut self, asks: Vec<Ask>, error: impl Fn() -> LedgerClientError) {
-        for ask in asks {
-            self.end(ask, Err(error()));
+    fn fail(&mut self, calls: Vec<QueuedCall>, error: impl Fn() -> LedgerClientError) {
+        for call in calls {
+            self.end(call, Err(error()));
         }
     }
 
     /// Fails the calls that are in no request.
     pub(super) fn fail_queued(&mut self, error: impl Fn() -> LedgerClientError) {
-        while let Some(ask) = self.held.pop_front().or_else(|| self.queue.pop_front()) {
-            self.end(ask, Err(error()));
+        while let Some(call) = self.held.pop_front().or_else(|| self.queue.pop_front()) {
+            self.end(call, Err(error()));
         }
     }
 
     /// Fails all calls. The caller must drop their requests.
     pub(super) fn fail_all(&mut self, error: impl Fn() -> LedgerClientError) {
-        let mut asks = self.sessionless.take_all();
+        let mut calls = self.sessionless.take_all();
         for lane in &mut self.lanes {
             lane.sent_at = None;
-            asks.append(&mut lane.asks);
+            calls.append(&mut lane.calls);
         }
-        self.fail(asks, &error);
+        self.fail(calls, &error);
         self.fail_queued(error);
     }
 
     /// Drops the reads and the repetitions that nobody waits for, and takes slow reads out of their lanes.
     /// Returns the client ids whose requests the caller must cancel.
     pub(super) fn sweep(&mut self, now: Time) -> Vec<u128> {
-        let is_needless = |ask: &Ask| ask.is_abandoned() && !ask.writes();
-        self.queue.retain(|ask| !is_needless(ask));
+        let is_needless = |call: &QueuedCall| call.is_abandoned() && !call.writes();
+        self.queue.retain(|call| !is_needless(call));
         for (.., repetitions) in self.originals.values_mut() {
-            repetitions.retain(|ask| !ask.is_abandoned());
+            repetitions.retain(|call| !call.is_abandoned());
         }
         let mut cancelled = self.sessionless.drop_if(is_needless);
         let is_wanted = !self.queue.is_empty() || !self.held.is_empty();
         for at in 0..LANES {
             let is_short = is_wanted && self.lanes.iter().all(|lane| lane.sent_at.is_some());
             let lane = &mut self.lanes[at];
-            let is_slow = lane.asks.first().is_some_and(|ask| !ask.writes())
+            let is_slow = lane.calls.first().is_some_and(|call| !call.writes())
                 && lane.sent_at.is_some_and(|at| now.since(at) >= SLOW_READ_NS);
-            let leaves = is_slow && !self.reads_need_session && (is_short || lane.asks.len() > 1);
+            let leaves = is_slow && !self.reads_need_session && (is_short || lane.calls.len() > 1);
             // A gateway's protocol cannot cancel a request.
             let is_dropped = self.way != Way::Gateway
-                && !lane.asks.is_empty()
-                && lane.asks.iter().all(is_needless);
+                && !lane.calls.is_empty()
+                && lane.calls.iter().all(is_needless);
             if leaves || is_dropped {
                 lane.sent_at = None;
                 cancelled.push(lane.client);
-                for ask in std::mem::take(&mut lane.asks)
+                for call in std::mem::take(&mut lane.calls)
                     .into_iter()
-                    .filter(|ask| !is_needless(ask))
+                    .filter(|call| !is_needless(call))
                 {
-                    self.sessionless.push(self.charged(ask));
+                    self.sessionless.push(self.charged(call));
                 }
             }
         }
@@ -456,16 +464,18 @@ impl Dispatcher {
 }
 
 /// Returns the body of a request in which each call is a batch.
-pub(super) fn body_of(asks: &[Ask]) -> Vec<u8> {
-    let shape = shape_of(asks[0].operation).expect("a call is one of these");
-    let bytes: usize = asks.iter().map(|ask| ask.elements.len()).sum();
+pub(super) fn body_of(calls: &[QueuedCall]) -> Vec<u8> {
+    let shape = shape_of(calls[0].operation).expect("a call is one of these");
+    let bytes: usize = calls.iter().map(|call| call.elements.len()).sum();
     let mut body =
-        Vec::with_capacity(bytes + batches::trailer_bytes(asks.len(), shape.event_bytes));
-    asks.iter()
-        .for_each(|ask| body.extend_from_slice(&ask.elements));
+        Vec::with_capacity(bytes + batches::trailer_bytes(calls.len(), shape.event_bytes));
+    calls
+        .iter()
+        .for_each(|call| body.extend_from_slice(&call.elements));
     let counts = Vec::from_iter(
-        asks.iter()
-            .map(|ask| (ask.elements.len() / shape.event_bytes) as u16),
+        calls
+            .iter()
+            .map(|call| (call.elements.len() / shape.event_bytes) as u16),
     );
     batches::close(&mut body, 0, &counts, shape.event_bytes);
     body

@@ -32,13 +32,13 @@ use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
 const TOKEN: Token = Token(usize::MAX - 1);
 const PING_NS: u64 = SILENT_NS / 4;
 /// The initial timeout for a request at one gateway.
-const PATIENCE_NS: u64 = transaction::regions::PATIENCE_NS_DEFAULT;
+const TIMEOUT_NS: u64 = transaction::regions::PATIENCE_NS_DEFAULT;
 
 struct Connection {
     wire: Wire<TcpStream>,
     reader: Reader,
     unsent: BytesMut,
-    heard_at: Time,
+    received_at: Time,
     pinged_at: Time,
 }
 
@@ -51,7 +51,7 @@ struct Open {
 }
 
 /// An answer from a gateway, and its body.
-pub(super) type Told = (Message, Bytes);
+pub(super) type GatewayReply = (Message, Bytes);
 
 /// The gateway connection of one worker, with its unanswered requests.
 pub(super) struct Gateways {
@@ -62,7 +62,7 @@ pub(super) struct Gateways {
     failures: usize,
     redial_at: Time,
     was_reached: bool,
-    patience: u64,
+    timeout_ns: u64,
     /// The unanswered requests, by client id.
     open: BTreeMap<u128, Open>,
 }
@@ -85,7 +85,7 @@ impl Gateways {
             failures: 0,
             redial_at: Time(0),
             was_reached: false,
-            patience: PATIENCE_NS,
+            timeout_ns: TIMEOUT_NS,
             open: BTreeMap::new(),
         }
     }
@@ -103,7 +103,7 @@ impl Gateways {
         if let Some(connection) = &mut self.connection {
             connection.unsent.extend_from_slice(&bytes);
             if self.open.is_empty() {
-                connection.heard_at = now;
+                connection.received_at = now;
             }
         }
         self.open.remove(&request.client);
@@ -128,9 +128,9 @@ impl Gateways {
     ///
     /// # Errors
     /// The last failure, if every gateway was tried and none has ever answered.
-    pub(super) fn turn(&mut self, registry: &Registry, now: Time) -> io::Result<Vec<Told>> {
-        let mut told = Vec::new();
-        if let Err(error) = self.exchange(registry, now, &mut told) {
+    pub(super) fn turn(&mut self, registry: &Registry, now: Time) -> io::Result<Vec<GatewayReply>> {
+        let mut replies = Vec::new();
+        if let Err(error) = self.exchange(registry, now, &mut replies) {
             let address = self.current().place().clone();
             self.failures += 1;
             self.redial_at = now.plus(REDIAL_NS);
@@ -141,7 +141,7 @@ impl Gateways {
                 return Err(io::Error::new(error.kind(), text));
             }
         }
-        Ok(told)
+        Ok(replies)
     }
 
     fn current(&mut self) -> &mut HostName {
@@ -151,19 +151,24 @@ impl Gateways {
 
     /// Connects if necessary, reads answers, checks timeouts and writes. An error drops the
     /// connection.
-    fn exchange(&mut self, registry: &Registry, now: Time, told: &mut Vec<Told>) -> io::Result<()> {
+    fn exchange(
+        &mut self,
+        registry: &Registry,
+        now: Time,
+        replies: &mut Vec<GatewayReply>,
+    ) -> io::Result<()> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None if self.open.is_empty() || now < self.redial_at => return Ok(()),
             None => self.dial(registry, now)?,
         };
-        until_blocked(self.read(&mut connection, now, told))?;
+        until_blocked(self.read(&mut connection, now, replies))?;
         if let Some(oldest) = self.open.values().min_by_key(|open| open.sent_at) {
-            let is_late = now.since(oldest.sent_at) > self.patience;
+            let is_late = now.since(oldest.sent_at) > self.timeout_ns;
             if is_late {
-                self.patience = self.patience.saturating_mul(2);
+                self.timeout_ns = self.timeout_ns.saturating_mul(2);
             }
-            if is_late || now.since(connection.heard_at) > SILENT_NS {
+            if is_late || now.since(connection.received_at) > SILENT_NS {
                 return Err(ErrorKind::TimedOut.into());
             }
             if now.since(connection.pinged_at) > PING_NS {
@@ -180,7 +185,7 @@ impl Gateways {
                 connection.pinged_at = now;
             }
         } else {
-            self.patience = PATIENCE_NS;
+            self.timeout_ns = TIMEOUT_NS;
         }
         until_blocked(connection.write())?;
         self.connection = Some(connection);
@@ -207,7 +212,7 @@ impl Gateways {
             wire,
             reader: Reader::default(),
             unsent,
-            heard_at: now,
+            received_at: now,
             pinged_at: now,
         })
     }
@@ -216,7 +221,7 @@ impl Gateways {
         &mut self,
         connection: &mut Connection,
         now: Time,
-        told: &mut Vec<Told>,
+        replies: &mut Vec<GatewayReply>,
     ) -> io::Result<()> {
         loop {
             let Some(frame) = connection.reader.next_frame().map_err(io::Error::other)? else {
@@ -224,7 +229,7 @@ impl Gateways {
                     0 => return Err(io::Error::other("it closed the connection")),
                     count => connection.reader.filled(count),
                 }
-                connection.heard_at = now;
+                connection.received_at = now;
                 continue;
             };
             self.was_reached = true;
@@ -243,7 +248,7 @@ impl Gateways {
                 && answers.is_none_or(|answers| answers == (request.number, request.operation))
             {
                 self.open.remove(&client);
-                told.push((message, frame.body));
+                replies.push((message, frame.body));
             }
         }
     }

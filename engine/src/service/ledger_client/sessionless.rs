@@ -11,7 +11,7 @@ use raft::ids::Time;
 
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
-use crate::service::ledger_client::call::Ask;
+use crate::service::ledger_client::call::QueuedCall;
 use crate::service::ledger_client::dispatcher::{LANES, Outgoing, body_of};
 
 /// The age up to which a request counts against the window, and the bytes of that window.
@@ -21,15 +21,15 @@ const WINDOW_BYTES: usize = LANES * MESSAGE_BYTES_MAX;
 /// The bytes that a request counts beyond its events.
 const OVERHEAD_BYTES: usize = 1_024;
 
-const fn weight(ask: &Ask) -> usize {
-    ask.elements.len() + OVERHEAD_BYTES
+const fn weight(call: &QueuedCall) -> usize {
+    call.elements.len() + OVERHEAD_BYTES
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sessionless {
-    unsent: VecDeque<Ask>,
+    unsent: VecDeque<QueuedCall>,
     /// The calls in flight by their ascending client ids, each with the time at which it was sent.
-    sent: BTreeMap<u128, (Time, Ask)>,
+    sent: BTreeMap<u128, (Time, QueuedCall)>,
     bytes: usize,
     /// The weights of the requests in the window, by the time at which they leave it and their client id.
     young: BTreeMap<(Time, u128), usize>,
@@ -37,8 +37,8 @@ pub(super) struct Sessionless {
 }
 
 impl Sessionless {
-    pub(super) fn push(&mut self, ask: Ask) {
-        self.unsent.push_back(ask);
+    pub(super) fn push(&mut self, call: QueuedCall) {
+        self.unsent.push_back(call);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -74,7 +74,7 @@ impl Sessionless {
 
     /// Returns the request for the next call, under a client id that no other request has.
     pub(super) fn send(&mut self, client: u128, now: Time) -> Outgoing {
-        let ask = self.unsent.pop_front().expect("it may be sent");
+        let call = self.unsent.pop_front().expect("it may be sent");
         // The protocol allows no zeros as session and number.
         let request = Request {
             parent: WITHOUT_SESSION,
@@ -82,16 +82,16 @@ impl Sessionless {
             session: 1,
             timestamp: 0,
             number: 1,
-            operation: ask.operation,
-            latency: ask.read_option,
+            operation: call.operation,
+            latency: call.read_option,
             checksum: 0,
         };
-        let (body, caller) = (body_of(std::slice::from_ref(&ask)), ask.caller);
+        let (body, caller) = (body_of(std::slice::from_ref(&call)), call.caller);
         self.young
-            .insert((now.plus(YOUNG_NS), client), weight(&ask));
+            .insert((now.plus(YOUNG_NS), client), weight(&call));
         (self.bytes, self.young_bytes) =
-            (self.bytes + weight(&ask), self.young_bytes + weight(&ask));
-        self.sent.insert(client, (now, ask));
+            (self.bytes + weight(&call), self.young_bytes + weight(&call));
+        self.sent.insert(client, (now, call));
         Outgoing {
             request,
             body,
@@ -101,29 +101,29 @@ impl Sessionless {
     }
 
     /// Returns the call of a request that has ended.
-    pub(super) fn take(&mut self, client: u128) -> Option<Ask> {
-        let (sent_at, ask) = self.sent.remove(&client)?;
-        self.bytes -= weight(&ask);
+    pub(super) fn take(&mut self, client: u128) -> Option<QueuedCall> {
+        let (sent_at, call) = self.sent.remove(&client)?;
+        self.bytes -= weight(&call);
         self.young_bytes -= self
             .young
             .remove(&(sent_at.plus(YOUNG_NS), client))
             .unwrap_or(0);
-        Some(ask)
+        Some(call)
     }
 
     /// Drops the calls that are needless, and returns the client ids of those that were in flight.
-    pub(super) fn drop_if(&mut self, is_needless: impl Fn(&Ask) -> bool) -> Vec<u128> {
-        self.unsent.retain(|ask| !is_needless(ask));
-        let sent = self.sent.iter().filter(|(_, (_, ask))| is_needless(ask));
+    pub(super) fn drop_if(&mut self, is_needless: impl Fn(&QueuedCall) -> bool) -> Vec<u128> {
+        self.unsent.retain(|call| !is_needless(call));
+        let sent = self.sent.iter().filter(|(_, (_, call))| is_needless(call));
         let clients = Vec::from_iter(sent.map(|(client, _)| *client));
         clients.iter().for_each(|client| _ = self.take(*client));
         clients
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Ask> {
+    pub(super) fn take_all(&mut self) -> Vec<QueuedCall> {
         let Self { unsent, sent, .. } = std::mem::take(self);
         sent.into_values()
-            .map(|(_, ask)| ask)
+            .map(|(_, call)| call)
             .chain(unsent)
             .collect()
     }

@@ -25,7 +25,7 @@ use crate::config::clock::SystemClock;
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::ledger_client::call::{Ask, Charge};
+use crate::service::ledger_client::call::{Charge, QueuedCall};
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::dispatcher::{Dispatcher, LANES, Outgoing, Way};
 use crate::service::ledger_client::gateways::Gateways;
@@ -49,20 +49,20 @@ pub(super) enum Route {
 /// The calls that the worker thread has not taken yet.
 #[derive(Debug, Default)]
 struct Queue {
-    asks: Vec<Ask>,
+    calls: Vec<QueuedCall>,
     closed: bool,
 }
 
 /// The state that callers and the worker thread share.
 #[derive(Debug, Default)]
-struct Shared {
+struct WorkerState {
     queue: Mutex<Queue>,
     /// The bytes of the calls that wait, here or in the dispatcher.
     queued: Arc<AtomicUsize>,
     stop: AtomicBool,
 }
 
-impl Shared {
+impl WorkerState {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         // No code that may panic runs under this lock.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
@@ -73,7 +73,7 @@ impl Shared {
 /// waiting fail with `Closed`.
 #[derive(Debug)]
 pub(super) struct Worker {
-    shared: Arc<Shared>,
+    shared: Arc<WorkerState>,
     waker: Arc<Waker>,
     thread: Option<JoinHandle<()>>,
 }
@@ -88,9 +88,9 @@ impl Worker {
             _ => Way::Direct,
         };
         let dispatcher = Dispatcher::new(identity()?, way);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WorkerState {
             queued: dispatcher.queued(),
-            ..Shared::default()
+            ..WorkerState::default()
         });
         let work = Work::new(poll, discovery, route, dispatcher, Arc::clone(&shared));
         let thread = thread::Builder::new().name("quorate-ledger".to_owned());
@@ -105,17 +105,17 @@ impl Worker {
         QUEUE_BYTES_MAX.saturating_sub(self.shared.queued.load(Ordering::Relaxed))
     }
 
-    pub(super) fn take(&self, mut ask: Ask) -> Result<(), LedgerClientError> {
+    pub(super) fn take(&self, mut call: QueuedCall) -> Result<(), LedgerClientError> {
         let mut queue = self.shared.queue();
         if queue.closed {
             return Err(LedgerClientError::Closed);
         }
-        if ask.elements.len() > self.room() {
+        if call.elements.len() > self.room() {
             return Err(LedgerClientError::Busy);
         }
-        ask.charge = Some(Charge::new(&self.shared.queued, ask.elements.len()));
-        queue.asks.push(ask);
-        let first = queue.asks.len() == 1;
+        call.charge = Some(Charge::new(&self.shared.queued, call.elements.len()));
+        queue.calls.push(call);
+        let first = queue.calls.len() == 1;
         drop(queue);
         if first {
             // An error means that the counter in the kernel is full: then the thread wakes in any
@@ -140,13 +140,13 @@ impl Drop for Worker {
 }
 
 /// Fails all waiting and later calls.
-fn close(shared: &Shared) {
+fn close(shared: &WorkerState) {
     let mut queue = shared.queue();
     queue.closed = true;
-    let asks = std::mem::take(&mut queue.asks);
+    let calls = std::mem::take(&mut queue.calls);
     drop(queue);
-    for ask in asks {
-        ask.end(Err(LedgerClientError::Closed));
+    for call in calls {
+        call.end(Err(LedgerClientError::Closed));
     }
 }
 
@@ -174,7 +174,7 @@ struct Work {
     route: Route,
     dispatcher: Dispatcher,
     cluster: u128,
-    shared: Arc<Shared>,
+    shared: Arc<WorkerState>,
     effects: Vec<Effect>,
     /// The search for nodes. It also keeps the certificate watcher alive, so that replaced
     /// certificates are reloaded.
@@ -189,7 +189,7 @@ impl Work {
         discovery: &Discovery,
         route: Route,
         dispatcher: Dispatcher,
-        shared: Arc<Shared>,
+        shared: Arc<WorkerState>,
     ) -> Self {
         let layout = discovery.layout.clone();
         let mut upstreams = Upstreams::new(&layout, 0);
@@ -227,8 +227,10 @@ impl Work {
                     self.read(upstream, now);
                 }
             }
-            let asks = std::mem::take(&mut self.shared.queue().asks);
-            asks.into_iter().for_each(|ask| self.dispatcher.take(ask));
+            let calls = std::mem::take(&mut self.shared.queue().calls);
+            calls
+                .into_iter()
+                .for_each(|call| self.dispatcher.take(call));
             self.sweep(now);
             for id in self.upstreams.take_unsent(now) {
                 self.coordinator.unreachable(id, now);
@@ -324,11 +326,11 @@ impl Work {
     }
 
     fn lose(&mut self, upstream: usize, now: Time) {
-        let (place, core) = self.upstreams.end_of(upstream);
+        let (node_index, core) = self.upstreams.end_of(upstream);
         self.upstreams.lose(upstream, now);
-        self.coordinator.upstream_lost(place, core, now);
+        self.coordinator.upstream_lost(node_index, core, now);
         if let Route::Demanding(demands) = &mut self.route {
-            for id in demands.lost(place) {
+            for id in demands.lost(node_index) {
                 self.coordinator.unreachable(id, now);
             }
         }
@@ -369,7 +371,9 @@ impl Work {
     fn act(&mut self, now: Time) {
         let found = self.coordinator.take_found();
         if let Route::Demanding(demands) = &mut self.route {
-            found.iter().for_each(|(place, ..)| demands.found(*place));
+            found
+                .iter()
+                .for_each(|(node_index, ..)| demands.found(*node_index));
         }
         self.upstreams.learn(found);
         let mut touched = Vec::new();
@@ -377,22 +381,22 @@ impl Work {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
                     Effect::Ask {
-                        mut place,
+                        place: mut node_index,
                         core,
                         mut head,
                         body,
                         crc,
                     } => {
                         if let Route::Demanding(demands) = &mut self.route {
-                            place = demands.route(&mut head, place, now);
+                            node_index = demands.route(&mut head, node_index, now);
                         }
-                        let upstream = self.upstreams.of(place, core);
-                        let question = Question { head, body, crc };
+                        let upstream = self.upstreams.of(node_index, core);
+                        let request = Question { head, body, crc };
                         let caller = self.coordinator.caller_of(head.id);
-                        if self.upstreams.ask_for(
+                        if self.upstreams.queue_for(
                             caller,
                             upstream,
-                            question,
+                            request,
                             self.poll.registry(),
                             now,
                         ) {
@@ -402,15 +406,16 @@ impl Work {
                         }
                     }
                     Effect::Say { header, body, .. } => {
-                        let said = Announced::parse(&header)
+                        let announced = Announced::parse(&header)
                             .expect("the coordinator writes what it means");
-                        let is_untouched = match said.message {
+                        let is_untouched = match announced.message {
                             Message::Eviction(eviction) => {
                                 self.coordinator.take_untouched(eviction.client)
                             }
                             _ => false,
                         };
-                        self.dispatcher.told(said.message, &body, is_untouched, now);
+                        self.dispatcher
+                            .told(announced.message, &body, is_untouched, now);
                     }
                     Effect::Close(_) => {}
                 }

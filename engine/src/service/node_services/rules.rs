@@ -12,11 +12,13 @@ pub(super) async fn carry_versions(calls: Calls) {
     loop {
         let first = carrier.begin();
         let mut answer = calls.read_local(0, first.operation, first.body).await;
-        while let Some(ask) = answer
+        while let Some(request) = answer
             .ok()
             .and_then(|answer| carrier.answered(&answer).ok()?)
         {
-            answer = calls.request(ask.group, ask.operation, ask.body).await;
+            answer = calls
+                .request(request.group, request.operation, request.body)
+                .await;
         }
         calls.pause(EVERY_NS).await;
     }

@@ -25,7 +25,7 @@ use crate::service::background::Calls;
 const EVERY_NS: u64 = 500_000_000;
 
 /// The number of one group's requests that are in flight.
-const ASKS_AT_ONCE: usize = 64;
+const REQUESTS_AT_ONCE: usize = 64;
 
 /// Keeps beginning a round for each group that has open transactions. The groups do not wait for each other.
 pub(super) async fn resolve(calls: Calls) {
@@ -50,40 +50,48 @@ pub(super) async fn resolve(calls: Calls) {
 /// answer from this cluster ends it early.
 async fn resolve_group(calls: &Calls, group: u64, time: u64, from: u128) -> Option<u128> {
     let (layout, map) = (calls.layout(), calls.map());
-    let node = NodeId(layout.nodes[calls.place()].id);
+    let node = NodeId(layout.nodes[calls.node_index()].id);
     let rank = layout
         .ranks_of(GroupId(group))
         .position(|ranked| ranked == node)?;
-    let home = map.as_ref().map(|map| Home {
+    let local_region = map.as_ref().map(|map| Home {
         cluster: layout.cluster as u32,
         patience_ns: map.patience_ns,
     });
     let head_start = rank as u64 * PATIENCE_NS / 2;
-    let (resolver, first) = Resolver::begin_at(group, time.saturating_sub(head_start), home, from);
+    let (resolver, first) =
+        Resolver::begin_at(group, time.saturating_sub(head_start), local_region, from);
     let mut resolver = resolver.asking_gates();
     if let Some(map) = &map {
         resolver = resolver.with_map(map);
     }
-    let mut asks = vec![first];
-    while !asks.is_empty() {
-        let mut open = InOrder::new(asks.into_iter().map(|ask| send(calls, ask)), ASKS_AT_ONCE);
+    let mut requests = vec![first];
+    while !requests.is_empty() {
+        let mut open = InOrder::new(
+            requests.into_iter().map(|request| send(calls, request)),
+            REQUESTS_AT_ONCE,
+        );
         let mut answers = Vec::new();
         while let Some(answer) = open.next_result().await {
             answers.push(answer?);
         }
-        asks = resolver.answered(&answers).ok()?;
+        requests = resolver.answered(&answers).ok()?;
     }
     Some(resolver.next())
 }
 
-async fn send(calls: &Calls, ask: Ask) -> Option<Bytes> {
-    let group = address::group(ask.group);
-    let is_here = [0, calls.layout().cluster as u32].contains(&address::cluster(ask.group));
-    match ask.operation {
-        operation::GET_OPEN_TRANSACTIONS => {
-            calls.read_local(group, ask.operation, ask.body).await.ok()
-        }
-        _ if is_here => calls.request(group, ask.operation, ask.body).await.ok(),
-        _ => Some(calls.ask_region(&ask).await),
+async fn send(calls: &Calls, request: Ask) -> Option<Bytes> {
+    let group = address::group(request.group);
+    let is_here = [0, calls.layout().cluster as u32].contains(&address::cluster(request.group));
+    match request.operation {
+        operation::GET_OPEN_TRANSACTIONS => calls
+            .read_local(group, request.operation, request.body)
+            .await
+            .ok(),
+        _ if is_here => calls
+            .request(group, request.operation, request.body)
+            .await
+            .ok(),
+        _ => Some(calls.request_region(&request).await),
     }
 }

@@ -15,7 +15,7 @@ use crate::client;
 use crate::service::region::{Region, host_and_port};
 
 /// The timeout for one attempt at one peering port.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects to a peering port of a region, or says why that fails.
 pub(super) fn connect(
@@ -28,7 +28,7 @@ pub(super) fn connect(
         .resolve()
         .map_err(|error| error.to_string())?
     {
-        match client::connect(address, region.cluster, PATIENCE, Some(own.tls())) {
+        match client::connect(address, region.cluster, TIMEOUT, Some(own.tls())) {
             // The certificate must name the expected region, so that no region can pose as another.
             Ok(open) if open.holder() == Label::new(&region.name).map(Holder::Region) => {
                 return Ok(open);
@@ -48,7 +48,7 @@ pub(super) fn exchange(
     let body = Bytes::copy_from_slice(body);
     connection.send(head, std::slice::from_ref(&body), crc(&body))?;
     // A connection is kept only after an answer, so no earlier one can be under way.
-    let frame = connection.receive(PATIENCE)?;
+    let frame = connection.receive(TIMEOUT)?;
     match ReplyHead::decode(&frame.head) {
         Ok(reply) if frame.kind == Kind::REPLY && reply.id == head.id => {
             Ok((reply.status, frame.bulk))

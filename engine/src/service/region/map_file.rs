@@ -34,10 +34,10 @@ impl MapFile {
     pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId) -> Self {
         let region = region.refreshed();
         let own = region.map().of_cluster(layout.cluster as u32);
-        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let position = layout.nodes.iter().position(|known| known.id == node.0);
         let own_port = own
-            .zip(place)
-            .and_then(|(own, place)| Some((place, own.peering.get(place)?.clone())));
+            .zip(position)
+            .and_then(|(own, position)| Some((position, own.peering.get(position)?.clone())));
         Self {
             own_port: own_port.filter(|_| region.listen.is_none()),
             cluster: layout.cluster,
@@ -113,7 +113,7 @@ impl MapFile {
                 format!("it lacks {port}, where this node's peering port listens"),
                 "restart the node if its port is to move".to_owned(),
             )),
-            Some((place, port)) if own.peering.get(*place) != Some(port) => Err((
+            Some((position, port)) if own.peering.get(*position) != Some(port) => Err((
                 format!(
                     "it has {port} at another position, so this node would restart with a wrong peering address"
                 ),

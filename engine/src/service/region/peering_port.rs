@@ -58,7 +58,7 @@ const CONNECTIONS_MAX: usize = 4096;
 /// The longest time for which the thread does not look for a new map.
 const LOOK_NS: u64 = 1_000_000_000;
 /// Minimum time between two log lines about refused requests.
-const TOLD_EVERY_NS: u64 = 10_000_000_000;
+const LOG_EVERY_NS: u64 = 10_000_000_000;
 
 /// Returns true if a region's certificate sends `RESERVE` or `RESOLVE`. The peering policy
 /// validates the content later.
@@ -100,11 +100,11 @@ impl PeeringPort {
         let transport = transport.secured(region.reception(), allows);
         let (address, waker) = (transport.local_addr(), transport.waker());
         let links = Links::new(layout, tls).map_err(failed)?;
-        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let position = layout.nodes.iter().position(|known| known.id == node.0);
         let (layout, region) = (layout.clone(), region.refreshed());
         let serve = move |stop: &AtomicBool| {
-            let place = place.expect("the node has an address");
-            let runner = Runner::new(&layout, place, Some(region.map()), 0);
+            let position = position.expect("the node has an address");
+            let runner = Runner::new(&layout, position, Some(region.map()), 0);
             let mut port = Port {
                 transport,
                 links,
@@ -112,7 +112,7 @@ impl PeeringPort {
                 region,
                 cluster: layout.cluster,
                 vote_senders: VoteSenders::default(),
-                told_at: None,
+                logged_at: None,
             };
             if let Err(error) = port.run(stop) {
                 log::error!("the peering port cannot wait for other regions: {error}");
@@ -159,7 +159,7 @@ struct Port {
     region: Region,
     cluster: u64,
     vote_senders: VoteSenders,
-    told_at: Option<Time>,
+    logged_at: Option<Time>,
 }
 
 impl Port {
@@ -196,7 +196,7 @@ impl Port {
                 .for_each(|output| self.carry_out(output));
             while let Some(ended) = self.transport.next_ended() {
                 if !ended.is_everyday() {
-                    self.tell(&ended.to_string());
+                    self.log_line(&ended.to_string());
                 }
             }
         }
@@ -215,7 +215,7 @@ impl Port {
         let (Some(from), Some(head)) = (cluster, head.filter(|_| frame.kind == Kind::REQUEST))
         else {
             if cluster.is_none() {
-                self.tell("refused a region that is not in the map: the maps differ, or its certificate is old");
+                self.log_line("refused a region that is not in the map: the maps differ, or its certificate is old");
             }
             return self.transport.close(connection);
         };
@@ -234,7 +234,7 @@ impl Port {
             Output::Received(cluster, payments) => {
                 *self.region.findings().received.entry(cluster).or_default() += payments;
             }
-            Output::Warning(text) => self.tell(&text),
+            Output::Warning(text) => self.log_line(&text),
         }
     }
 
@@ -246,10 +246,10 @@ impl Port {
     }
 
     /// Logs a line, but not too often, because other regions cause these lines.
-    fn tell(&mut self, text: &str) {
+    fn log_line(&mut self, text: &str) {
         let now = SystemClock.now();
-        if self.told_at.is_none_or(|at| now.since(at) > TOLD_EVERY_NS) {
-            self.told_at = Some(now);
+        if self.logged_at.is_none_or(|at| now.since(at) > LOG_EVERY_NS) {
+            self.logged_at = Some(now);
             let origin = self.region.origin(self.own());
             log::warn!("peering port of the region at {origin}: {text}");
         }

@@ -96,15 +96,15 @@ impl Cluster {
     ) -> Result<(), ReconcileError> {
         let began = SystemClock.now();
         for node in &self.operator.layout().nodes {
-            let mut told = self.lineage_at(node, timeout);
-            while matches!(told, Ok(None))
+            let mut reported = self.lineage_at(node, timeout);
+            while matches!(reported, Ok(None))
                 && Duration::from_nanos(SystemClock.now().since(began)) < timeout
             {
                 thread::park_timeout(PAUSE);
-                told = self.lineage_at(node, timeout);
+                reported = self.lineage_at(node, timeout);
             }
             let (region, node) = (region.to_owned(), node.id);
-            match told {
+            match reported {
                 Ok(Some(found)) if found == *expected => {}
                 Ok(found) => {
                     return Err(ReconcileError::OtherMap {
@@ -197,16 +197,16 @@ struct Link {
 
 impl Link {
     /// Sends requests one after the other, and gives up at the first that fails.
-    fn answer(&mut self, asks: &[(usize, &Ask)]) -> Vec<(usize, Vec<u8>)> {
-        let answers = asks.iter().map_while(|(at, ask)| {
-            let client = match ask.operation {
+    fn answer(&mut self, requests: &[(usize, &Ask)]) -> Vec<(usize, Vec<u8>)> {
+        let answers = requests.iter().map_while(|(at, request)| {
+            let client = match request.operation {
                 operation::MARK_PARTNER_PAYMENTS => &mut self.operator,
                 _ => &mut self.client,
             };
             let answer = client.request(
-                GroupId(address::group(ask.group)),
-                ask.operation,
-                ask.body.clone(),
+                GroupId(address::group(request.group)),
+                request.operation,
+                request.body.clone(),
             );
             Some((
                 *at,
@@ -260,7 +260,7 @@ pub fn reconcile(
             },
         );
     }
-    let result = Reconciler::new(map, options).run(|asks| round(&mut links, asks));
+    let result = Reconciler::new(map, options).run(|requests| round(&mut links, requests));
     result.map_err(|Interrupted { group, .. }| {
         let cluster = address::cluster(group);
         ReconcileError::GroupSilent {
@@ -275,15 +275,15 @@ pub fn reconcile(
 }
 
 /// Sends one round of requests, to all clusters at once.
-fn round(links: &mut BTreeMap<u32, Link>, asks: &[Ask]) -> Vec<Option<Vec<u8>>> {
-    let mut answers = vec![None; asks.len()];
+fn round(links: &mut BTreeMap<u32, Link>, requests: &[Ask]) -> Vec<Option<Vec<u8>>> {
+    let mut answers = vec![None; requests.len()];
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for (cluster, link) in links {
-            let own = asks
+            let own = requests
                 .iter()
                 .enumerate()
-                .filter(|(_, ask)| address::cluster(ask.group) == *cluster);
+                .filter(|(_, request)| address::cluster(request.group) == *cluster);
             let own: Vec<(usize, &Ask)> = own.collect();
             if !own.is_empty() {
                 threads.push(scope.spawn(move || link.answer(&own)));

@@ -24,28 +24,28 @@ const PROBE_EVERY_NS: u64 = 5_000_000_000;
 
 /// A peering port of another region.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Way {
+pub(crate) struct RemotePort {
     /// The region's cluster.
     pub(crate) cluster: u64,
     /// The region's name, which its certificate must carry.
     pub(crate) region: Label,
     /// The host and port.
-    pub(crate) place: Place,
+    pub(crate) endpoint: Place,
 }
 
 /// The routing state for remote regions. Each gateway has its own.
 #[derive(Clone, Debug)]
-pub(crate) struct Abroad {
+pub(crate) struct RemoteRegions {
     map: Arc<Regions>,
     /// The source of certificates and of new maps; `None` if the caller makes the connections.
     region: Option<Region>,
     /// The position of the local region in the map.
     own: usize,
-    home: u32,
+    local_cluster: u32,
     /// The number of nodes in the local cluster. The indexes of remote peering ports follow theirs.
     nodes: usize,
     /// The ports of this map and of all earlier ones, because an index must keep its meaning.
-    ways: Vec<Way>,
+    ways: Vec<RemotePort>,
     /// The time at which each of `ways` last failed to answer, if it has.
     failures: BTreeMap<usize, Time>,
     /// The indexes in `ways` of each remote cluster's present ports, in the order of the map.
@@ -57,9 +57,9 @@ pub(crate) struct Abroad {
     unprobed: BTreeSet<u64>,
 }
 
-impl Abroad {
+impl RemoteRegions {
     pub(crate) fn new(region: &Region, layout: &Layout) -> Result<Self, EngineError> {
-        let own = region.place_of(layout)?;
+        let own = region.position_of(layout)?;
         Ok(Self {
             region: Some(region.clone()),
             ..Self::of_map(Arc::clone(region.map()), own, layout)
@@ -68,9 +68,9 @@ impl Abroad {
 
     /// Creates the routing state for the region at position `own` in the map.
     pub(crate) fn of_map(map: Arc<Regions>, own: usize, layout: &Layout) -> Self {
-        let mut abroad = Self {
+        let mut remote = Self {
             own,
-            home: layout.cluster as u32,
+            local_cluster: layout.cluster as u32,
             nodes: layout.nodes.len(),
             ways: Vec::new(),
             failures: BTreeMap::new(),
@@ -81,8 +81,8 @@ impl Abroad {
             map,
             region: None,
         };
-        abroad.follow_map(None);
-        abroad
+        remote.follow_map(None);
+        remote
     }
 
     /// Takes the map, the order of deciders and the routes that are in force. Returns whether any of them
@@ -115,7 +115,7 @@ impl Abroad {
             .map
             .all
             .iter()
-            .position(|one| one.cluster as u32 == self.home);
+            .position(|one| one.cluster as u32 == self.local_cluster);
         self.own = own.expect("a map without the own cluster is refused");
         self.follow_map(order);
     }
@@ -127,13 +127,13 @@ impl Abroad {
             .map
             .all
             .iter()
-            .filter(|other| other.cluster as u32 != self.home)
+            .filter(|other| other.cluster as u32 != self.local_cluster)
         {
             for peering in &other.peering {
-                let way = Way {
+                let way = RemotePort {
                     cluster: other.cluster,
                     region: Label::new(&other.name).expect("the map was checked"),
-                    place: host_and_port(peering),
+                    endpoint: host_and_port(peering),
                 };
                 let index = self
                     .ways
@@ -159,7 +159,7 @@ impl Abroad {
 
     /// Returns the node index and the description of every port that any map has had, each with
     /// whether the present map has it.
-    pub(crate) fn ways(&self) -> impl Iterator<Item = (usize, &Way, bool)> {
+    pub(crate) fn ways(&self) -> impl Iterator<Item = (usize, &RemotePort, bool)> {
         self.ways.iter().enumerate().map(|(index, way)| {
             let ports = self.ports.get(&(way.cluster as u32));
             (
@@ -188,8 +188,8 @@ impl Abroad {
     /// address that includes the cluster.
     pub(crate) fn group_of(&self, ledger: u32, groups: u64) -> u64 {
         match self.map.keeper_of(ledger) {
-            Some(place) if place != self.own => {
-                let region = &self.map.all[place];
+            Some(index) if index != self.own => {
+                let region = &self.map.all[index];
                 address::of(region.cluster, u64::from(ledger) % region.groups)
             }
             _ => u64::from(ledger) % groups,
@@ -199,7 +199,7 @@ impl Abroad {
     /// Converts a global group address to a plain group number if the group is local, and leaves
     /// other addresses unchanged.
     pub(crate) fn seen_from_here(&self, group: u64) -> u64 {
-        match address::cluster(group) == self.home {
+        match address::cluster(group) == self.local_cluster {
             true => address::group(group),
             false => group,
         }
@@ -209,7 +209,7 @@ impl Abroad {
     /// addresses unchanged.
     pub(crate) fn seen_from_elsewhere(&self, group: u64) -> u64 {
         match address::cluster(group) {
-            0 => address::of(self.home.into(), group),
+            0 => address::of(self.local_cluster.into(), group),
             _ => group,
         }
     }
@@ -237,7 +237,7 @@ impl Abroad {
     /// Returns the local region and the preferred decision group for a new cross-region chain.
     pub(crate) fn across(&self) -> Across {
         Across {
-            home: self.home,
+            home: self.local_cluster,
             decider: self.deciders().first().copied(),
         }
     }
@@ -258,7 +258,7 @@ impl Abroad {
     }
 
     /// Records that a region has answered.
-    pub(crate) fn is_heard(&mut self, cluster: u32) {
+    pub(crate) fn record_answer(&mut self, cluster: u32) {
         self.set_silent(cluster, None);
     }
 
@@ -278,7 +278,7 @@ impl Abroad {
 
     /// Returns the node index of the peering port of the group's region that has failed least
     /// recently. An unreachable site thus delays only the first requests.
-    pub(crate) fn place_of(&self, group: u64, tries: u32) -> Option<usize> {
+    pub(crate) fn port_of(&self, group: u64, tries: u32) -> Option<usize> {
         let ports = self.ports.get(&address::cluster(group))?;
         let port = match is_planted(Mutant::FirstPortPreferred) {
             true => ports.get(tries as usize % ports.len()),
@@ -288,8 +288,8 @@ impl Abroad {
     }
 
     /// Records that the peering port with this node index has not answered.
-    pub(crate) fn has_failed(&mut self, place: usize, now: Time) {
-        self.failures.insert(place - self.nodes, now);
+    pub(crate) fn has_failed(&mut self, index: usize, now: Time) {
+        self.failures.insert(index - self.nodes, now);
     }
 
     /// Returns the number of peering ports of the group's region, which is 0 for a local group.
@@ -302,7 +302,7 @@ impl Abroad {
 
     /// Returns how long a chain waits for an unresponsive region. This is half the map's timeout,
     /// so that the chain ends before resolvers treat it as abandoned.
-    pub(crate) fn patience_ns(&self) -> u64 {
+    pub(crate) fn timeout_ns(&self) -> u64 {
         self.map.patience_ns / 2
     }
 }

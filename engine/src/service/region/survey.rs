@@ -17,7 +17,7 @@ use shard::metrics::kinds;
 use transaction::regions::peering::Peering;
 use transaction::regions::{self, Regions};
 
-use self::probe::{Heard, Probe};
+use self::probe::{Probe, ProbeResult};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::service::region::bank::{Bank, Health, Link, NodeReport, RegionReport, RegionView};
@@ -68,15 +68,17 @@ impl Survey {
             return;
         };
         self.follow_map(&map);
-        let heard = Vec::from_iter(
+        let probed = Vec::from_iter(
             self.probes
                 .iter()
-                .map(|probe| (probe.cluster(), probe.heard(now))),
+                .map(|probe| (probe.cluster(), probe.result(now))),
         );
-        let mut report = self.own_report(&map, &heard, now);
+        let mut report = self.own_report(&map, &probed, now);
         let of = |region: &regions::Region| {
-            let found = heard.iter().find(|(cluster, _)| *cluster == region.cluster);
-            found.map(|(_, heard)| heard.clone()).unwrap_or_default()
+            let found = probed
+                .iter()
+                .find(|(cluster, _)| *cluster == region.cluster);
+            found.map(|(_, probed)| probed.clone()).unwrap_or_default()
         };
         let deciders = self.order_deciders(&map, own, &of);
         report.decider = deciders
@@ -90,7 +92,7 @@ impl Survey {
         };
         let routes = routing::routes(&map, own, usable, &of);
         let view = |region: &regions::Region| match region.cluster == self.cluster {
-            true => view(&map, region, Heard::of_own(report.clone())),
+            true => view(&map, region, ProbeResult::of_own(report.clone())),
             false => view(&map, region, of(region)),
         };
         let bank = Bank {
@@ -121,7 +123,9 @@ impl Survey {
                 region.peering.len()
             };
             for ports in region.peering.chunks(together) {
-                let kept = before.iter().position(|probe| probe.asks(region, ports));
+                let kept = before
+                    .iter()
+                    .position(|probe| probe.is_probing(region, ports));
                 let probe = kept.map(|at| before.swap_remove(at));
                 // A thread that cannot be started is tried again in the next round.
                 self.probes
@@ -134,7 +138,12 @@ impl Survey {
         Probe::start(self.region.clone(), region.clone(), ports.to_vec()).ok()
     }
 
-    fn own_report(&mut self, map: &Regions, heard: &[(u64, Heard)], now: Time) -> RegionReport {
+    fn own_report(
+        &mut self,
+        map: &Regions,
+        probed: &[(u64, ProbeResult)],
+        now: Time,
+    ) -> RegionReport {
         let (mut own, received) = {
             let shared = self.region.findings();
             (shared.own.clone(), shared.received.clone())
@@ -152,13 +161,16 @@ impl Survey {
             nodes: vec![own],
             ..RegionReport::default()
         };
-        for (cluster, heard) in heard.iter().filter(|(cluster, _)| *cluster != self.cluster) {
+        for (cluster, probed) in probed
+            .iter()
+            .filter(|(cluster, _)| *cluster != self.cluster)
+        {
             let name = &map.of_cluster(*cluster as u32).expect("it is probed").name;
             let count = |counts: &BTreeMap<u64, u64>| counts.get(cluster).copied().unwrap_or(0);
             let rate =
                 (count(&received) - count(earlier)) as f64 * 1e9 / now.since(*since).max(1) as f64;
             let link = Link {
-                round_trip_ns: heard.round_trip_ns,
+                round_trip_ns: probed.round_trip_ns,
                 incoming_per_second: (rate * 100.0).round() / 100.0,
             };
             report.links.insert(name.clone(), link);
@@ -168,11 +180,11 @@ impl Survey {
                     .insert(name.clone(), link.incoming_per_second);
             }
         }
-        let ports = heard
+        let ports = probed
             .iter()
-            .filter(|(cluster, heard)| *cluster == self.cluster && heard.silence.is_none());
+            .filter(|(cluster, probed)| *cluster == self.cluster && probed.silence.is_none());
         ports
-            .filter_map(|(_, heard)| heard.report.as_deref())
+            .filter_map(|(_, probed)| probed.report.as_deref())
             .for_each(|other| report.add_node(other));
         report
     }
@@ -181,7 +193,7 @@ impl Survey {
         &mut self,
         map: &'a Regions,
         own: &regions::Region,
-        of: &impl Fn(&regions::Region) -> Heard,
+        of: &impl Fn(&regions::Region) -> ProbeResult,
     ) -> Vec<&'a regions::Region> {
         let mut deciders = map.deciders_of(own);
         if map.placement(own).deciders.is_none() {
@@ -261,10 +273,10 @@ impl RegionReport {
     }
 }
 
-fn view(map: &Regions, region: &regions::Region, heard: Heard) -> RegionView {
+fn view(map: &Regions, region: &regions::Region, probed: ProbeResult) -> RegionView {
     let (health, report) = (
-        heard.health(),
-        heard.report.map(Arc::unwrap_or_clone).unwrap_or_default(),
+        probed.health(),
+        probed.report.map(Arc::unwrap_or_clone).unwrap_or_default(),
     );
     let of_nodes = report.nodes.iter().find_map(|node| node.coordinates);
     let is_used =
@@ -279,7 +291,7 @@ fn view(map: &Regions, region: &regions::Region, heard: Heard) -> RegionView {
         cluster: region.cluster,
         decides: region.decides,
         health,
-        cause: heard.silence,
+        cause: probed.silence,
         coordinates: of_nodes.or_else(|| sites.find_map(|site| site.coordinates)),
         ports: region.peering.len(),
         nodes: report.nodes,
@@ -297,8 +309,8 @@ fn move_nearer_ones_up<T>(items: &mut [T], round_trip: impl Fn(&T) -> Option<u64
         };
         let is_farther =
             |item: &T| round_trip(item).is_some_and(|far| far > own + own / 10 + NEARER_NS);
-        if let Some(place) = items[..next].iter().position(is_farther) {
-            items[place..=next].rotate_right(1);
+        if let Some(position) = items[..next].iter().position(is_farther) {
+            items[position..=next].rotate_right(1);
         }
     }
 }

@@ -138,7 +138,7 @@ impl Partners {
             .map(|one| address::cluster(one.partner.get()))
             .collect();
         for inquiry in self.check.inquiries(payments, map) {
-            let answer = calls.ask_region(&inquiry.ask).await;
+            let answer = calls.request_region(&inquiry.ask).await;
             if let Some(mark) = self.check.answered(&inquiry, &answer) {
                 _ = calls.request(self.group, mark.operation, mark.body).await;
             }

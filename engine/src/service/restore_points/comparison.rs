@@ -9,7 +9,7 @@ use backup::name;
 use cold::store::{StoreError, Task};
 use raft::ids::Time;
 
-use super::{Moments, block_on};
+use super::{RestorePoints, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 
@@ -18,7 +18,7 @@ const USUAL_NS: u64 = 60_000_000_000;
 const SOON_NS: u64 = 3_000_000_000;
 
 /// The nanoseconds after which a check is given up, so that this node can become the maker.
-const PATIENCE_NS: u64 = 1_000_000_000;
+const TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// The number of misses in a row that count. A network file system may show a new file only after some seconds.
 const MISSES_MIN: u32 = 3;
@@ -39,7 +39,7 @@ impl Comparison {
     }
 
     /// Looks for the leader's newest restore point in the node's own store, if that is due.
-    pub(super) fn advance(&mut self, node: &Moments, client: &mut Client, stop: &AtomicBool) {
+    pub(super) fn advance(&mut self, node: &RestorePoints, client: &mut Client, stop: &AtomicBool) {
         let now = SystemClock.now();
         let Some(newest) = node.age.current(now).filter(|_| now >= self.due) else {
             return;
@@ -55,15 +55,15 @@ impl Comparison {
         let is_missing = is_allowed && lacks(node, time, stop) == Some(true);
         self.missed = is_missing.then_some((time, misses.saturating_add(1)));
         node.age
-            .set_lacks_moment(is_missing && misses >= MISSES_MIN);
+            .set_lacks_restore_point(is_missing && misses >= MISSES_MIN);
         self.due = now.plus(if is_missing { SOON_NS } else { USUAL_NS });
     }
 }
 
 /// Returns whether the node's store lacks a restore point, or `None` if it does not answer in time.
-fn lacks(node: &Moments, time: u64, stop: &AtomicBool) -> Option<bool> {
+fn lacks(node: &RestorePoints, time: u64, stop: &AtomicBool) -> Option<bool> {
     let (mut runner, name) = (node.open_store().ok()?, name::moment(time));
-    let (store, end) = (runner.store(), SystemClock.now().plus(PATIENCE_NS));
+    let (store, end) = (runner.store(), SystemClock.now().plus(TIMEOUT_NS));
     let outcome = block_on(&mut runner, store.perform(Task::Head { name }), || {
         let goes_on = SystemClock.now() < end && !stop.load(Ordering::Acquire);
         goes_on.then_some(Duration::from_millis(20)).ok_or(())

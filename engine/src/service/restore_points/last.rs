@@ -2,7 +2,7 @@
 //!
 //! The node's cores hand over their leaderships as usual. They refuse changes in the groups that
 //! they still lead, and keep running until the store has a restore point after all earlier changes,
-//! or until [`STOP_PATIENCE`] has passed. The node requests that restore point with a backup
+//! or until [`STOP_TIMEOUT`] has passed. The node requests that restore point with a backup
 //! barrier in group 0, because the maker may be on any node.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use raft::levels::Features;
 use transaction::Ask;
 use zerocopy::FromBytes;
 
-use super::{Moments, NodeStore, block_on};
+use super::{NodeStore, RestorePoints, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 use crate::runtime::core::Stopper;
@@ -28,27 +28,27 @@ use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
 
 /// The time for which a stopping node waits for the backup.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which a request to a group is not repeated, so that a node without a quorum soon
 /// judges by its own replicas.
-const ASK_PATIENCE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first pause between two checks of the store. Each further pause grows by this amount.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A handle to the thread that awaits the final restore point. Clones share the thread.
 #[derive(Clone, Debug)]
-pub(crate) struct LastMoment {
+pub(crate) struct FinalRestorePoint {
     begin: Sender<()>,
     age: BackupAge,
 }
 
-impl LastMoment {
+impl FinalRestorePoint {
     /// Starts the thread. Nobody joins it, because a store that hangs must not delay a stop.
-    pub(super) fn start(moments: Arc<Moments>) -> io::Result<Self> {
-        let ((begin, begun), age) = (channel(), moments.age.clone());
+    pub(super) fn start(restore_points: Arc<RestorePoints>) -> io::Result<Self> {
+        let ((begin, begun), age) = (channel(), restore_points.age.clone());
         let run = move || {
             if begun.recv().is_ok() {
-                moments.await_last();
+                restore_points.await_last();
             }
         };
         let thread = thread::Builder::new().name("last-moment".to_owned());
@@ -57,7 +57,7 @@ impl LastMoment {
 
     /// Stops the cores, and makes them wait for the final restore point.
     pub(crate) fn stop(&self, cores: &Stopper) {
-        let until = SystemClock.now().plus(STOP_PATIENCE.as_nanos() as u64);
+        let until = SystemClock.now().plus(STOP_TIMEOUT.as_nanos() as u64);
         self.age.begin_stop(until);
         cores.stop();
         // The send fails if an earlier call has led to the thread's end.
@@ -92,11 +92,11 @@ struct Need {
 
 impl Need {
     /// Returns the need of a group, given the time that it has closed just before, if any.
-    fn of(marks: Marks, closed: Option<u64>) -> Option<Self> {
-        let (changed_at, marked_at) = (marks.changed_at.get(), marks.marked_at.get());
+    fn of(barriers: Marks, closed: Option<u64>) -> Option<Self> {
+        let (changed_at, marked_at) = (barriers.changed_at.get(), barriers.marked_at.get());
         let time = match closed {
-            _ if !Features::of(marks.level).backup => 0,
-            _ if changed_at < marked_at => marks.marked_time.get(),
+            _ if !Features::of(barriers.level).backup => 0,
+            _ if changed_at < marked_at => barriers.marked_time.get(),
             closed => closed?,
         };
         // A replica that knows no barrier does not know its last change either.
@@ -105,32 +105,33 @@ impl Need {
     }
 }
 
-impl Moments {
+impl RestorePoints {
     fn await_last(&self) {
         let mut client = self.client();
-        client.set_patience(ASK_PATIENCE);
+        client.set_patience(REQUEST_TIMEOUT);
         let (mut needs, mut runner) = (vec![None; self.layout.groups as usize], None);
-        let (mut moment, mut asked_at, mut pause) = (None, 0, Duration::ZERO);
+        let (mut restore_point, mut queried_at, mut pause) = (None, 0, Duration::ZERO);
         while let Some(until) = self.age.awaited_until(SystemClock.now()) {
             self.find_needs(&mut client, &mut needs);
-            if !self.is_met(&needs, moment.as_ref()) {
+            if !self.is_met(&needs, restore_point.as_ref()) {
                 runner = runner.or_else(|| self.open_store().ok());
-                let known = moment.as_ref().map(StoredMoment::time);
+                let known = restore_point.as_ref().map(StoredMoment::time);
                 let later = runner
                     .as_mut()
-                    .and_then(|it| self.later_moment(it, known, until.0));
-                moment = later.or(moment);
-                self.age.found(moment.as_ref().map(StoredMoment::time));
+                    .and_then(|it| self.later_restore_point(it, known, until.0));
+                restore_point = later.or(restore_point);
+                self.age
+                    .found(restore_point.as_ref().map(StoredMoment::time));
             }
-            if self.is_met(&needs, moment.as_ref()) {
+            if self.is_met(&needs, restore_point.as_ref()) {
                 return self.age.end_stop();
             }
             // The restore point that answers a barrier may be too early for a group whose time is ahead.
-            if asked_at <= self.age.newest().unwrap_or(0)
-                && let [Some(reply)] = &client.request_all(&[ask(0, MARK_MOMENT)])[..]
+            if queried_at <= self.age.newest().unwrap_or(0)
+                && let [Some(reply)] = &client.request_all(&[plain_request(0, MARK_MOMENT)])[..]
                 && let Ok(marked) = Marked::read_from_bytes(reply)
             {
-                asked_at = marked.time.get();
+                queried_at = marked.time.get();
             }
             pause += PAUSE;
             thread::park_timeout(pause);
@@ -141,11 +142,11 @@ impl Moments {
     /// earlier one.
     fn is_met(&self, needs: &[Option<Need>], read: Option<&StoredMoment>) -> bool {
         let newest = self.age.newest().unwrap_or(0);
-        let mut marks = read.into_iter().flat_map(StoredMoment::marks);
+        let mut barriers = read.into_iter().flat_map(StoredMoment::marks);
         needs.iter().all(|need| {
-            let mark = marks.next().filter(|mark| mark.time <= newest);
+            let barrier = barriers.next().filter(|barrier| barrier.time <= newest);
             need.is_some_and(|it| {
-                it.time <= newest || mark.is_some_and(|mark| it.index < mark.index)
+                it.time <= newest || barrier.is_some_and(|barrier| it.index < barrier.index)
             })
         })
     }
@@ -154,25 +155,26 @@ impl Moments {
     fn find_needs(&self, client: &mut Client, needs: &mut [Option<Need>]) {
         let open = Vec::from_iter((0..needs.len()).filter(|group| needs[*group].is_none()));
         // This write follows all that the leader has accepted, including those not yet acknowledged.
-        let closes = Vec::from_iter(open.iter().map(|group| ask(*group, CLOSE_TIME)));
+        let closes = Vec::from_iter(open.iter().map(|group| plain_request(*group, CLOSE_TIME)));
         let closed = Vec::from_iter(open.into_iter().zip(client.request_all(&closes)));
         let led = closed.iter().filter(|(_, time)| time.is_some());
-        let reads = Vec::from_iter(led.map(|(group, _)| ask(*group, GET_MARKS)));
+        let reads = Vec::from_iter(led.map(|(group, _)| plain_request(*group, GET_MARKS)));
         let mut of_leaders = client.request_all(&reads).into_iter();
         for (group, time) in closed {
             let reply = match time {
                 Some(_) => of_leaders.next().flatten(),
-                None => (client.read_with_leader(self.node, &ask(group, GET_MARKS))).map(|it| it.0),
+                None => (client.read_with_leader(self.node, &plain_request(group, GET_MARKS)))
+                    .map(|it| it.0),
             };
             let closed = time.and_then(|time| Some(u64::from_le_bytes(*time.first_chunk()?)));
-            let marks = reply.and_then(|reply| Marks::read_from_bytes(&reply).ok());
-            needs[group] = marks.and_then(|marks| Need::of(marks, closed));
+            let barriers = reply.and_then(|reply| Marks::read_from_bytes(&reply).ok());
+            needs[group] = barriers.and_then(|barriers| Need::of(barriers, closed));
         }
     }
 
     /// Returns the store's newest restore point, if that is this cluster's and is after `known`. It
     /// gives up at the monotonic time `until`.
-    fn later_moment(
+    fn later_restore_point(
         &self,
         runner: &mut Runner<NodeStore>,
         known: Option<u64>,
@@ -182,8 +184,8 @@ impl Moments {
         let search = async {
             let newest = newest_moment(&store, u64::MAX).await.ok()?;
             let time = newest.filter(|_| newest > known)?;
-            let moment = StoredMoment::get(&store, time).await.ok()?;
-            (moment.source().cluster == self.layout.cluster).then_some(moment)
+            let restore_point = StoredMoment::get(&store, time).await.ok()?;
+            (restore_point.source().cluster == self.layout.cluster).then_some(restore_point)
         };
         let found = block_on(runner, search, || {
             let left = until.checked_sub(SystemClock.now().0).ok_or(());
@@ -194,7 +196,7 @@ impl Moments {
 }
 
 /// Returns a request for this operation with default arguments.
-fn ask(group: usize, operation: u8) -> Ask {
+fn plain_request(group: usize, operation: u8) -> Ask {
     Ask {
         group: group as u64,
         operation,

@@ -41,7 +41,7 @@ impl NodeEncryption {
         is_optional: bool,
     ) -> Result<Self, EngineError> {
         let comparer = match (cold_keys, keys) {
-            (Some(keeper), _) => Some(Comparer::new(Box::new(keeper), true)),
+            (Some(key_provider), _) => Some(Comparer::new(Box::new(key_provider), true)),
             (None, Some(keys)) => {
                 let provider = keys.provider();
                 let is_file = provider.is_file();
@@ -79,7 +79,7 @@ impl NodeEncryption {
 
 /// The state of the comparing thread.
 struct Comparer {
-    keeper: Box<dyn KeyKeeper>,
+    key_provider: Box<dyn KeyKeeper>,
     /// True if the keys are in a file. A file is used in every round, so that its changes show. A
     /// key service is called only once for each sample, because its calls are slow and cost money.
     is_file: bool,
@@ -90,9 +90,9 @@ struct Comparer {
 }
 
 impl Comparer {
-    fn new(keeper: Box<dyn KeyKeeper>, is_file: bool) -> Self {
+    fn new(key_provider: Box<dyn KeyKeeper>, is_file: bool) -> Self {
         Self {
-            keeper,
+            key_provider,
             is_file,
             round: 0,
             own: Vec::new(),
@@ -118,7 +118,7 @@ impl Comparer {
         let retries = self.round.is_multiple_of(RETRY_ROUNDS);
         self.round += 1;
         if (self.is_file || retries && self.own.is_empty())
-            && let Ok((_, wrapped)) = self.keeper.generate()
+            && let Ok((_, wrapped)) = self.key_provider.generate()
         {
             self.own = wrapped.0;
         }
@@ -130,7 +130,7 @@ impl Comparer {
                 {
                     error
                 }
-                _ => self.keeper.open(&WrappedKey(sample.clone())).err(),
+                _ => self.key_provider.open(&WrappedKey(sample.clone())).err(),
             };
             self.tried.insert(node, (sample, error));
         }

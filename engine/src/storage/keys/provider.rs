@@ -14,7 +14,7 @@ use crate::storage::keys::core_dumps::forbid_core_dumps;
 use crate::storage::keys::error::KeysError;
 
 /// The timeout for one call of the provider's program.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The permission bits that a key file must not have. Its group may read it, because that is how
 /// Kubernetes and systemd give a file that root owns to a service.
@@ -47,7 +47,7 @@ impl Provider {
         let path = PathBuf::from(path);
         let source = match kind {
             "file" => Source::File(read(&path)?),
-            "command" => Source::Command(KeyCommand::new(path.clone(), PATIENCE)),
+            "command" => Source::Command(KeyCommand::new(path.clone(), TIMEOUT)),
             _ => return Err(KeysError::Provider),
         };
         Ok(Self {
@@ -83,11 +83,11 @@ impl Provider {
     /// Reads the key file again, so that a running node sees rotations. If the file is unavailable,
     /// the keys read earlier stay in use.
     fn refresh(&mut self) {
-        if let Source::File(keeper) = &mut self.source
+        if let Source::File(key_provider) = &mut self.source
             && self.path.is_file()
             && let Ok(newer) = FileKeeper::open(&self.path)
         {
-            *keeper = newer;
+            *key_provider = newer;
         }
     }
 
@@ -130,16 +130,17 @@ pub(crate) fn read_cold_keys(options: &ColdOptions) -> Result<Option<FileKeeper>
         return Ok(None);
     };
     forbid_core_dumps();
-    let keeper =
+    let key_provider =
         FileKeeper::open(&path).map_err(|source| EngineError::ColdKeys { path, source })?;
-    Ok(Some(keeper))
+    Ok(Some(key_provider))
 }
 
 fn read(path: &Path) -> Result<FileKeeper, KeysError> {
-    let keeper = FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
+    let key_provider =
+        FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
     match fs::metadata(path).map(|about| about.permissions().mode() & 0o777) {
         Ok(mode) if mode & FORBIDDEN_BITS != 0 => Err(KeysError::OpenFile(path.to_owned(), mode)),
-        _ => Ok(keeper),
+        _ => Ok(key_provider),
     }
 }
 

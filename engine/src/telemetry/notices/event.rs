@@ -110,7 +110,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 impl Event {
     /// Creates the event for a text line, and derives its name from `kind`.
-    pub(super) fn said(severity: Severity, kind: &str, text: String) -> Self {
+    pub(super) fn of_text(severity: Severity, kind: &str, text: String) -> Self {
         let named = KINDS.iter().find(|(_, kinds)| kinds.contains(&kind));
         Self {
             severity,

@@ -108,7 +108,7 @@ impl Limit {
         if over > 0 && self.others > 0 {
             let others = std::mem::take(&mut self.others);
             let text = format!("... {others} lines about other things were left out");
-            write(&Event::said(Severity::Warning, "left out", text));
+            write(&Event::of_text(Severity::Warning, "left out", text));
         }
     }
 
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     fn line(text: &str) -> Event {
-        Event::said(Severity::Info, "", text.to_owned())
+        Event::of_text(Severity::Info, "", text.to_owned())
     }
 
     #[test]
@@ -147,8 +147,8 @@ mod tests {
         let (mut limit, mut written) = (Limit::default(), Vec::new());
         let mut write = |line: &Event| written.push(line.text.clone());
         for nth in 0..22 {
-            let told = line(&format!("refused {nth}"));
-            limit.take(Key::Text("refused", 1), told, Time(nth), &mut write);
+            let event = line(&format!("refused {nth}"));
+            limit.take(Key::Text("refused", 1), event, Time(nth), &mut write);
         }
         limit.take(
             Key::Text("refused", 2),

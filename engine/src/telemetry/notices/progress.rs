@@ -43,7 +43,11 @@ impl Progress {
 
     /// Returns a progress line if one is due. `read` returns the bytes that the process has read
     /// from disks so far.
-    pub(super) fn tell(&mut self, now: Time, read: impl FnOnce() -> Option<u64>) -> Option<Event> {
+    pub(super) fn next_line(
+        &mut self,
+        now: Time,
+        read: impl FnOnce() -> Option<u64>,
+    ) -> Option<Event> {
         self.next_due().filter(|due| *due <= now)?;
         self.next_at = now.plus(EVERY_NS);
         let seconds = now.since(self.since) / 1_000_000_000;
@@ -55,7 +59,7 @@ impl Progress {
                 cores.len()
             ),
         };
-        Some(Event::said(Severity::Info, "progress", text))
+        Some(Event::of_text(Severity::Info, "progress", text))
     }
 }
 
@@ -80,9 +84,9 @@ fn a_long_start_is_told_until_it_ends() {
     let mut progress = Progress::default();
     progress.take(0, true, Time(0));
     progress.take(1, true, Time(0));
-    assert_eq!(progress.tell(Time(EVERY_NS - 1), || None), None);
+    assert_eq!(progress.next_line(Time(EVERY_NS - 1), || None), None);
     let mut text = |at| {
-        let line = progress.tell(Time(at), || Some(3 << 20));
+        let line = progress.next_line(Time(at), || Some(3 << 20));
         line.map(|line| line.text)
     };
     let both = text(EVERY_NS);

@@ -4,7 +4,7 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
 
-use crate::attempt::{CommitAttempt, GIVEN_UP, RESTARTED, Reason, Step};
+use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, RESTARTED, Reason};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::{address, numbers};
@@ -22,17 +22,17 @@ const RACE_BACKOFF_NS_MAX: u64 = 50_000_000;
 
 /// The amount by which each attempt lengthens the longest pause of a chain that is in a wait queue of
 /// another region.
-const IN_LINE_BACKOFF_NS: u64 = 50_000_000;
+const IN_QUEUE_BACKOFF_NS: u64 = 50_000_000;
 
 /// A chain's relation to its earlier attempts and to the other chains of its request.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Order {
+pub(crate) struct IntentState {
     /// The flags of [`Context`] that describe the chain's events.
     pub(crate) flags: u16,
     /// True if the events are accounts whose ids must be new to all groups.
     pub(crate) checks_ids: bool,
     /// True if the events are those of all chains of the request.
-    pub(crate) is_trial: bool,
+    pub(crate) is_combined: bool,
     /// True if the chain's last event has the flag `linked`, so that it is sent to no group.
     pub(crate) is_open_ended: bool,
     /// True if all earlier chains have ended, so that the chain can only wait for other requests.
@@ -58,31 +58,31 @@ pub(crate) struct Order {
 
 impl CommitAttempt {
     /// Makes the chain use intents, and take several attempts.
-    pub(crate) fn in_order(mut self, mut order: Order) -> Self {
-        order.fingerprint = numbers::fingerprint(self.events.iter());
-        self.order = Some(order);
+    pub(crate) fn with_intents(mut self, mut intents: IntentState) -> Self {
+        intents.fingerprint = numbers::fingerprint(self.events.iter());
+        self.intents = Some(intents);
         self.with_outgoing()
     }
 
     /// Gives the home group the events that are for other regions.
     fn with_outgoing(mut self) -> Self {
-        let abroad = self
+        let remote = self
             .parts
             .iter()
-            .filter(|part| part.is_abroad && part.group != address::NOWHERE);
-        let mut outgoing = Vec::from_iter(abroad.flat_map(|part| &part.places).copied());
+            .filter(|part| part.is_remote && part.group != address::NOWHERE);
+        let mut outgoing = Vec::from_iter(remote.flat_map(|part| &part.positions).copied());
         outgoing.sort_unstable();
-        self.parts[self.gate].outgoing = outgoing;
+        self.parts[self.home_part].outgoing = outgoing;
         self
     }
 
     /// Assigns the first of `deciders` to a cross-region attempt that has not sent a request yet,
     /// and with it the path.
     pub(crate) fn begin(&mut self, deciders: &[u64], takes_shortcut: bool) {
-        let is_new = (self.order.as_mut())
-            .is_some_and(|order| !std::mem::replace(&mut order.has_begun, true));
+        let is_new = (self.intents.as_mut())
+            .is_some_and(|intents| !std::mem::replace(&mut intents.has_begun, true));
         if let Some(decider) = deciders.first().filter(|_| is_new && self.across.is_some()) {
-            self.parts.retain(|part| !part.places.is_empty());
+            self.parts.retain(|part| !part.positions.is_empty());
             self.decides(*decider);
             self.takes_shortcut = takes_shortcut;
         }
@@ -90,25 +90,25 @@ impl CommitAttempt {
 
     /// Returns the next attempt, if the home group's record says that one follows.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
-        let status = self.parts[self.gate].status();
-        let order = self
-            .order
+        let status = self.parts[self.home_part].status();
+        let intents = self
+            .intents
             .filter(|_| self.is_done() && self.restarts_at(status))?;
-        let has_asked = |part: &Part| part.is_abroad && (part.is_held || part.answer.is_some());
-        let trips = order.trips + u32::from(self.parts.iter().any(has_asked));
+        let was_contacted = |part: &Part| part.is_remote && (part.is_held || part.answer.is_some());
+        let trips = intents.trips + u32::from(self.parts.iter().any(was_contacted));
         let is_silent = |part: &Part| part.is_silent;
-        let number = numbers::next(self.number, order.fingerprint);
-        let contended = |part: &Part| part.is_held && !part.is_abroad;
+        let number = numbers::next(self.number, intents.fingerprint);
+        let contended = |part: &Part| part.is_held && !part.is_remote;
         Some(Self {
-            order: Some(Order {
+            intents: Some(IntentState {
                 is_blocked: false,
-                restarts: order.restarts.saturating_add(1),
+                restarts: intents.restarts.saturating_add(1),
                 trips,
-                is_last: order.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
+                is_last: intents.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
                 has_begun: false,
                 // Another coordinator may have ended the attempt before this one saw the holder.
-                contended: self.parts.iter().position(contended).or(order.contended),
-                ..order
+                contended: self.parts.iter().position(contended).or(intents.contended),
+                ..intents
             }),
             ..Self::new(number, self.events.clone(), &self.groups(), self.across).with_outgoing()
         })
@@ -116,10 +116,10 @@ impl CommitAttempt {
 
     /// Returns the group of each event that is sent to a group.
     pub(super) fn groups(&self) -> Vec<u64> {
-        let mut groups = vec![0; self.parts.iter().map(|part| part.places.len()).sum()];
+        let mut groups = vec![0; self.parts.iter().map(|part| part.positions.len()).sum()];
         for part in &self.parts {
-            for place in &part.places {
-                groups[*place] = part.group;
+            for position in &part.positions {
+                groups[*position] = part.group;
             }
         }
         groups
@@ -127,13 +127,14 @@ impl CommitAttempt {
 
     /// Takes the cause of a voided payment from the home group's record. Its coordinators may have
     /// received different answers from the other regions, but must give the same answer.
-    pub(super) fn adopt_cause_from_gate(&mut self) {
-        let gate = &self.parts[self.gate];
-        let is_void =
-            self.order.is_some() && self.across.is_some() && gate.state() == Some(State::Void);
-        if let Some(answer) = gate.answer.filter(|_| is_void) {
+    pub(super) fn adopt_cause_from_home_group(&mut self) {
+        let home_part = &self.parts[self.home_part];
+        let is_void = self.intents.is_some()
+            && self.across.is_some()
+            && home_part.state() == Some(State::Void);
+        if let Some(answer) = home_part.answer.filter(|_| is_void) {
             let event = (answer.event.get() as usize).min(self.events.len() - 1);
-            self.broken = Some((event, gate.status()));
+            self.abort_reason = Some((event, home_part.status()));
         }
     }
 
@@ -146,15 +147,16 @@ impl CommitAttempt {
         let mut held = self
             .parts
             .iter()
-            .filter(|part| part.is_held && part.is_abroad);
+            .filter(|part| part.is_held && part.is_remote);
         let is_held = held.clone().next().is_some();
-        let is_in_line = is_held && held.all(|part| part.is_in_line);
-        let has_raced = self.order.is_some_and(|order| order.checks_ids) && self.held_rounds > 0;
+        let is_queued = is_held && held.all(|part| part.is_queued);
+        let has_raced =
+            self.intents.is_some_and(|intents| intents.checks_ids) && self.held_rounds > 0;
         let longest = match is_held && !is_planted(Mutant::RegionsRestartTogether) {
             // The chain must be back before it loses its position in the queue.
-            true if is_in_line => {
-                let trips = self.order.map_or(0, |order| u64::from(order.trips));
-                ((1 + trips) * IN_LINE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
+            true if is_queued => {
+                let trips = self.intents.map_or(0, |intents| u64::from(intents.trips));
+                ((1 + trips) * IN_QUEUE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
             }
             true => BACKOFF_NS_MAX,
             false if has_raced => RACE_BACKOFF_NS_MAX,
@@ -163,12 +165,12 @@ impl CommitAttempt {
         (self.number >> 32) as u64 % longest
     }
 
-    pub(crate) const fn step(&self) -> Step {
+    pub(crate) const fn step(&self) -> CommitStep {
         self.step
     }
 
     pub(crate) fn is_posted(&self) -> bool {
-        self.is_done() && self.broken.is_none()
+        self.is_done() && self.abort_reason.is_none()
     }
 
     /// Returns whether the attempt is as it was before its first request.
@@ -176,60 +178,60 @@ impl CommitAttempt {
         !self.is_blocked() && self.parts.iter().all(|part| part.answer.is_none())
     }
 
-    pub(super) fn is_trial(&self) -> bool {
-        self.order.is_some_and(|order| order.is_trial)
+    pub(super) fn is_combined(&self) -> bool {
+        self.intents.is_some_and(|intents| intents.is_combined)
     }
 
     pub(super) fn imports(&self) -> bool {
-        (self.order).is_some_and(|order| order.flags & Context::IMPORTS != 0)
+        (self.intents).is_some_and(|intents| intents.flags & Context::IMPORTS != 0)
     }
 
     /// Returns the failure of the last event, if the chain is not closed.
     pub(super) fn open_end(&self) -> Option<Reason> {
         let status = CreateTransferStatus::LinkedEventChainOpen.number();
-        let is_open_ended = self.order.is_some_and(|order| order.is_open_ended);
+        let is_open_ended = self.intents.is_some_and(|intents| intents.is_open_ended);
         is_open_ended.then_some((self.events.len() - 1, status))
     }
 
     pub(crate) fn is_blocked(&self) -> bool {
-        self.is_reserving() && self.order.is_some_and(|order| order.is_blocked)
+        self.is_reserving() && self.intents.is_some_and(|intents| intents.is_blocked)
     }
 
     pub(crate) fn restarts(&self) -> u32 {
-        self.order.map_or(0, |order| order.restarts)
+        self.intents.map_or(0, |intents| intents.restarts)
     }
 
     /// Returns whether the chain takes as many attempts as it needs, as it does within a cluster.
     pub(super) const fn persists(&self) -> bool {
-        self.order.is_some() && self.across.is_none()
+        self.intents.is_some() && self.across.is_none()
     }
 
     /// Returns whether an attempt that is voided with this status is followed by another. An attempt
     /// that a resolver has ended lacked nothing but time, and may be the repetition of a posted chain.
     fn restarts_at(&self, status: u32) -> bool {
-        let persists = self.persists() || self.parts[self.gate].was_abandoned();
+        let persists = self.persists() || self.parts[self.home_part].was_abandoned();
         status == RESTARTED || status == GIVEN_UP && persists
     }
 
     fn is_restarting(&self) -> bool {
-        (self.broken).is_some_and(|(_, status)| self.restarts_at(status))
+        (self.abort_reason).is_some_and(|(_, status)| self.restarts_at(status))
     }
 
     /// Returns whether the chain has its final outcome, which some groups have yet to apply.
     pub(crate) fn is_decided(&self) -> bool {
-        self.step == Step::Follow && !self.is_restarting()
+        self.step == CommitStep::Follow && !self.is_restarting()
     }
 
     /// Returns whether later chains must wait until this attempt has reserved everywhere or ended.
     pub(crate) fn bars_later_chains(&self) -> bool {
         !self.is_done()
-            && (self.is_restarting() || self.step == Step::Reserve && self.only().is_some())
+            && (self.is_restarting() || self.step == CommitStep::Reserve && self.only().is_some())
     }
 
     /// Prepares the chain for a round in which it sends requests.
     pub(crate) fn unblock(&mut self, is_first: bool) {
-        if let Some(order) = &mut self.order {
-            (order.is_blocked, order.is_first) = (false, is_first);
+        if let Some(intents) = &mut self.intents {
+            (intents.is_blocked, intents.is_first) = (false, is_first);
         }
     }
 
@@ -244,13 +246,13 @@ impl CommitAttempt {
     /// earlier chain waits. Returns whether the attempt has anything left to release. A chain that is
     /// decided keeps its intents until its turn.
     pub(crate) fn step_back(&mut self) -> bool {
-        let is_at_gate = matches!(self.step, Step::Delegate | Step::Gate);
-        let holds = is_at_gate || self.parts.iter().any(Part::is_reserved);
-        if self.step >= Step::Follow || !holds {
-            return self.step == Step::Follow && self.is_restarting();
+        let is_at_home_group = matches!(self.step, CommitStep::Delegate | CommitStep::HomeGroup);
+        let holds = is_at_home_group || self.parts.iter().any(Part::is_reserved);
+        if self.step >= CommitStep::Follow || !holds {
+            return self.step == CommitStep::Follow && self.is_restarting();
         }
-        self.broken = self.reason().or(Some((0, RESTARTED)));
-        if self.step < Step::Gate {
+        self.abort_reason = self.reason().or(Some((0, RESTARTED)));
+        if self.step < CommitStep::HomeGroup {
             let step = self.after_reserving();
             self.enter(step);
         }

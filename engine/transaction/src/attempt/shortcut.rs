@@ -5,17 +5,17 @@
 
 use ledger::transaction::CONCEALED;
 
-use crate::attempt::{CommitAttempt, Question, Step};
+use crate::attempt::{CommitAttempt, CommitStep, SubRequest};
 use crate::mutants::{Mutant, is_planted};
 use crate::votes;
 
 impl CommitAttempt {
     /// Returns the only remote group that has events of the chain, if there is exactly one.
     pub(crate) fn payee(&self) -> Option<u64> {
-        let mut abroad =
-            (self.parts.iter()).filter(|part| part.is_abroad && !part.places.is_empty());
-        let first = abroad.next()?;
-        abroad.next().is_none().then_some(first.group)
+        let mut remote =
+            (self.parts.iter()).filter(|part| part.is_remote && !part.positions.is_empty());
+        let first = remote.next()?;
+        remote.next().is_none().then_some(first.group)
     }
 
     pub(crate) const fn leave_shortcut(&mut self) {
@@ -23,41 +23,43 @@ impl CommitAttempt {
     }
 
     /// Returns the step that follows when all local groups have reserved.
-    pub(super) fn first_step_abroad(&mut self) -> Step {
+    pub(super) fn first_remote_step(&mut self) -> CommitStep {
         self.takes_shortcut &= !self.is_redirected;
         match self.takes_shortcut && !is_planted(Mutant::ShortcutUndelegated) {
-            true => Step::Delegate,
-            false => Step::ReserveAbroad,
+            true => CommitStep::Delegate,
+            false => CommitStep::ReserveRemote,
         }
     }
 
     /// Returns the step after the request to the home group to delegate, or `None` to repeat the
     /// request.
-    pub(super) fn after_delegating(&mut self) -> Option<Step> {
-        self.parts[self.gate].answer?;
-        if !self.parts[self.gate].is_reserved() {
-            return self.outcome_at(self.gate).or(Some(Step::Gate));
+    pub(super) fn after_delegating(&mut self) -> Option<CommitStep> {
+        self.parts[self.home_part].answer?;
+        if !self.parts[self.home_part].is_reserved() {
+            return self
+                .outcome_at(self.home_part)
+                .or(Some(CommitStep::HomeGroup));
         }
-        self.agree();
-        self.takes_shortcut &= !self.is_redirected && self.broken.is_none();
-        Some(Step::ReserveAbroad)
+        self.adopt_recorded_decider();
+        self.takes_shortcut &= !self.is_redirected && self.abort_reason.is_none();
+        Some(CommitStep::ReserveRemote)
     }
 
     /// Returns the request that lets the decider reserve. Nobody waits for its answer, so that the
     /// decision can follow it into the decider's log without a pause.
-    pub(crate) fn opening(&self) -> Option<Question> {
-        let is_due = self.takes_shortcut && self.step == Step::ReserveAbroad;
+    pub(crate) fn opening(&self) -> Option<SubRequest> {
+        let is_due = self.takes_shortcut && self.step == CommitStep::ReserveRemote;
         is_due.then(|| self.reserve(self.decider, 0, false))
     }
 
     /// Returns the request that lets the decider decide as soon as the payee has voted.
-    pub(super) fn decision_by_vote(&self) -> Option<Question> {
-        let resolve = votes::awaiting(self.number, self.order?.fingerprint, self.payee()?);
+    pub(super) fn decision_by_vote(&self) -> Option<SubRequest> {
+        let resolve = votes::awaiting(self.number, self.intents?.fingerprint, self.payee()?);
         Some(self.resolving(self.decider, &resolve))
     }
 
     /// Returns the step that applies the decision, if the shortcut has brought one.
-    pub(super) fn after_vote(&mut self) -> Option<Step> {
+    pub(super) fn after_vote(&mut self) -> Option<CommitStep> {
         if !std::mem::take(&mut self.takes_shortcut) {
             return None;
         }
@@ -73,6 +75,6 @@ impl CommitAttempt {
         let is_concealed = decider
             .answer
             .is_some_and(|answer| answer.status == CONCEALED);
-        self.order.is_some() && decider.is_abroad && is_concealed
+        self.intents.is_some() && decider.is_remote && is_concealed
     }
 }

@@ -5,19 +5,19 @@ use ledger::transaction::{CONCEALED, Context, DELEGATE, Reserve, Resolve, TELL, 
 use ledger::transfer::Transfer;
 use zerocopy::IntoBytes;
 
-use crate::attempt::{CommitAttempt, Step, is_confidential};
+use crate::attempt::{CommitAttempt, CommitStep, is_confidential};
 use crate::decisions;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
-use crate::votes::ASKS_FOR_VOTE;
+use crate::votes::REQUESTS_VOTE;
 
 /// The nanoseconds after which a waiting chain joins the wait queues of its accounts. Most waits end
 /// earlier, and then block no other chain. A payment between regions joins at once.
-const LINE_AFTER_NS: u64 = 20_000_000;
+const QUEUE_AFTER_NS: u64 = 20_000_000;
 
 /// A sub-request from one chain to one of its groups. The coordinator batches it with those of
 /// other chains.
-pub(crate) struct Question {
+pub(crate) struct SubRequest {
     pub(crate) part: usize,
     pub(crate) group: u64,
     pub(crate) operation: u8,
@@ -27,90 +27,103 @@ pub(crate) struct Question {
 impl CommitAttempt {
     /// Returns the sub-requests for the current step. `after` is the latest timestamp seen.
     /// `is_behind` says whether an earlier chain of the request comes first in a group.
-    pub(crate) fn questions(&self, after: u64, is_behind: impl Fn(u64) -> bool) -> Vec<Question> {
+    pub(crate) fn sub_requests(
+        &self,
+        after: u64,
+        is_behind: impl Fn(u64) -> bool,
+    ) -> Vec<SubRequest> {
         let only = self.only();
-        let polls_gate = self.is_decider_silent && self.order.is_some();
-        let question = |(at, part): (usize, &Part)| {
+        let polls_home_group = self.is_decider_silent && self.intents.is_some();
+        let sub_request = |(at, part): (usize, &Part)| {
             let is_due = part.is_open() && !part.is_left && only.is_none_or(|only| only == at);
             let reserve = || self.reserve(at, after, is_behind(part.group));
             let resolve = |action| self.resolve(at, action, after, is_behind(part.group));
             match self.step {
-                Step::Reserve => (is_due && !part.is_abroad).then(reserve),
-                Step::Delegate => (at == self.gate).then(|| resolve(DELEGATE)),
-                Step::ReserveAbroad if self.takes_shortcut && at == self.decider => {
+                CommitStep::Reserve => (is_due && !part.is_remote).then(reserve),
+                CommitStep::Delegate => (at == self.home_part).then(|| resolve(DELEGATE)),
+                CommitStep::ReserveRemote if self.takes_shortcut && at == self.decider => {
                     self.decision_by_vote()
                 }
-                Step::ReserveAbroad => (is_due && part.is_abroad).then(reserve),
-                Step::Gate if at != self.gate => None,
-                Step::Gate => Some(resolve(self.broken.map_or(DELEGATE, |_| WITHDRAW))),
-                Step::Decide if at == self.decider || is_planted(Mutant::PostsUndecided) => {
+                CommitStep::ReserveRemote => (is_due && part.is_remote).then(reserve),
+                CommitStep::HomeGroup if at != self.home_part => None,
+                CommitStep::HomeGroup => {
+                    Some(resolve(self.abort_reason.map_or(DELEGATE, |_| WITHDRAW)))
+                }
+                CommitStep::Decide if at == self.decider || is_planted(Mutant::PostsUndecided) => {
                     Some(resolve(self.outcome()))
                 }
-                Step::Decide => (polls_gate && at == self.gate).then(|| resolve(TELL)),
-                Step::Follow => {
+                CommitStep::Decide => {
+                    (polls_home_group && at == self.home_part).then(|| resolve(TELL))
+                }
+                CommitStep::Follow => {
                     (part.is_followed() && !part.has_ended()).then(|| resolve(self.outcome()))
                 }
-                Step::Screen | Step::CheckIds | Step::Done => None,
+                CommitStep::Screen | CommitStep::CheckIds | CommitStep::Done => None,
             }
         };
-        self.parts.iter().enumerate().filter_map(question).collect()
+        self.parts
+            .iter()
+            .enumerate()
+            .filter_map(sub_request)
+            .collect()
     }
 
     /// Returns the part that must reserve before the others, because it was contended.
     pub(super) fn only(&self) -> Option<usize> {
-        let contended = self.order?.contended;
+        let contended = self.intents?.contended;
         contended.filter(|at| self.parts[*at].is_open())
     }
 
     /// Returns the notifications that report the outcome to remote groups after the chain has ended.
     /// They may be lost, because a group's resolver then queries the decider.
-    pub(crate) fn news(&self) -> Vec<Question> {
+    pub(crate) fn notifications(&self) -> Vec<SubRequest> {
         // A coordinator that finds the chain already posted cannot know whether the remote groups
         // were notified, so it notifies all of them.
-        let tells_all = self.broken.is_none() && self.order.is_some();
+        let notifies_all = self.abort_reason.is_none() && self.intents.is_some();
         let parts = self.parts.iter().enumerate();
-        let told = parts.filter(|(_, part)| {
-            let may_wait = part.answer.is_some() || tells_all && !part.places.is_empty();
-            part.is_abroad && !part.is_left && may_wait && !part.has_ended()
+        let notified = parts.filter(|(_, part)| {
+            let may_wait = part.answer.is_some() || notifies_all && !part.positions.is_empty();
+            part.is_remote && !part.is_left && may_wait && !part.has_ended()
         });
-        let told = told.filter(|(_, part)| part.group != crate::address::NOWHERE);
-        told.map(|(at, _)| self.resolve(at, self.outcome(), 0, false))
+        let notified = notified.filter(|(_, part)| part.group != crate::address::NOWHERE);
+        notified
+            .map(|(at, _)| self.resolve(at, self.outcome(), 0, false))
             .collect()
     }
 
     /// Returns the notifications that keep resolvers from voiding the attempt's local intents. A
     /// payment between regions that awaits its decision is not renewed, so that its age reveals how
     /// long it has waited.
-    pub(crate) fn renewals(&self) -> impl Iterator<Item = Question> {
+    pub(crate) fn renewals(&self) -> impl Iterator<Item = SubRequest> {
         let renewal = Resolve {
             number: self.number.into(),
             posts: TELL.into(),
             ..Resolve::default().with_flags(Resolve::RENEWS)
         };
-        let is_due = self.is_reserving() || self.persists() && self.step < Step::Follow;
+        let is_due = self.is_reserving() || self.persists() && self.step < CommitStep::Follow;
         let parts = self.parts.iter().enumerate();
-        let held = parts.filter(move |(_, part)| is_due && !part.is_abroad && part.is_reserved());
+        let held = parts.filter(move |(_, part)| is_due && !part.is_remote && part.is_reserved());
         held.map(move |(at, _)| self.resolving(at, &renewal))
     }
 
     /// Returns the resolve action for the chain's current state: 1 to post, or 0 to void.
     fn outcome(&self) -> u32 {
-        u32::from(self.broken.is_none())
+        u32::from(self.abort_reason.is_none())
     }
 
-    pub(super) fn reserve(&self, at: usize, after: u64, follows: bool) -> Question {
+    pub(super) fn reserve(&self, at: usize, after: u64, follows: bool) -> SubRequest {
         let part = &self.parts[at];
-        let mut events: Vec<Transfer> = match part.places.is_empty() {
+        let mut events: Vec<Transfer> = match part.positions.is_empty() {
             true => vec![decisions::event(self.number)],
             false => part
-                .places
+                .positions
                 .iter()
-                .map(|&place| self.events[place])
+                .map(|&position| self.events[position])
                 .collect(),
         };
         let head = Reserve {
             number: self.number.into(),
-            after: part.moment(after).into(),
+            after: part.after_to_send(after).into(),
             first_group: self.parts[self.decider].group.into(),
             events: (events.len() as u32).into(),
             ..Reserve::default()
@@ -118,8 +131,8 @@ impl CommitAttempt {
         let head = head
             .with_context(self.context(at, after, follows))
             .with_outgoing(part.outgoing.len() as u16);
-        events.extend(part.outgoing.iter().map(|&place| self.events[place]));
-        Question {
+        events.extend(part.outgoing.iter().map(|&position| self.events[position]));
+        SubRequest {
             part: at,
             group: part.group,
             operation: operation::RESERVE,
@@ -129,28 +142,28 @@ impl CommitAttempt {
 
     fn context(&self, at: usize, now: u64, follows: bool) -> Context {
         let mut context = Context::default();
-        let Some(order) = self.order else {
+        let Some(intents) = self.intents else {
             return context;
         };
-        context.fingerprint.set(order.fingerprint);
-        if at == self.gate && self.decider != self.gate {
+        context.fingerprint.set(intents.fingerprint);
+        if at == self.home_part && self.decider != self.home_part {
             context.flags |= Context::GATE;
         }
         if follows && !is_planted(Mutant::ChainsOvertake) {
             context.flags |= Context::FOLLOWS;
         }
-        if !self.parts[at].is_abroad {
-            context.flags |= Context::AT_HOME | order.flags;
+        if !self.parts[at].is_remote {
+            context.flags |= Context::AT_HOME | intents.flags;
         } else if self.takes_shortcut && at != self.decider {
-            context.flags |= ASKS_FOR_VOTE;
+            context.flags |= REQUESTS_VOTE;
         }
-        let has_waited = |since: &u64| self.across.is_some() || now >= since + LINE_AFTER_NS;
-        if let Some(since) = order.waits_since.filter(has_waited) {
+        let has_waited = |since: &u64| self.across.is_some() || now >= since + QUEUE_AFTER_NS;
+        if let Some(since) = intents.waits_since.filter(has_waited) {
             context = context.waiting_since(since);
         }
         if self.across.is_some() {
-            context.gate.set(self.parts[self.gate].group);
-            let with_events = self.parts.iter().filter(|part| !part.places.is_empty());
+            context.gate.set(self.parts[self.home_part].group);
+            let with_events = self.parts.iter().filter(|part| !part.positions.is_empty());
             context.groups.set(with_events.count() as u16);
         }
         // A record can store only one partner. If there are several, the transaction number selects
@@ -158,27 +171,28 @@ impl CommitAttempt {
         let partners = || {
             self.parts
                 .iter()
-                .filter(|part| part.is_abroad && !part.places.is_empty())
+                .filter(|part| part.is_remote && !part.positions.is_empty())
         };
         let turn = (self.number >> 32) as usize % partners().count().max(1);
-        if let Some(partner) = partners().nth(turn).filter(|_| !self.parts[at].is_abroad) {
+        if let Some(partner) = partners().nth(turn).filter(|_| !self.parts[at].is_remote) {
             context.partner.set(partner.group);
         }
         context
     }
 
-    fn resolve(&self, at: usize, action: u32, after: u64, defers: bool) -> Question {
-        let (event, status) = self.broken.unwrap_or_default();
+    fn resolve(&self, at: usize, action: u32, after: u64, defers: bool) -> SubRequest {
+        let (event, status) = self.abort_reason.unwrap_or_default();
         let part = &self.parts[at];
         let mut resolve = Resolve {
             number: self.number.into(),
-            after: part.moment(after).into(),
+            after: part.after_to_send(after).into(),
             posts: action.into(),
             event: (event as u32).into(),
             status: status.into(),
             ..Resolve::default()
         };
-        let is_ordered = self.order.is_some() && !part.is_abroad && self.step < Step::Follow;
+        let is_ordered =
+            self.intents.is_some() && !part.is_remote && self.step < CommitStep::Follow;
         if is_ordered && !is_planted(Mutant::PostsOutOfOrder) {
             resolve = resolve.with_flags(if defers {
                 Resolve::DEFERS
@@ -186,17 +200,17 @@ impl CommitAttempt {
                 Resolve::FOLLOWS
             });
         }
-        let is_third_party = part.is_abroad && !part.places.contains(&event);
-        if self.order.is_some() && is_third_party && is_confidential(status) {
+        let is_third_party = part.is_remote && !part.positions.contains(&event);
+        if self.intents.is_some() && is_third_party && is_confidential(status) {
             (resolve.event, resolve.status) = (0.into(), CONCEALED.into());
-        } else if self.order.is_some() && status != 0 {
+        } else if self.intents.is_some() && status != 0 {
             resolve = resolve.blaming(&self.events[event]);
         }
         self.resolving(at, &resolve)
     }
 
-    pub(super) fn resolving(&self, at: usize, resolve: &Resolve) -> Question {
-        Question {
+    pub(super) fn resolving(&self, at: usize, resolve: &Resolve) -> SubRequest {
+        SubRequest {
             part: at,
             group: self.parts[at].group,
             operation: operation::RESOLVE,

@@ -49,28 +49,28 @@ impl Carrier {
         let Some(wave) = open.map(|(_, wave)| *wave).min() else {
             return Vec::new();
         };
-        let mut asks = Vec::new();
+        let mut requests = Vec::new();
         self.round.begin();
         for (at, chain) in self.chains.iter().enumerate() {
             if self.waves[at] != wave {
                 continue;
             }
-            for question in chain.questions(self.round.after, |_| false) {
-                self.round.ask(at, &question, &mut asks);
+            for sub_request in chain.sub_requests(self.round.after, |_| false) {
+                self.round.add_sub_request(at, &sub_request, &mut requests);
             }
         }
-        asks
+        requests
     }
 
     /// Returns the notifications that report the outcomes to groups in remote regions. Send them
     /// after all chains have ended, without waiting for the answers.
     #[must_use]
     pub fn news(&self) -> Vec<Ask> {
-        let mut asks = Vec::new();
-        for question in self.chains.iter().flat_map(CommitAttempt::news) {
-            put(&question, &mut asks);
+        let mut requests = Vec::new();
+        for sub_request in self.chains.iter().flat_map(CommitAttempt::notifications) {
+            put(&sub_request, &mut requests);
         }
-        asks
+        requests
     }
 
     /// Processes the answers to the last round's requests, in the same order. Pass an empty answer

@@ -2,21 +2,25 @@
 
 use ledger::transaction::State;
 
-use crate::attempt::Step;
+use crate::attempt::CommitStep;
 use crate::part::Part;
 
 /// Returns the step after the reserve phase. `has_ended` says that a group has ended the transaction,
 /// and `is_redirected` that the groups have recorded another decider than the coordinator chose.
-pub(crate) fn step_after_reserving(decider: &Part, has_ended: bool, is_redirected: bool) -> Step {
+pub(crate) fn step_after_reserving(
+    decider: &Part,
+    has_ended: bool,
+    is_redirected: bool,
+) -> CommitStep {
     match decider.state() {
-        Some(State::Reserved | State::Unknown) => Step::Decide,
+        Some(State::Reserved | State::Unknown) => CommitStep::Decide,
         // A peering port may have refused because of its own map, which records nothing. The decider
         // must still get a request to void.
-        Some(State::Refused) if decider.is_abroad => Step::Decide,
+        Some(State::Refused) if decider.is_remote => CommitStep::Decide,
         // The decider has not received a request yet. It can be skipped if a group has already ended
         // the transaction, which then can never be posted. That does not hold if a coordinator with
         // another map sent the events to other groups.
-        None if !has_ended || is_redirected => Step::Decide,
-        _ => Step::Follow,
+        None if !has_ended || is_redirected => CommitStep::Decide,
+        _ => CommitStep::Follow,
     }
 }

@@ -47,12 +47,12 @@ impl Bookkeeper {
         exchange: &Exchange,
         is_dry_run: bool,
     ) -> Result<Self, Interrupted> {
-        let asked = map.all.iter().flat_map(|region| {
+        let queries = map.all.iter().flat_map(|region| {
             let ids = &map.recovery(region).suspense;
             (0..region.groups).map(move |group| (address::of(region.cluster, group), ids.clone()))
         });
         let found: ByGroup<Account> = exchange
-            .look_up(operation::LOOKUP_ACCOUNTS, asked.collect())
+            .look_up(operation::LOOKUP_ACCOUNTS, queries.collect())
             .await?;
         let mut suspense = BTreeMap::new();
         for (group, accounts) in found {
@@ -228,23 +228,23 @@ impl Bookkeeper {
         cases: &mut [&mut Case],
         dues: &mut [Due],
     ) -> Result<(), Interrupted> {
-        let (mut asked, mut places) = (ByGroup::new(), BTreeMap::new());
+        let (mut queries, mut positions) = (ByGroup::new(), BTreeMap::new());
         for (at, due) in dues.iter().enumerate() {
             let (number, leg) = (cases[due.case].number, &cases[due.case].legs[due.leg]);
             for attempt in 0..ATTEMPTS_LOOKED_UP {
                 let id = numbers::counter_entry(number, leg.transfer.id.get(), attempt);
-                asked.entry(leg.group).or_default().push(id);
-                places.insert((leg.group, id), (at, attempt));
+                queries.entry(leg.group).or_default().push(id);
+                positions.insert((leg.group, id), (at, attempt));
             }
         }
         let found: ByGroup<Transfer> = self
             .exchange
-            .look_up(operation::LOOKUP_TRANSFERS, asked)
+            .look_up(operation::LOOKUP_TRANSFERS, queries)
             .await?;
         for (group, transfers) in found {
             for transfer in transfers {
-                let place = places.get(&(group, transfer.id.get()));
-                let &(at, attempt) = place.ok_or(Interrupted { group })?;
+                let position = positions.get(&(group, transfer.id.get()));
+                let &(at, attempt) = position.ok_or(Interrupted { group })?;
                 let due = &mut dues[at];
                 let leg = &mut cases[due.case].legs[due.leg];
                 if (transfer.user_data_128, transfer.amount)

@@ -19,12 +19,12 @@ pub(super) struct Exchange(pub(super) Port<Vec<Ask>, Vec<Option<Vec<u8>>>>);
 
 impl Exchange {
     /// Sends one round of requests, and returns one answer or `None` for each.
-    pub(super) async fn round(&self, asks: Vec<Ask>) -> Vec<Option<Vec<u8>>> {
-        let count = asks.len();
+    pub(super) async fn round(&self, requests: Vec<Ask>) -> Vec<Option<Vec<u8>>> {
+        let count = requests.len();
         if count == 0 {
             return Vec::new();
         }
-        let mut answers = self.0.send(asks).await;
+        let mut answers = self.0.send(requests).await;
         answers.resize(count, None);
         answers
     }
@@ -32,11 +32,11 @@ impl Exchange {
     /// Sends one round of requests, and joins the elements of each group's replies.
     pub(super) async fn all<R: FromBytes + Immutable + Clone>(
         &self,
-        asks: Vec<Ask>,
+        requests: Vec<Ask>,
     ) -> Result<ByGroup<R>, Interrupted> {
-        let groups: Vec<u64> = asks.iter().map(|ask| ask.group).collect();
+        let groups: Vec<u64> = requests.iter().map(|request| request.group).collect();
         let mut replies = ByGroup::new();
-        for (group, answer) in groups.into_iter().zip(self.round(asks).await) {
+        for (group, answer) in groups.into_iter().zip(self.round(requests).await) {
             let answer =
                 answer.or_else(|| is_planted(Mutant::VoidsBeforeAllAnswered).then(Vec::new));
             let elements = answer
@@ -57,14 +57,14 @@ impl Exchange {
         operation: u8,
         elements: &ByGroup<Q>,
     ) -> Result<ByGroup<R>, Interrupted> {
-        let asks = elements.iter().flat_map(|(&group, all)| {
+        let requests = elements.iter().flat_map(|(&group, all)| {
             all.chunks(EVENTS_MAX / 2).map(move |some| Ask {
                 group,
                 operation,
                 body: some.as_bytes().to_vec(),
             })
         });
-        self.all(asks.collect()).await
+        self.all(requests.collect()).await
     }
 
     /// Queries each group for the records with these ids or numbers.

@@ -38,27 +38,27 @@ struct Suspect {
 }
 
 /// The state of one reconciliation.
-pub(super) struct Run {
+pub(super) struct ReconciliationRun {
     map: Regions,
     options: Options,
     exchange: Exchange,
     /// The addresses of all groups, and of those that keep ledgers.
     groups: Vec<u64>,
-    keepers: Vec<u64>,
+    ledger_groups: Vec<u64>,
     cases: BTreeMap<u128, Case>,
     report: Report,
 }
 
-impl Run {
+impl ReconciliationRun {
     pub(super) fn new(map: Regions, options: Options, exchange: Exchange) -> Self {
         let groups = map
             .all
             .iter()
             .flat_map(|region| (0..region.groups).map(|group| address::of(region.cluster, group)));
         let groups: Vec<u64> = groups.collect();
-        let keepers = groups.iter().filter(|group| keeps_ledgers(&map, **group));
+        let ledger_groups = groups.iter().filter(|group| keeps_ledgers(&map, **group));
         Self {
-            keepers: keepers.copied().collect(),
+            ledger_groups: ledger_groups.copied().collect(),
             groups,
             map,
             options,
@@ -76,7 +76,7 @@ impl Run {
         for group in self.groups.clone() {
             self.check_open(group, &bookkeeper).await?;
         }
-        for group in self.keepers.clone() {
+        for group in self.ledger_groups.clone() {
             self.check_posted(group, &bookkeeper).await?;
         }
         self.report.cases = std::mem::take(&mut self.cases).into_values().collect();
@@ -138,15 +138,15 @@ impl Run {
     /// Returns the numbers of a group's posted parts whose payments may be partial. It queries only the
     /// groups that the parts name, which for most payments are all that have transfers.
     async fn suspects(&self, group: u64, page: &[PaymentPart]) -> Result<Vec<u128>, Interrupted> {
-        let mut asked = ByGroup::new();
+        let mut queries = ByGroup::new();
         for part in page {
             for other in named_groups(part).filter_map(|one| self.map.current_address(one)) {
-                if other != group && self.keepers.contains(&other) {
-                    asked.entry(other).or_default().push(part.number.get());
+                if other != group && self.ledger_groups.contains(&other) {
+                    queries.entry(other).or_default().push(part.number.get());
                 }
             }
         }
-        let mut payments = self.look_up(asked).await?;
+        let mut payments = self.look_up(queries).await?;
         let is_suspect = |part: &&PaymentPart| {
             let payment = payments.entry(part.number.get()).or_default();
             payment.0.insert(group, **part);
@@ -160,10 +160,13 @@ impl Run {
     }
 
     /// Queries each group for its parts of these payments.
-    async fn look_up(&self, asked: ByGroup<u128>) -> Result<BTreeMap<u128, Payment>, Interrupted> {
+    async fn look_up(
+        &self,
+        queries: ByGroup<u128>,
+    ) -> Result<BTreeMap<u128, Payment>, Interrupted> {
         let found: ByGroup<PaymentPart> = self
             .exchange
-            .look_up(operation::LOOKUP_PAYMENTS, asked)
+            .look_up(operation::LOOKUP_PAYMENTS, queries)
             .await?;
         let mut payments: BTreeMap<u128, Payment> = BTreeMap::new();
         for (group, parts) in found {
@@ -188,8 +191,8 @@ impl Run {
         numbers.retain(|number| !self.cases.get(number).is_some_and(is_partial));
         let mut suspects: BTreeMap<u128, Suspect> = BTreeMap::new();
         for _ in 0..ROUNDS_MAX {
-            let asked = self.groups.iter().map(|group| (*group, numbers.clone()));
-            let mut payments = self.look_up(asked.collect()).await?;
+            let queries = self.groups.iter().map(|group| (*group, numbers.clone()));
+            let mut payments = self.look_up(queries.collect()).await?;
             let mut writes = ByGroup::new();
             numbers.retain(|number| {
                 let suspect = suspects.entry(*number).or_default();
@@ -238,7 +241,7 @@ impl Run {
         } else if payment.parts(State::Reserved).next().is_some() {
             (payment.posts(), State::Posted)
         } else {
-            (payment.fences(number, &self.keepers), State::Posted)
+            (payment.fences(number, &self.ledger_groups), State::Posted)
         };
         if self.options.is_dry_run && !writes.is_empty() {
             payment.assume(state);
@@ -316,24 +319,24 @@ impl Run {
         payments: impl Iterator<Item = &Payment>,
         state: State,
     ) -> Result<(BTreeMap<u128, Vec<Leg>>, Option<u64>), Interrupted> {
-        let (mut asked, mut wanted) = (ByGroup::new(), BTreeMap::new());
+        let (mut queries, mut wanted) = (ByGroup::new(), BTreeMap::new());
         let parts = payments.flat_map(|payment| payment.parts(state));
-        for (group, part) in parts.filter(|(group, _)| self.keepers.contains(group)) {
+        for (group, part) in parts.filter(|(group, _)| self.ledger_groups.contains(group)) {
             for event in 0..part.events.get() as usize {
                 let id = reservation_id(part.number.get(), event);
-                asked.entry(group).or_default().push(id);
+                queries.entry(group).or_default().push(id);
                 wanted.insert((group, id), (part.number.get(), part.timestamp));
             }
         }
         let found: ByGroup<Transfer> = self
             .exchange
-            .look_up(operation::LOOKUP_PAYMENT_TRANSFERS, asked)
+            .look_up(operation::LOOKUP_PAYMENT_TRANSFERS, queries)
             .await?;
         let mut legs: BTreeMap<u128, Vec<Leg>> = BTreeMap::new();
         for (group, reservations) in found {
             for reservation in reservations {
-                let place = wanted.remove(&(group, reservation.id.get()));
-                let (number, timestamp) = place.ok_or(Interrupted { group })?;
+                let position = wanted.remove(&(group, reservation.id.get()));
+                let (number, timestamp) = position.ok_or(Interrupted { group })?;
                 let transfer = Transfer {
                     id: reservation.pending_id,
                     pending_id: 0.into(),
@@ -362,11 +365,11 @@ impl Run {
                 let current = self.map.current_address(one.partner.get());
                 current.filter(|current| self.groups.contains(current))
             };
-            let mut asked = ByGroup::new();
+            let mut queries = ByGroup::new();
             for (partner, one) in recent.iter().filter_map(|one| Some((partner(one)?, one))) {
-                asked.entry(partner).or_default().push(one.number.get());
+                queries.entry(partner).or_default().push(one.number.get());
             }
-            let payments = self.look_up(asked).await?;
+            let payments = self.look_up(queries).await?;
             recent.retain(|one| {
                 let Some(partner) = partner(one) else {
                     return false;
@@ -391,21 +394,21 @@ impl Run {
         if self.options.is_dry_run || !self.report.is_settled() {
             return Ok(());
         }
-        let (mut asks, mut partners) = (Vec::new(), BTreeSet::new());
+        let (mut requests, mut partners) = (Vec::new(), BTreeSet::new());
         for (group, payments) in missing {
             for one in payments {
                 if partners.insert((group, one.partner.get())) {
-                    let ask = Ask {
+                    let request = Ask {
                         group,
                         operation: operation::MARK_PARTNER_PAYMENTS,
                         body: one.marked(PartnerPayment::DISMISSED).as_bytes().to_vec(),
                     };
-                    asks.push((ask, [group, one.partner.get()].map(address::cluster)));
+                    requests.push((request, [group, one.partner.get()].map(address::cluster)));
                 }
             }
         }
-        let (asks, clusters): (Vec<Ask>, Vec<[u32; 2]>) = asks.into_iter().unzip();
-        let answers = self.exchange.round(asks).await;
+        let (requests, clusters): (Vec<Ask>, Vec<[u32; 2]>) = requests.into_iter().unzip();
+        let answers = self.exchange.round(requests).await;
         let refused = clusters
             .into_iter()
             .zip(answers)

@@ -6,10 +6,10 @@ use crate::regions::{Recovery, Region, Regions};
 
 impl Source<'_> {
     /// Checks the regions against each other and returns the map.
-    pub(super) fn finish(&self, patience_ns: u64, drafts: &[Draft]) -> Result<Regions, MapError> {
+    pub(super) fn finish(&self, timeout_ns: u64, drafts: &[Draft]) -> Result<Regions, MapError> {
         let mut all: Vec<Region> = Vec::with_capacity(drafts.len());
-        for (place, draft) in drafts.iter().enumerate() {
-            let region = self.complete(place, draft)?;
+        for (index, draft) in drafts.iter().enumerate() {
+            let region = self.complete(index, draft)?;
             self.compare(draft, &region, &all)?;
             all.push(region);
         }
@@ -22,7 +22,7 @@ impl Source<'_> {
             }
         }
         let lines = drafts.iter().map(|draft| self.line(draft.at..draft.at));
-        Ok(Regions::new(patience_ns, all, lines.collect()))
+        Ok(Regions::new(timeout_ns, all, lines.collect()))
     }
 
     /// Checks the regions' keys for recovery against the complete map, and adds them to it.
@@ -41,7 +41,7 @@ impl Source<'_> {
                 },
             )
         };
-        for (place, draft) in drafts.into_iter().enumerate() {
+        for (index, draft) in drafts.into_iter().enumerate() {
             let mut recovery = Recovery {
                 suspense: draft.suspense,
                 ..Recovery::default()
@@ -57,22 +57,22 @@ impl Source<'_> {
                 recovery.succeeds.push(old);
             }
             for (name, (accounts, at)) in draft.settlement {
-                if map.named(&name).is_none() || name == map.all[place].name {
+                if map.named(&name).is_none() || name == map.all[index].name {
                     let value = format!("given for region {}", name.escape_debug());
                     return Err(wrong(at, "settlement", value, SETTLEMENT));
                 }
                 recovery.settlement.insert(name, accounts);
             }
             if recovery != Recovery::default() {
-                map.recovery.insert(map.all[place].cluster, recovery);
+                map.recovery.insert(map.all[index].cluster, recovery);
             }
         }
         Ok(())
     }
 
-    fn complete(&self, place: usize, draft: &Draft) -> Result<Region, MapError> {
+    fn complete(&self, index: usize, draft: &Draft) -> Result<Region, MapError> {
         let called = draft.name.as_ref().map(|(name, _)| name.clone());
-        let called = called.unwrap_or_else(|| (place + 1).to_string());
+        let called = called.unwrap_or_else(|| (index + 1).to_string());
         let missing = |key| {
             let region = called.clone();
             self.fail(draft.at, Fault::Missing { region, key })
@@ -135,16 +135,16 @@ impl Source<'_> {
                 ));
             }
         }
-        for (place, (address, at)) in draft.peering.iter().enumerate() {
-            let own = region.peering[..place].contains(address).then_some(region);
+        for (index, (address, at)) in draft.peering.iter().enumerate() {
+            let own = region.peering[..index].contains(address).then_some(region);
             let other = before.iter().find(|other| other.peering.contains(address));
             if let Some(other) = own.or(other) {
                 return Err(twice("peering", address.to_string(), other, *at));
             }
         }
-        for (place, &((from, to), at)) in draft.ledgers.iter().enumerate() {
+        for (index, &((from, to), at)) in draft.ledgers.iter().enumerate() {
             let overlaps = |&(first, last): &(u32, u32)| first <= to && from <= last;
-            let own = region.ledgers[..place]
+            let own = region.ledgers[..index]
                 .iter()
                 .any(overlaps)
                 .then_some(region);

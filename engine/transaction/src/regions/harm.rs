@@ -98,13 +98,13 @@ impl Regions {
     /// Returns the first ledger of a former region that this map does not assign to the same cluster or
     /// its successor. If the map has neither, it must assign the region's ledgers to nobody.
     fn first_moved(&self, old: &Region, heir: Option<&Region>) -> Option<u32> {
-        let keeper = |ledger| self.keeper_of(ledger).map(|place| self.all[place].cluster);
+        let owner = |ledger| self.keeper_of(ledger).map(|index| self.all[index].cluster);
         // A ledger's region changes only where a range begins or ends.
         let edges = (self.kept.iter()).flat_map(|&(from, to, _)| [from, to.saturating_add(1)]);
         old.ledgers.iter().find_map(|&(first, last)| {
             let inner = edges.clone().filter(|edge| (first..=last).contains(edge));
             let mut ledgers = std::iter::once(first).chain(inner);
-            ledgers.find(|ledger| keeper(*ledger) != heir.map(|heir| heir.cluster))
+            ledgers.find(|ledger| owner(*ledger) != heir.map(|heir| heir.cluster))
         })
     }
 }

@@ -31,7 +31,7 @@ pub(super) const SETTLEMENT: &str =
 
 pub(super) type Value<'i> = Spanned<DeValue<'i>>;
 /// The entries of a list, each with its byte offset in the text.
-pub(super) type Placed<T> = Vec<(T, usize)>;
+pub(super) type WithOffsets<T> = Vec<(T, usize)>;
 
 /// The text of a map, from which errors get their line numbers and quotations.
 pub(super) struct Source<'a> {
@@ -45,15 +45,15 @@ pub(super) struct Draft {
     pub(super) name: Option<(String, usize)>,
     pub(super) cluster: Option<(u64, usize)>,
     pub(super) groups: Option<u64>,
-    pub(super) ledgers: Placed<(u32, u32)>,
-    pub(super) peering: Placed<Peering>,
+    pub(super) ledgers: WithOffsets<(u32, u32)>,
+    pub(super) peering: WithOffsets<Peering>,
     pub(super) accounts_of: BTreeMap<String, (Vec<u128>, usize)>,
     pub(super) decides: bool,
-    pub(super) succeeds: Placed<u64>,
+    pub(super) succeeds: WithOffsets<u64>,
     pub(super) settlement: BTreeMap<String, (Vec<u128>, usize)>,
     pub(super) suspense: Vec<u128>,
-    pub(super) sites: Placed<String>,
-    pub(super) deciders: Option<Placed<String>>,
+    pub(super) sites: WithOffsets<String>,
+    pub(super) deciders: Option<WithOffsets<String>>,
 }
 
 pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
@@ -74,11 +74,11 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         };
         MapError { line, fault }
     })?;
-    let mut patience_ns = PATIENCE_NS_DEFAULT;
+    let mut timeout_ns = PATIENCE_NS_DEFAULT;
     let (mut rate, mut lost, mut drafts, mut sites) = (None, Vec::new(), Vec::new(), Vec::new());
     for (key, value) in table.get_ref() {
         match key.get_ref().as_ref() {
-            "patience" => patience_ns = source.patience(value)?,
+            "patience" => timeout_ns = source.timeout(value)?,
             "rate" => {
                 let expected = "10000, in transfers per second, at most a billion";
                 rate = Some(source.bounded(value, "rate", RATE_MAX, expected)?);
@@ -106,7 +106,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
     if drafts.is_empty() {
         return Err(fail(1, Fault::Empty));
     }
-    let mut map = source.finish(patience_ns, &drafts)?;
+    let mut map = source.finish(timeout_ns, &drafts)?;
     (map.rate, map.sites) = (rate, sites);
     for (cluster, at) in lost {
         if let Some(region) = map.of_cluster(cluster as u32) {
@@ -196,7 +196,7 @@ impl Source<'_> {
         Ok(items)
     }
 
-    fn patience(&self, value: &Value<'_>) -> Result<u64, MapError> {
+    fn timeout(&self, value: &Value<'_>) -> Result<u64, MapError> {
         let text = match value.get_ref() {
             DeValue::String(text) => Some(text.to_string()),
             DeValue::Float(number) => Some(number.as_str().to_owned()),
@@ -207,7 +207,7 @@ impl Source<'_> {
         let found = millis.and_then(|millis| millis.checked_mul(1_000_000));
         // The minimum is one second, because a timeout shorter than a round trip around the world
         // would cancel payments in progress.
-        let fits = found.filter(|patience| (SECOND..=3_600 * SECOND).contains(patience));
+        let fits = found.filter(|timeout| (SECOND..=3_600 * SECOND).contains(timeout));
         fits.ok_or_else(|| self.wrong(value, "patience", "\"10s\", from \"1s\" to \"1h\""))
     }
 
@@ -298,7 +298,7 @@ impl Source<'_> {
         }
     }
 
-    fn ledgers(&self, value: &Value<'_>) -> Result<Placed<(u32, u32)>, MapError> {
+    fn ledgers(&self, value: &Value<'_>) -> Result<WithOffsets<(u32, u32)>, MapError> {
         const EXPECTED: &str = "[\"4900000..4999999\"], numbers from 1 to 4294967295";
         let one = |item: &Value<'_>| {
             let range = match item.get_ref() {
@@ -325,7 +325,7 @@ impl Source<'_> {
             .collect()
     }
 
-    fn peering(&self, value: &Value<'_>) -> Result<Placed<Peering>, MapError> {
+    fn peering(&self, value: &Value<'_>) -> Result<WithOffsets<Peering>, MapError> {
         const EXPECTED: &str = "[\"203.0.113.7:4900\"], host names or addresses with ports";
         let one = |item: &Value<'_>| {
             let address = match item.get_ref() {
@@ -341,7 +341,7 @@ impl Source<'_> {
             .collect()
     }
 
-    fn succeeds(&self, value: &Value<'_>) -> Result<Placed<u64>, MapError> {
+    fn succeeds(&self, value: &Value<'_>) -> Result<WithOffsets<u64>, MapError> {
         let items = match value.get_ref().is_array() {
             true => self.list(value, "succeeds", SUCCEEDS)?,
             false => std::slice::from_ref(value),

@@ -3,7 +3,7 @@
 use toml::de::DeValue;
 
 use crate::regions::fault::{Fault, KEYS_OF_SITE, MapError};
-use crate::regions::read::{Draft, Placed, Source, Value};
+use crate::regions::read::{Draft, Source, Value, WithOffsets};
 use crate::regions::{Region, Regions};
 
 /// The maximum size in bytes of the name of a site, a country or a continent.
@@ -128,7 +128,7 @@ impl Source<'_> {
         value: &Value<'_>,
         key: &'static str,
         expected: &'static str,
-    ) -> Result<Placed<String>, MapError> {
+    ) -> Result<WithOffsets<String>, MapError> {
         let one = |item: &Value<'_>| Ok((self.label(item, key, expected)?, item.span().start));
         self.list(value, key, expected)?.iter().map(one).collect()
     }
@@ -185,25 +185,26 @@ impl Source<'_> {
         map: &mut Regions,
         drafts: &[Draft],
     ) -> Result<(), MapError> {
-        let checked = |names: &Placed<String>, (key, expected), is_known: &dyn Fn(&str) -> bool| {
-            let mut all: Vec<String> = Vec::new();
-            for (name, at) in names {
-                if !is_known(name) || all.contains(name) {
-                    let value = format!("given with {}", string(name));
-                    return Err(self.fail(
-                        *at,
-                        Fault::WrongValue {
-                            key,
-                            value,
-                            expected,
-                        },
-                    ));
+        let checked =
+            |names: &WithOffsets<String>, (key, expected), is_known: &dyn Fn(&str) -> bool| {
+                let mut all: Vec<String> = Vec::new();
+                for (name, at) in names {
+                    if !is_known(name) || all.contains(name) {
+                        let value = format!("given with {}", string(name));
+                        return Err(self.fail(
+                            *at,
+                            Fault::WrongValue {
+                                key,
+                                value,
+                                expected,
+                            },
+                        ));
+                    }
+                    all.push(name.clone());
                 }
-                all.push(name.clone());
-            }
-            Ok(all)
-        };
-        for (place, draft) in drafts.iter().enumerate() {
+                Ok(all)
+            };
+        for (index, draft) in drafts.iter().enumerate() {
             let is_site = |name: &str| map.sites.iter().any(|site| site.name == name);
             let is_decider = |name: &str| map.named(name).is_some_and(|other| other.decides);
             let deciders = draft.deciders.as_ref();
@@ -213,7 +214,7 @@ impl Source<'_> {
                 deciders: deciders.transpose()?,
             };
             if placement != Placement::default() {
-                map.placements.insert(map.all[place].cluster, placement);
+                map.placements.insert(map.all[index].cluster, placement);
             }
         }
         Ok(())

@@ -37,10 +37,10 @@ enum Request {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum CommitStep {
     Reserve,
-    ReserveAbroad,
-    Gate,
+    ReserveRemote,
+    HomeGroup,
     Decide,
     Follow,
     Done,
@@ -49,13 +49,13 @@ enum Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Coordinator {
-    step: Step,
+    step: CommitStep,
     decider: u8,
     is_broken: bool,
     /// The groups that have answered in this step, one bit for each.
-    heard: u8,
+    responded: u8,
     /// The home group's answer to the request to reserve.
-    at_gate: Record,
+    at_home_group: Record,
     /// The decider that the other local group has recorded.
     at_local: Option<u8>,
     /// The groups whose requests to reserve may still arrive, because nobody waited for them.
@@ -92,22 +92,22 @@ impl Coordinator {
             Request::Post
         };
         let mut all = match self.step {
-            Step::Reserve => vec![GATE, LOCAL],
-            Step::ReserveAbroad if self.decider == GATE => vec![PAYEE],
-            Step::ReserveAbroad => vec![PAYEE, self.decider],
-            Step::Gate if self.is_broken => return vec![(GATE, Request::Withdraw)],
-            Step::Gate => return vec![(GATE, Request::Delegate)],
-            Step::Decide => vec![self.decider],
-            Step::Follow => vec![GATE, LOCAL],
+            CommitStep::Reserve => vec![GATE, LOCAL],
+            CommitStep::ReserveRemote if self.decider == GATE => vec![PAYEE],
+            CommitStep::ReserveRemote => vec![PAYEE, self.decider],
+            CommitStep::HomeGroup if self.is_broken => return vec![(GATE, Request::Withdraw)],
+            CommitStep::HomeGroup => return vec![(GATE, Request::Delegate)],
+            CommitStep::Decide => vec![self.decider],
+            CommitStep::Follow => vec![GATE, LOCAL],
             // These are the notifications, for whose answers nobody waits.
-            Step::Done => vec![PAYEE],
-            Step::Crashed => Vec::new(),
+            CommitStep::Done => vec![PAYEE],
+            CommitStep::Crashed => Vec::new(),
         };
-        if self.step == Step::Decide && scenario.fault == Some(Fault::PostsUndecided) {
+        if self.step == CommitStep::Decide && scenario.fault == Some(Fault::PostsUndecided) {
             all.push(LOCAL);
         }
-        all.retain(|group| self.heard >> group & 1 == 0);
-        let is_reserving = self.step < Step::Gate;
+        all.retain(|group| self.responded >> group & 1 == 0);
+        let is_reserving = self.step < CommitStep::HomeGroup;
         let request = if is_reserving {
             Request::Reserve(self.decider)
         } else {
@@ -116,10 +116,10 @@ impl Coordinator {
         all.into_iter().map(|group| (group, request)).collect()
     }
 
-    fn enter(&mut self, step: Step) {
-        (self.step, self.heard, self.at_local) = (step, 0, None);
-        if step >= Step::Gate {
-            self.at_gate = Record::default();
+    fn enter(&mut self, step: CommitStep) {
+        (self.step, self.responded, self.at_local) = (step, 0, None);
+        if step >= CommitStep::HomeGroup {
+            self.at_home_group = Record::default();
         }
     }
 
@@ -133,11 +133,11 @@ impl Coordinator {
     fn answered(&mut self, group: u8, answer: Record, scenario: &Scenario) {
         let recorded = answer.decider.filter(|_| answer.state == State::Open);
         match (self.step, answer.state) {
-            (Step::Reserve | Step::ReserveAbroad, _) => {
-                self.heard |= 1 << group;
+            (CommitStep::Reserve | CommitStep::ReserveRemote, _) => {
+                self.responded |= 1 << group;
                 self.is_broken |= answer.objects || answer.state == State::Void;
                 match group {
-                    GATE => self.at_gate = answer,
+                    GATE => self.at_home_group = answer,
                     LOCAL => self.at_local = recorded,
                     _ => self.is_broken |= recorded.is_some_and(|one| one != self.decider),
                 }
@@ -145,19 +145,19 @@ impl Coordinator {
                     self.end_reserving(scenario);
                 }
             }
-            (Step::Gate, State::Open) => {
+            (CommitStep::HomeGroup, State::Open) => {
                 self.agree(recorded, scenario);
-                self.enter(Step::Decide);
+                self.enter(CommitStep::Decide);
             }
-            (Step::Gate | Step::Decide, State::Unknown) => self.is_broken = true,
-            (Step::Gate | Step::Decide, State::Posted | State::Void) => {
+            (CommitStep::HomeGroup | CommitStep::Decide, State::Unknown) => self.is_broken = true,
+            (CommitStep::HomeGroup | CommitStep::Decide, State::Posted | State::Void) => {
                 self.is_broken = answer.state == State::Void;
-                self.enter(Step::Follow);
+                self.enter(CommitStep::Follow);
             }
-            (Step::Follow, _) if group <= LOCAL => {
-                self.heard |= 1 << group;
-                if self.heard == 0b11 || scenario.fault == Some(Fault::FollowForgotten) {
-                    self.enter(Step::Done);
+            (CommitStep::Follow, _) if group <= LOCAL => {
+                self.responded |= 1 << group;
+                if self.responded == 0b11 || scenario.fault == Some(Fault::FollowForgotten) {
+                    self.enter(CommitStep::Done);
                 }
             }
             _ => {}
@@ -165,24 +165,26 @@ impl Coordinator {
     }
 
     fn end_reserving(&mut self, scenario: &Scenario) {
-        let gate = self.at_gate;
-        self.agree(gate.decider.or(self.at_local), scenario);
+        let home_record = self.at_home_group;
+        self.agree(home_record.decider.or(self.at_local), scenario);
         let differs = self.at_local.is_some_and(|one| one != self.decider);
         self.is_broken |= differs && scenario.fault != Some(Fault::DeciderForgotten);
-        let step = match gate.state {
-            State::Posted | State::Void => Step::Follow,
-            State::Open if self.step == Step::Reserve && !self.is_broken => Step::ReserveAbroad,
-            State::Open if self.decider == GATE => Step::Decide,
-            State::Open | State::Unknown => Step::Gate,
+        let step = match home_record.state {
+            State::Posted | State::Void => CommitStep::Follow,
+            State::Open if self.step == CommitStep::Reserve && !self.is_broken => {
+                CommitStep::ReserveRemote
+            }
+            State::Open if self.decider == GATE => CommitStep::Decide,
+            State::Open | State::Unknown => CommitStep::HomeGroup,
         };
-        self.is_broken &= gate.state != State::Posted;
+        self.is_broken &= home_record.state != State::Posted;
         self.enter(step);
     }
 
     /// Aborts the attempt, because a group is busy, silent, or refuses by its own map.
     fn give_up(&mut self, scenario: &Scenario) {
         self.is_broken |= scenario.fault != Some(Fault::SilenceIsConsent);
-        if self.step < Step::Gate {
+        if self.step < CommitStep::HomeGroup {
             for (group, _) in self.requests(scenario) {
                 self.late |= 1 << group;
             }
@@ -197,11 +199,11 @@ impl System {
             step: scenario
                 .maps
                 .get(at)
-                .map_or(Step::Crashed, |_| Step::Reserve),
+                .map_or(CommitStep::Crashed, |_| CommitStep::Reserve),
             decider: scenario.maps.get(at).copied().unwrap_or(GATE),
             is_broken: false,
-            heard: 0,
-            at_gate: Record::default(),
+            responded: 0,
+            at_home_group: Record::default(),
             at_local: None,
             late: 0,
         };
@@ -227,11 +229,11 @@ impl System {
     }
 
     /// Returns whether each finished coordinator has reported to its client that the payment is made.
-    pub(super) fn told(&self) -> impl Iterator<Item = bool> {
+    pub(super) fn reported_outcomes(&self) -> impl Iterator<Item = bool> {
         let done = self
             .coordinators
             .iter()
-            .filter(|one| one.step == Step::Done);
+            .filter(|one| one.step == CommitStep::Done);
         done.map(|one| !one.is_broken)
     }
 
@@ -297,7 +299,7 @@ impl System {
                 system.coordinators[at].answered(group, answer, scenario);
                 next.push(system);
             }
-            if coordinator.step < Step::Gate {
+            if coordinator.step < CommitStep::HomeGroup {
                 let mut system = *self;
                 system.coordinators[at].give_up(scenario);
                 next.push(system);
@@ -317,7 +319,7 @@ impl System {
             // Peering ports let only the client's region void, and not its successor.
             let is_own = decider == group || decider == GATE && group == LOCAL;
             let may_void = is_own || group <= LOCAL && !self.is_succeeded(GATE, scenario);
-            let (asked, mut decided) = match may_void && !is_in_doubt {
+            let (queried, mut decided) = match may_void && !is_in_doubt {
                 true => self.execute(decider, Request::Void, scenario),
                 false => (*self, self.at(decider)),
             };
@@ -325,8 +327,8 @@ impl System {
             if decided.state == State::Unknown && is_final && !is_in_doubt {
                 decided.state = State::Void;
             }
-            next.push(asked);
-            for (system, answer) in [(asked, decided), (*self, self.at(GATE))] {
+            next.push(queried);
+            for (system, answer) in [(queried, decided), (*self, self.at(GATE))] {
                 match answer.state {
                     State::Posted => next.push(system.execute(group, Request::Post, scenario).0),
                     State::Void => next.push(system.execute(group, Request::Void, scenario).0),
@@ -395,7 +397,9 @@ impl System {
         // A decider that is restored under its own number can lose a void. A coordinator that has
         // stalled since then may still post, so the last reconciliation must come after it.
         let may_post = |one: &Coordinator| {
-            one.step < Step::Follow && one.decider != GATE && scenario.restored == [one.decider]
+            one.step < CommitStep::Follow
+                && one.decider != GATE
+                && scenario.restored == [one.decider]
         };
         let is_early = !scenario.has_successor && self.coordinators.iter().any(may_post);
         if writes.is_empty() && !is_early {
@@ -415,17 +419,23 @@ impl System {
     pub(super) fn broken_promise(&self) -> Option<&'static str> {
         let (posted, void) = (self.parts(State::Posted), self.parts(State::Void));
         let is_split = posted > 0 && (void > 0 || self.parts(State::Unknown) > 0);
-        let is_home_posted = [GATE, LOCAL]
+        let is_local_posted = [GATE, LOCAL]
             .iter()
             .all(|one| self.at(*one).state == State::Posted);
-        let is_false = |is_made| if is_made { !is_home_posted } else { posted > 0 };
+        let is_false = |is_made| {
+            if is_made {
+                !is_local_posted
+            } else {
+                posted > 0
+            }
+        };
         match self.reconciled {
             _ if self.can_be_whole && void > 0 => Some("no post is given up needlessly"),
             Some(found @ 1..) if found != posted => Some("a reconciled payment stays as it is"),
             Some(0) if is_split => Some("every partial payment is found"),
             _ if self.is_restored => None,
             _ if is_split => Some("a payment is atomic"),
-            _ if self.told().any(is_false) => Some("answers are truthful"),
+            _ if self.reported_outcomes().any(is_false) => Some("answers are truthful"),
             _ => None,
         }
     }

@@ -68,10 +68,10 @@ impl Cluster {
     pub(crate) fn coordinator(&self, request: u64, events: &[Transfer]) -> Coordinator {
         let imports = events[0].flags().has(TransferFlags::IMPORTED);
         let member = |(at, chain): (u16, &[Transfer])| {
-            let placed = |event: &Transfer| (self.group_of(event.ledger.get()), *event);
+            let with_group = |event: &Transfer| (self.group_of(event.ledger.get()), *event);
             let mut member = Member::from(Chain {
                 number: numbers::first(7, 1, request, at, chain.iter()),
-                events: chain.iter().map(placed).collect(),
+                events: chain.iter().map(with_group).collect(),
                 across: None,
             });
             member.imports = imports;
@@ -88,7 +88,7 @@ impl Cluster {
     /// Lets a group's resolver end the transactions that count as abandoned at this time.
     pub(crate) fn resolve_at(&mut self, group: u64, now: u64) {
         let (resolver, first) = Resolver::begin(group, now);
-        self.run_resolver(resolver, first, Self::ask);
+        self.run_resolver(resolver, first, Self::execute);
     }
 
     /// Returns all changes of a group, without their timestamps.
@@ -122,7 +122,7 @@ pub(crate) fn chains(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
 /// A coordinator with the requests of its current round.
 pub(crate) struct Coordinator {
     sequence: Sequence,
-    asks: Vec<Ask>,
+    requests: Vec<Ask>,
     answers: Vec<Vec<u8>>,
     pub(crate) rounds: u32,
 }
@@ -131,7 +131,7 @@ impl Coordinator {
     pub(crate) fn new(members: Vec<Member>) -> Self {
         let mut sequence = Sequence::new(members, 0, &[]);
         Self {
-            asks: sequence.asks(),
+            requests: sequence.asks(),
             sequence,
             answers: Vec::new(),
             rounds: 0,
@@ -140,15 +140,15 @@ impl Coordinator {
 
     /// Delivers the next request, and returns false if the coordinator has finished.
     pub(crate) fn step(&mut self, cluster: &mut Cluster) -> bool {
-        let Some(ask) = self.asks.get(self.answers.len()) else {
+        let Some(request) = self.requests.get(self.answers.len()) else {
             return false;
         };
-        self.answers.push(cluster.ask(ask));
-        if self.answers.len() == self.asks.len() {
+        self.answers.push(cluster.execute(request));
+        if self.answers.len() == self.requests.len() {
             let answers = std::mem::take(&mut self.answers);
             self.sequence.answered(&answers).expect("answers");
-            (self.sequence.take_news().iter()).for_each(|news| drop(cluster.ask(news)));
-            (self.asks, self.rounds) = (self.sequence.asks(), self.rounds + 1);
+            (self.sequence.take_news().iter()).for_each(|news| drop(cluster.execute(news)));
+            (self.requests, self.rounds) = (self.sequence.asks(), self.rounds + 1);
             assert!(self.rounds < 20_000, "the request never ends");
         }
         true

@@ -35,8 +35,8 @@ fn a_chain_that_voids_its_own_pending_transfer_cannot_spend_what_an_intent_needs
     let mut second = bank.coordinator(2, &chain);
     second.step(&mut bank);
     assert_eq!(statuses(&first.finish(&mut bank)), [S::Created.number(); 2]);
-    let told = statuses(&second.finish(&mut bank));
-    assert_eq!(told[2], S::ExceedsCredits.number());
+    let results = statuses(&second.finish(&mut bank));
+    assert_eq!(results[2], S::ExceedsCredits.number());
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn a_balancing_transfer_waits_although_its_amount_is_more_than_it_can_move() {
     let balancing = [pay(6, CUSTOMER, 1_009, u128::MAX, F::BALANCING_CREDIT)];
     assert!(bank.groups[1].is_held(CREATE_TRANSFERS, balancing.as_bytes()));
     first.finish(&mut bank);
-    let told = statuses(&bank.create(1, &balancing));
-    assert_eq!(told, [S::ExceedsCredits.number()]);
+    let results = statuses(&bank.create(1, &balancing));
+    assert_eq!(results, [S::ExceedsCredits.number()]);
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn an_expiry_does_not_hold_a_request_that_was_found_not_to_wait() {
     bank.now += 2_000_000_000;
     let events: [Transfer; 1] = [pay(5, CUSTOMER, 1_001, 8, F::NONE)];
     assert!(!bank.groups[1].is_held(CREATE_TRANSFERS, events.as_bytes()));
-    let told = statuses(&bank.create(1, &events));
-    assert_eq!(told, [S::ExceedsCredits.number()]);
+    let results = statuses(&bank.create(1, &events));
+    assert_eq!(results, [S::ExceedsCredits.number()]);
     assert!(bank.groups[1].next_expiry().is_some());
     bank.create(1, &[]);
     assert_eq!(bank.groups[1].next_expiry(), None);

@@ -13,7 +13,7 @@ pub(crate) fn ledger_of(id: u128) -> u32 {
 }
 
 pub(crate) struct Events {
-    dice: ChaCha8Rng,
+    random: ChaCha8Rng,
     accounts: u64,
     /// One of this many events is odd. Requests without such events succeed as a whole, in the combined
     /// attempt.
@@ -24,18 +24,18 @@ pub(crate) struct Events {
 
 impl Events {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = ChaCha8Rng::seed_from_u64(seed);
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
         Self {
-            accounts: [3, 6, 40][dice.next_u64() as usize % 3],
-            calm: [2, 6, 200][dice.next_u64() as usize % 3],
-            dice,
+            accounts: [3, 6, 40][random.next_u64() as usize % 3],
+            calm: [2, 6, 200][random.next_u64() as usize % 3],
+            random,
             ids: 1_000,
             pendings: Vec::new(),
         }
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.dice.next_u64() % bound
+        self.random.next_u64() % bound
     }
 
     /// Returns the accounts, of which a third limit their debits and some their credits.

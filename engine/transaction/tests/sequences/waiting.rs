@@ -48,8 +48,8 @@ fn exchanges_before_a_balancing_transfer() -> Option<u64> {
     let mut bank = funded();
     let mut open = begin_exchange(&mut bank, 1, 1);
     for number in 2..50 {
-        if let Some(told) = bank.write(1, CREATE_TRANSFERS, sweep().as_bytes()) {
-            assert_eq!(told, [CREATED]);
+        if let Some(results) = bank.write(1, CREATE_TRANSFERS, sweep().as_bytes()) {
+            assert_eq!(results, [CREATED]);
             assert_eq!(statuses(&open.finish(&mut bank)), [CREATED; 2]);
             return Some(number - 1);
         }

@@ -58,7 +58,7 @@ pub(super) struct WireEnd {
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) now: u64,
-    dice: Dice,
+    random: Dice,
     pub(super) links: BTreeMap<(SocketAddr, SocketAddr), Link>,
     pub(super) link: Link,
     /// The listening addresses, each with its backlog of wires that have not been accepted yet.
@@ -108,7 +108,7 @@ impl World {
     pub(super) fn new(seed: u64) -> World {
         World {
             now: 0,
-            dice: Dice::new(seed),
+            random: Dice::new(seed),
             links: BTreeMap::new(),
             link: Link::default(),
             listeners: BTreeMap::new(),
@@ -173,16 +173,16 @@ impl World {
             if piece.is_empty() {
                 break;
             }
-            wire.is_torn |= self.dice.one_in(link.tear_one_in);
-            if self.dice.one_in(link.flip_one_in) {
-                let bit = self.dice.below(piece.len() as u64 * 8) as usize;
+            wire.is_torn |= self.random.one_in(link.tear_one_in);
+            if self.random.one_in(link.flip_one_in) {
+                let bit = self.random.below(piece.len() as u64 * 8) as usize;
                 piece[bit / 8] ^= 1 << (bit % 8);
             }
             let on_line = (piece.len() as u64 * 1_000_000_000)
                 .checked_div(link.bytes_per_second)
                 .unwrap_or(0);
             pipe.free_at = pipe.free_at.max(self.now) + on_line;
-            let delay = link.delay_ns + self.dice.below(link.jitter_ns);
+            let delay = link.delay_ns + self.random.below(link.jitter_ns);
             pipe.last_at = pipe.last_at.max(pipe.free_at + delay);
             written += piece.len();
             pipe.bytes += piece.len();

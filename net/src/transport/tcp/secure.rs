@@ -114,9 +114,9 @@ impl TcpTransport {
             return;
         };
         let endpoint = &self.endpoint;
-        let patience = endpoint.context().limits.stall_timeout_ns;
+        let timeout = endpoint.context().limits.stall_timeout_ns;
         let is_over = |(id, since): &mut (ConnectionId, u64)| {
-            !endpoint.owes_replies(*id) || now.saturating_sub(*since) >= patience
+            !endpoint.owes_replies(*id) || now.saturating_sub(*since) >= timeout
         };
         let over: Vec<_> = security.half_closed.extract_if(.., is_over).collect();
         for (id, _) in over {

@@ -9,7 +9,7 @@ pub(super) fn difference<'a>(
 ) -> Option<(u32, String)> {
     let (first, usual) = nodes.next()?;
     let (node, other) = nodes.find(|(_, other)| other["map"] != usual["map"])?;
-    let name = |told: &Value| match told["map"].as_str() {
+    let name = |reported: &Value| match reported["map"].as_str() {
         Some(digest) => format!("that with digest {digest}"),
         None => "none".to_owned(),
     };
@@ -43,8 +43,8 @@ fn the_first_difference_is_told_with_file_and_line() {
     let de = "[[region]]\nname = 'de'\ncluster = 49\nledgers = [1]\npeering = ['de:1']\n";
     let us = "[[region]]\nname = 'us'\ncluster = 1\nledgers = [2]\npeering = ['us:1']\n";
     let usual = node(&format!("{de}{us}"));
-    let told = |other: Value| difference([(1, &usual), (2, &other)].into_iter());
-    assert_eq!(told(node(&format!("# The same.\n{de}{us}"))), None);
+    let reported = |other: Value| difference([(1, &usual), (2, &other)].into_iter());
+    assert_eq!(reported(node(&format!("# The same.\n{de}{us}"))), None);
     for (other, cause) in [
         (
             node(&format!("{de}{}", us.replace("[2]", "[3]"))),
@@ -57,7 +57,7 @@ fn the_first_difference_is_told_with_file_and_line() {
         (node(de), "it lacks region us, there at bank.toml, line 6"),
         (Value::Null, "its map of regions is none"),
     ] {
-        let (node, text) = told(other).expect("it differs");
+        let (node, text) = reported(other).expect("it differs");
         assert!(node == 2 && text.contains(cause), "{text}");
     }
 }

@@ -63,8 +63,8 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
             .iter()
             .filter(|_| has_load)
             .flat_map(load_lines);
-        for told in load.chain(history_lines(node)) {
-            line(format!("{:10}{told}", ""));
+        for detail in load.chain(history_lines(node)) {
+            line(format!("{:10}{detail}", ""));
         }
     }
     out
@@ -73,31 +73,31 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
 /// Returns the lines about a node's rows, its sealed segments and its use of the object store.
 fn history_lines(node: &Node) -> Vec<String> {
     let mut lines = Vec::new();
-    let (sealed, places) = (node.sealed, node.history);
-    if places.rows > 0 {
+    let (sealed, locations) = (node.sealed, node.history);
+    if locations.rows > 0 {
         lines.push(format!(
             "rows: {} in memory, {} on this disk, {} only elsewhere; {} in the store",
-            thousands(places.rows_in_memory),
-            thousands(places.rows_on_disk),
-            thousands(places.rows_elsewhere),
-            thousands(places.rows_stored)
+            thousands(locations.rows_in_memory),
+            thousands(locations.rows_on_disk),
+            thousands(locations.rows_elsewhere),
+            thousands(locations.rows_stored)
         ));
     }
-    if places.rows_given_up > 0 {
-        let rows = thousands(places.rows_given_up);
+    if locations.rows_given_up > 0 {
+        let rows = thousands(locations.rows_given_up);
         lines.push(format!(
             "lost rows: {rows} were given up; `quorate backup accept-loss` lists them"
         ));
     }
-    if places.rows_below_horizon > 0 {
+    if locations.rows_below_horizon > 0 {
         lines.push(format!(
             "old rows: {} on the disk; cache {} of {}, {} hits; {} reads of {} from elsewhere",
-            display_size(places.disk_bytes),
-            display_size(places.cache_bytes),
-            display_size(places.cache_bytes_max),
-            places.hit_ratio().map_or("no".to_owned(), percent),
-            thousands(places.remote_reads),
-            display_size(places.remote_bytes)
+            display_size(locations.disk_bytes),
+            display_size(locations.cache_bytes),
+            display_size(locations.cache_bytes_max),
+            locations.hit_ratio().map_or("no".to_owned(), percent),
+            thousands(locations.remote_reads),
+            display_size(locations.remote_bytes)
         ));
     }
     if sealed.files > 0 || sealed.stored_entries > 0 {

@@ -304,13 +304,17 @@ fn of_doubt(pages: &[Page]) -> Option<Finding> {
 
 /// Returns the troubles of the node's network, certificates, disk and load, which core 0 reports.
 fn beside(page: &Page) -> Vec<Trouble> {
-    let troubles = page.beside.as_ref().and_then(|told| told.get("troubles"));
+    let troubles = page
+        .beside
+        .as_ref()
+        .and_then(|reported| reported.get("troubles"));
     let troubles = troubles.map(Vec::deserialize);
     // A newer version may use another format. The JSON output still contains it under `beside`.
     let mut found: Vec<Trouble> = troubles.and_then(Result::ok).unwrap_or_default();
     // The summary may be a second old, and this command has just checked itself which cores answer.
-    let is_news =
-        |told: &&Trouble| finder(&told.what) == Finder::Watch && told.what != kinds::CORE_STUCK;
+    let is_news = |reported: &&Trouble| {
+        finder(&reported.what) == Finder::Watch && reported.what != kinds::CORE_STUCK
+    };
     found.extend(
         page.summary
             .iter()
@@ -328,21 +332,22 @@ fn of_node(pages: &[Page]) -> Vec<Finding> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let beside: Vec<Vec<Trouble>> = pages.iter().map(beside).collect();
     for (page, beside) in pages.iter().zip(&beside) {
-        for told in page.troubles.iter().chain(beside) {
-            let is_known =
-                |one: &Finding| one.trouble.group == told.group && one.trouble.what == told.what;
-            if found.iter().any(is_known) || kinds::concerns_other_regions(&told.what) {
+        for reported in page.troubles.iter().chain(beside) {
+            let is_known = |one: &Finding| {
+                one.trouble.group == reported.group && one.trouble.what == reported.what
+            };
+            if found.iter().any(is_known) || kinds::concerns_other_regions(&reported.what) {
                 continue;
             }
-            let count = counts.entry(&told.what).or_default();
+            let count = counts.entry(&reported.what).or_default();
             *count += 1;
             if *count > EACH_MAX {
                 continue;
             }
             found.push(Finding {
-                trouble: told.clone(),
+                trouble: reported.clone(),
                 node: Some(page.node),
-                seconds: (told.since_ns)
+                seconds: (reported.since_ns)
                     .map(|since| page.wall_ns.saturating_sub(since) / 1_000_000_000),
             });
         }
@@ -350,7 +355,7 @@ fn of_node(pages: &[Page]) -> Vec<Finding> {
     // A core repeats its total number of troubles on every page, so only its first page counts.
     let first = |nth: usize| nth == 0 || pages[nth - 1].next.is_none();
     let firsts = pages.iter().enumerate().filter(|(nth, _)| first(*nth));
-    let mut untold: u64 = firsts
+    let mut unlisted: u64 = firsts
         .map(|(_, page)| {
             page.troubles_total
                 .saturating_sub(page.troubles.len() as u64)
@@ -362,7 +367,7 @@ fn of_node(pages: &[Page]) -> Vec<Finding> {
         };
         // Troubles that did not fit on a page are counted as this kind, because the groups of a
         // core usually fail for the same reason.
-        let more = more as u64 + std::mem::take(&mut untold);
+        let more = more as u64 + std::mem::take(&mut unlisted);
         let mut troubles = found.iter_mut().map(|one| &mut one.trouble);
         let last = troubles.rfind(|one| one.what == what);
         if let Some(last) = last.filter(|_| more > 0) {
@@ -377,7 +382,7 @@ mod tests {
     use super::super::tests::page;
     use super::*;
 
-    fn told(what: &str, group: Option<u64>) -> Trouble {
+    fn example_trouble(what: &str, group: Option<u64>) -> Trouble {
         Trouble {
             what: what.to_owned(),
             is_failure: true,
@@ -391,9 +396,9 @@ mod tests {
     #[test]
     fn what_a_core_says_is_told_with_its_node_and_since_when() {
         let mut first = page(1, "leader", "ok");
-        first.troubles = vec![told("store_fails", None)];
+        first.troubles = vec![example_trouble("store_fails", None)];
         let mut second = page(1, "leader", "ok");
-        second.troubles = vec![told("store_fails", None)];
+        second.troubles = vec![example_trouble("store_fails", None)];
         let answers = [("a:1".to_owned(), Ok(vec![first, second]))];
         let found = find(&answers, &BTreeMap::new(), &[], 1);
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -411,10 +416,10 @@ mod tests {
         let maps = |answers: &[Answered]| of_maps(answers).map(|trouble| trouble.to_string());
         assert_eq!(maps(&[with(1, Some("a")), with(2, Some("a"))]), None);
         assert_eq!(maps(&[with(1, None), with(2, None)]), None);
-        let told = maps(&[with(1, Some("a")), with(2, None)]).expect("they differ");
+        let reported = maps(&[with(1, Some("a")), with(2, None)]).expect("they differ");
         assert!(
-            told.starts_with("node 2: its map of regions is none"),
-            "{told}"
+            reported.starts_with("node 2: its map of regions is none"),
+            "{reported}"
         );
     }
 
@@ -444,7 +449,7 @@ mod tests {
     fn many_groups_with_one_trouble_are_some_lines_and_a_number() {
         let mut page = page(1, "leader", "ok");
         page.troubles = (0..9)
-            .map(|group| told("table_full", Some(group)))
+            .map(|group| example_trouble("table_full", Some(group)))
             .collect();
         page.troubles_total = 9;
         let found = of_node(&[page]);

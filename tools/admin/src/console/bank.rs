@@ -82,7 +82,7 @@ fn map(bank: &Bank, from: &RegionView) -> Markup {
     };
     let points = located
         .iter()
-        .map(|(_, place)| projection.point(place.0, place.1))
+        .map(|(_, location)| projection.point(location.0, location.1))
         .map(|(x, y)| (x.round(), y.round()));
     let boxes = Vec::from_iter(points.zip(texts.iter().map(size)));
     let centres = labels::place(&boxes, FRAME);

@@ -84,7 +84,7 @@ pub(super) fn node(view: &View<'_>) -> Markup {
         @for (node, peer) in view.nodes.iter().filter_map(|node| Some((node, reading.peers.get(&node.id)?))) {
             tr {
                 th scope="row" { (node.id) }
-                td { (or_dash(reading.place_of(node.id).map(|place| place.to_string()))) }
+                td { (or_dash(reading.address_of(node.id).map(|place| place.to_string()))) }
                 td { (or_dash(node.last.map(|summary| summary.version.clone()))) }
                 td { (time(peer.round_trip_ns)) }
                 td { @if peer.clock_ahead_ns.is_some_and(i64::is_negative) { "behind " } (time(peer.clock_ahead_ns.map(i64::unsigned_abs))) }
@@ -113,7 +113,7 @@ pub(super) fn node(view: &View<'_>) -> Markup {
 /// Returns the cards that say where the history is, and what reading and storing it has cost.
 fn history(counters: &Counters) -> Markup {
     let row = |name: &str, value: String| html! { tr { th scope="row" { (name) } td { (value) } } };
-    let places = html! {
+    let locations = html! {
         (row("in memory only", thousands(counters.rows_in_memory)))
         (row("on this disk", thousands(counters.rows_on_disk)))
         (row("only elsewhere", thousands(counters.rows_elsewhere)))
@@ -132,7 +132,7 @@ fn history(counters: &Counters) -> Markup {
     };
     html! {
         div.pair {
-            (card("History", &html! {}, &table("History", &["Where", "Rows"], &places)))
+            (card("History", &html! {}, &table("History", &["Where", "Rows"], &locations)))
             (card("Cache and store", &html! { small { "since the start" } }, &table("Cache and store", &["What", "Amount"], &costs)))
         }
     }

@@ -36,9 +36,9 @@ pub(super) struct Projection {
 }
 
 impl Projection {
-    pub(super) fn around(places: &[(f64, f64)], frame: (f64, f64)) -> Self {
+    pub(super) fn around(locations: &[(f64, f64)], frame: (f64, f64)) -> Self {
         let range = |part: fn(&(f64, f64)) -> f64| {
-            let (low, high) = places
+            let (low, high) = locations
                 .iter()
                 .map(part)
                 .fold((180.0_f64, -180.0_f64), |(low, high), at| {
@@ -49,7 +49,7 @@ impl Projection {
             (low.midpoint(high), (high - low).max(8.0))
         };
         let ((latitude, height), (longitude, width)) =
-            (range(|place| place.0), range(|place| place.1));
+            (range(|location| location.0), range(|location| location.1));
         let narrowing = latitude.to_radians().cos().max(0.3);
         let scale = ((frame.1 - 110.0) / height).min((frame.0 - 170.0) / (width * narrowing));
         Self {
@@ -77,9 +77,9 @@ impl Projection {
     }
 }
 
-fn markers<'a>(placed: impl Iterator<Item = (&'a Node<'a>, (f64, f64))>) -> Vec<Marker<'a>> {
+fn markers<'a>(located: impl Iterator<Item = (&'a Node<'a>, (f64, f64))>) -> Vec<Marker<'a>> {
     let mut markers: Vec<Marker<'a>> = Vec::new();
-    for (node, (x, y)) in placed {
+    for (node, (x, y)) in located {
         match markers
             .iter_mut()
             .find(|marker| (marker.x - x).hypot(marker.y - y) < APART)
@@ -102,11 +102,11 @@ pub(super) fn render(view: &View<'_>) -> Markup {
             .filter_map(|node| Some((node, node.last?.coordinates?)))
     };
     let projection = Projection::around(
-        &located().map(|(_, place)| place).collect::<Vec<_>>(),
+        &located().map(|(_, location)| location).collect::<Vec<_>>(),
         (WIDTH, HEIGHT),
     );
     let mut all =
-        markers(located().map(|(node, place)| (node, projection.point(place.0, place.1))));
+        markers(located().map(|(node, location)| (node, projection.point(location.0, location.1))));
     let (is_map, missing) = (all.len() > 1, view.nodes.len() - located().count());
     if !is_map {
         let size = if view.nodes.len() == 1 { 0.0 } else { 92.0 };

@@ -34,7 +34,7 @@ fn tiles(view: &View<'_>) -> Markup {
     };
     let rates: Vec<u64> = view
         .watch
-        .history
+        .points
         .iter()
         .map(|point| point.transfers_per_second)
         .collect();

@@ -36,7 +36,7 @@ pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
         .map(|trouble| (trouble, None))
         .chain(of_nodes)
         .collect();
-    found.sort_by_key(|(trouble, _)| trouble.order());
+    found.sort_by_key(|(trouble, _)| trouble.sort_key());
     let kinds: Vec<_> = found
         .chunk_by(|one, other| one.0.what == other.0.what)
         .collect();

@@ -10,7 +10,7 @@ use crate::reading::Space;
 use crate::{console, metrics, routes};
 
 /// Returns the reading of a healthy node 1.
-fn reading(nodes: u32, cores: usize, groups: usize) -> Reading {
+fn reading(nodes: u32, cores: usize, groups: usize) -> NodeReading {
     let (mut core, mut group) = (CoreReport::default(), GroupReport::default());
     (group.leader, group.has_caught_up, group.spare_voters) = (Some(1), true, 1);
     group.tables = ["accounts", "transfers", "a", "b"].map(|name| {
@@ -26,7 +26,7 @@ fn reading(nodes: u32, cores: usize, groups: usize) -> Reading {
         (peer.node, peer.is_up, peer.distance) = (node, true, Some((123_456_789, -123_456)));
         core.peers.push(peer);
     }
-    let mut reading = Reading::default();
+    let mut reading = NodeReading::default();
     reading.identity.node = 1;
     (0..cores).for_each(|_| reading.add(&core));
     reading
@@ -34,7 +34,7 @@ fn reading(nodes: u32, cores: usize, groups: usize) -> Reading {
 
 /// Advances the watch by `seconds`. In each second `change` may modify the reading of a healthy
 /// node, and also receives the number of the second.
-fn pass(watch: &mut Watch, seconds: u64, change: impl Fn(&mut Reading, u64)) {
+fn pass(watch: &mut Watch, seconds: u64, change: impl Fn(&mut NodeReading, u64)) {
     for _ in 0..seconds {
         let (mut reading, now) = (reading(3, 2, 4), watch.wall + SECOND);
         reading
@@ -53,7 +53,7 @@ fn healthy() -> Watch {
     watch
 }
 
-fn alone(reading: &mut Reading, _: u64) {
+fn alone(reading: &mut NodeReading, _: u64) {
     reading
         .peers
         .values_mut()
@@ -109,7 +109,7 @@ fn a_node_is_not_ready_while_writes_to_one_of_its_groups_stall() {
 
 #[test]
 fn a_core_that_stands_for_a_minute_is_dead_and_a_paused_process_is_not() {
-    let stands = |reading: &mut Reading, _| reading.cores[1].heartbeats = SECOND;
+    let stands = |reading: &mut NodeReading, _| reading.cores[1].heartbeats = SECOND;
     let mut watch = healthy();
     watch.wall += HOUR;
     pass(&mut watch, 1, stands);
@@ -136,7 +136,7 @@ fn a_core_with_rare_heartbeats_does_not_stand_still() {
 fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
     /// A kind of trouble and a function that provokes it. The function receives the second, and 0
     /// to stay just within the threshold or 1 to cross it.
-    type Sample = (&'static str, fn(&mut Reading, u64, u64));
+    type Sample = (&'static str, fn(&mut NodeReading, u64, u64));
     const fn space(used_bytes: u64) -> Space {
         Space {
             used_bytes,
@@ -187,7 +187,7 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
 #[test]
 fn a_disk_is_told_of_a_month_before_it_is_full() {
     let mut watch = healthy();
-    let told = (1..2_400).find(|&used_bytes| {
+    let reported = (1..2_400).find(|&used_bytes| {
         watch.wall += HOUR - SECOND;
         pass(&mut watch, 1, |reading, _| {
             reading.disk = Space {
@@ -197,7 +197,7 @@ fn a_disk_is_told_of_a_month_before_it_is_full() {
         });
         !watch.troubles.is_empty()
     });
-    assert_eq!(told.map(|hours| hours / 24), Some(70));
+    assert_eq!(reported.map(|hours| hours / 24), Some(70));
     assert!(
         watch.troubles[0].text.ends_with("full in 30 days"),
         "{:?}",
@@ -214,7 +214,7 @@ fn transfers_that_were_there_at_the_start_are_no_load() {
     });
     assert_eq!(
         watch
-            .history
+            .points
             .iter()
             .map(|point| point.transfers_per_second)
             .max(),

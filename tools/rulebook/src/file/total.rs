@@ -166,8 +166,8 @@ fn in_1970(every: Every, begins: &str) -> Option<String> {
 }
 
 /// Returns the calendar of which one period begins at this instant of the year 1970.
-fn calendar(every: Every, moment: &str, zone: Option<Zone>) -> Option<Calendar> {
-    let pieces = Pieces::parse(moment)
+fn calendar(every: Every, instant: &str, zone: Option<Zone>) -> Option<Calendar> {
+    let pieces = Pieces::parse(instant)
         .ok()
         .filter(|pieces| pieces.time_zone_annotation().is_none())?;
     let (mut calendar, time) = (

@@ -226,7 +226,7 @@ impl<'a> Reader<'a> {
             let ends = text.and_then(|text| {
                 ["..=", "..", "-", "\u{2013}"]
                     .iter()
-                    .find_map(|mark| text.split_once(mark))
+                    .find_map(|separator| text.split_once(separator))
             });
             let (first, last) = match ends {
                 _ if text == Some("*") => (1, most.into()),
@@ -313,9 +313,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn moment(&self, value: &Value<'_>) -> Result<u64, FileError> {
+    pub(super) fn instant(&self, value: &Value<'_>) -> Result<u64, FileError> {
         let text = match value.get_ref() {
-            DeValue::Datetime(moment) => Some(moment.to_string()),
+            DeValue::Datetime(instant) => Some(instant.to_string()),
             other => other.as_str().map(|text| text.trim().to_owned()),
         };
         let nanos = text

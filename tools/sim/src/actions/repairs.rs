@@ -46,7 +46,7 @@ impl World {
             return false;
         }
         for member in self.nodes[node].members.clone() {
-            if member == node || self.dice.permille(600) {
+            if member == node || self.random.permille(600) {
                 self.suspects.insert(member);
                 self.end(member, Ending::Killed, "is moved to other disks");
                 for disk in &self.nodes[member].disks {
@@ -80,7 +80,7 @@ impl World {
     /// Damages a different chapter of one group on each node. Every chapter keeps a good copy.
     pub(super) fn damage_chapters(&mut self, node: usize) -> bool {
         let (cluster, members) = (self.nodes[node].cluster, self.nodes[node].members.clone());
-        let group = self.dice.below(self.nodes[node].groups);
+        let group = self.random.below(self.nodes[node].groups);
         let in_snapshot = |member: &usize| {
             let replica = self.nodes[*member].replica(Scope { cluster, group });
             let manifest = replica.and_then(|replica| replica.files.manifest.as_ref());
@@ -90,11 +90,11 @@ impl World {
         if shared < members.len() || !self.is_undamaged(node) {
             return false;
         }
-        let first = self.dice.place(shared);
+        let first = self.random.place(shared);
         for (nth, member) in members.into_iter().enumerate() {
             self.suspects.insert(member);
             self.end(member, Ending::Killed, "was killed");
-            let (number, roll) = (((first + nth) % shared) as u64, self.dice.roll());
+            let (number, roll) = (((first + nth) % shared) as u64, self.random.roll());
             for store in &self.nodes[member].stores {
                 let mut names = store.names().into_iter();
                 let wanted = (FileKind::Chapter, group, number);

@@ -35,9 +35,9 @@ impl World {
         }
         self.suspects.insert(node);
         self.end(node, Ending::Killed, "is replaced by its copy");
-        let returns_at = match self.dice.permille(250) {
+        let returns_at = match self.random.permille(250) {
             true => u64::MAX,
-            false => self.now + self.dice.between(2, 6) * self.plan.swarm.lasts_ns.1,
+            false => self.now + self.random.between(2, 6) * self.plan.swarm.lasts_ns.1,
         };
         let (disks, stores) = (&self.nodes[node].disks, &self.nodes[node].stores);
         let keep = |disk: &MemoryDisk| disk.after_crash(Crash::Everything);
@@ -75,7 +75,7 @@ impl World {
             self.later(1, Undo::Restart(node));
             // While a follower is silent, the original cannot learn from its peers that it is behind.
             let members = self.nodes[node].members.clone();
-            let peer = self.dice.pick(&members);
+            let peer = self.random.pick(&members);
             let follows = (self.nodes[peer].replicas()).all(|one| one.raft.role() != Role::Leader);
             if peer != node && follows {
                 self.pause(peer, NOTICE_NS + SECOND);

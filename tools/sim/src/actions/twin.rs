@@ -24,9 +24,9 @@ pub(super) struct Twin {
 impl World {
     /// Starts a copy of the node's disks, with `--listen` as its only flag.
     pub(super) fn start_twin(&mut self, original: usize) -> bool {
-        let has_places = usize::from(self.plan.cores) <= self.clients.len();
+        let has_endpoints = usize::from(self.plan.cores) <= self.clients.len();
         let is_intact = self.is_whole(original) && !self.suspects.contains(&original);
-        if self.actions.twin.is_some() || !has_places || !is_intact {
+        if self.actions.twin.is_some() || !has_endpoints || !is_intact {
             return false;
         }
         let source = &self.nodes[original];
@@ -56,7 +56,7 @@ impl World {
         for (core, running) in (0..).zip(&mut node.cores) {
             (running.shard).listens_apart_from(transport::address(original, core), true);
         }
-        let ends_at = self.now + self.dice.between(1, 4) * self.plan.swarm.lasts_ns.1;
+        let ends_at = self.now + self.random.between(1, 4) * self.plan.swarm.lasts_ns.1;
         self.actions.twin = Some(Twin {
             node,
             original,

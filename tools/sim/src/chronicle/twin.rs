@@ -20,10 +20,10 @@ use crate::verdict::{Broken, Scope};
 
 /// One applied entry of a group's log.
 #[derive(Clone)]
-struct Step {
+struct TwinEntry {
     index: Index,
     /// The entry's client, or `None` for the entry with which a restore ends.
-    asker: Option<Asker>,
+    requester: Option<Asker>,
     level: u8,
     time: u64,
     operation: u8,
@@ -32,7 +32,7 @@ struct Step {
 
 /// Everything from which a group's empty state machine is made.
 #[derive(Clone, Copy)]
-pub(super) struct Origin {
+pub(super) struct TwinSetup {
     pub(super) model: Model,
     pub(super) group: u64,
     /// The number of groups, if the state machine is configured with it.
@@ -40,11 +40,11 @@ pub(super) struct Origin {
 }
 
 pub(super) struct Twin {
-    origin: Origin,
+    origin: TwinSetup,
     machine: Machine,
     /// The entries of the cluster's predecessors up to the last one that was restored.
-    inherited: Vec<Step>,
-    steps: Vec<Step>,
+    inherited: Vec<TwinEntry>,
+    steps: Vec<TwinEntry>,
     /// True once the group has accepted a loss of rows, after which nothing is compared.
     has_ended: bool,
 }
@@ -56,7 +56,7 @@ impl fmt::Debug for Twin {
 }
 
 impl Twin {
-    fn new(origin: Origin) -> Self {
+    fn new(origin: TwinSetup) -> Self {
         let mut machine = Machine::new(origin.model, origin.group);
         if let Some((kept, groups)) = machine.kept_mut().zip(origin.groups) {
             kept.assign_group(origin.group, groups);
@@ -75,7 +75,7 @@ impl Twin {
     }
 
     /// Applies an entry, and returns the reply.
-    fn apply(&mut self, step: Step) -> Vec<u8> {
+    fn apply(&mut self, step: TwinEntry) -> Vec<u8> {
         let (mut reply, machine) = (Vec::new(), &mut self.machine);
         if let Some(kept) = machine.kept_mut().filter(|kept| kept.level() < step.level) {
             kept.raise(step.level);
@@ -86,8 +86,8 @@ impl Twin {
             operation: step.operation,
             payload: &step.payload,
         };
-        machine.apply(step.asker.unwrap_or_default(), command, &mut reply);
-        if let (None, Machine::Held(sessions)) = (step.asker, machine) {
+        machine.apply(step.requester.unwrap_or_default(), command, &mut reply);
+        if let (None, Machine::Held(sessions)) = (step.requester, machine) {
             sessions.forget_all();
         }
         self.steps.push(step);
@@ -102,9 +102,9 @@ impl Twin {
             twin.apply(step.clone());
         }
         twin.inherited = std::mem::take(&mut twin.steps);
-        twin.apply(Step {
+        twin.apply(TwinEntry {
             index: backup::replay::FIRST_ENTRY.index,
-            asker: None,
+            requester: None,
             level: BACKUP_LEVEL,
             time,
             operation: CLOSE_TIME,
@@ -116,7 +116,7 @@ impl Twin {
 
 impl Chronicle {
     /// Gives a group a twin, unless it has one that has applied something.
-    pub(super) fn add_twin(&self, scope: Scope, origin: Origin) {
+    pub(super) fn add_twin(&self, scope: Scope, origin: TwinSetup) {
         let twins = &mut self.0.borrow_mut().twins;
         if twins.get(&scope).is_none_or(|twin| twin.steps.is_empty()) {
             twins.insert(scope, Twin::new(origin));
@@ -134,7 +134,7 @@ impl Chronicle {
     pub(super) fn compare_write(
         &self,
         scope: Scope,
-        asker: Asker,
+        requester: Asker,
         level: u8,
         command: Command<'_>,
         hashes: Hashes,
@@ -144,9 +144,9 @@ impl Chronicle {
         let Some(twin) = twin.filter(|twin| twin.last() < command.index && !twin.has_ended) else {
             return;
         };
-        let own = twin.apply(Step {
+        let own = twin.apply(TwinEntry {
             index: command.index,
-            asker: Some(asker),
+            requester: Some(requester),
             level,
             time: command.time,
             operation: command.operation,

@@ -15,7 +15,7 @@ use raft::state_machine::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::twin::Origin;
+use super::twin::TwinSetup;
 use super::{Chronicle, Hashes};
 use crate::build::{Build, Met, NEWER};
 use crate::machine::{Machine, Model, SMALL_CHAPTERS, Workload};
@@ -106,7 +106,7 @@ impl Watched {
             let (model, group) = (self.model, self.scope.group);
             (self.chronicle).add_twin(
                 self.scope,
-                Origin {
+                TwinSetup {
                     model,
                     group,
                     groups,
@@ -133,9 +133,14 @@ impl Watched {
 impl StateMachine for Watched {
     raft::former_methods!();
 
-    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+    fn admit_for(
+        &self,
+        requester: Asker,
+        operation: u8,
+        payload: &[u8],
+    ) -> Result<Admission, Refusal> {
         match self.machine.kept() {
-            Some(kept) => kept.admit_for(asker, operation, payload),
+            Some(kept) => kept.admit_for(requester, operation, payload),
             None => self.machine.admit(operation, payload),
         }
     }
@@ -251,7 +256,7 @@ impl StateMachine for Watched {
         self.apply_for(Asker::default(), command, reply);
     }
 
-    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+    fn apply_for(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let index = command.index.0;
         if index <= self.last {
             self.chronicle
@@ -262,25 +267,32 @@ impl StateMachine for Watched {
         match self.flaw {
             Flaw::Skips(odds) if hits(odds) => {}
             Flaw::Twice(odds) if hits(odds) => {
-                self.machine.apply(asker, command, reply);
+                self.machine.apply(requester, command, reply);
                 reply.clear();
-                self.machine.apply(asker, command, reply);
+                self.machine.apply(requester, command, reply);
             }
             Flaw::OwnClock(odds) if hits(odds) => {
                 let time = command.time + self.node as u64 + 1;
                 self.machine
-                    .apply(asker, Command { time, ..command }, reply);
+                    .apply(requester, Command { time, ..command }, reply);
             }
             Flaw::Keeps(bytes) => {
                 self.kept.resize(self.kept.len() + bytes, 0);
-                self.machine.apply(asker, command, reply);
+                self.machine.apply(requester, command, reply);
             }
-            _ => self.machine.apply(asker, command, reply),
+            _ => self.machine.apply(requester, command, reply),
         }
         let (reply, digest) = (xxh3_64(reply), self.machine.digest());
         let (level, hashes) = (self.level(), Hashes { reply, digest });
-        (self.chronicle).note(self.scope, self.node, asker.client, level, command, hashes);
-        (self.chronicle).compare_write(self.scope, asker, level, command, hashes);
+        (self.chronicle).note(
+            self.scope,
+            self.node,
+            requester.client,
+            level,
+            command,
+            hashes,
+        );
+        (self.chronicle).compare_write(self.scope, requester, level, command, hashes);
         if let Some(ledger) = self.machine.ledger().filter(|_| self.notes_books) {
             self.chronicle.note_books(self.scope, command.index, ledger);
         }

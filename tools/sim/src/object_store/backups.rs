@@ -51,7 +51,7 @@ impl SimObjectStore {
     /// snapshot of the group. No backup needs that log yet, so it may expire by its age alone.
     pub(super) fn note_if_before_backup(&self, group: u64, last: u64) {
         let expires = !matches!(self.policy(), Policy::Keep);
-        if expires && self.states(group).is_empty() && self.moments().is_empty() {
+        if expires && self.states(group).is_empty() && self.restore_points().is_empty() {
             let mut inner = self.0.borrow_mut();
             let noted = inner.before_backup.entry(group).or_default();
             *noted = last.max(*noted);
@@ -70,12 +70,15 @@ impl SimObjectStore {
     /// Returns the last entry of a group that has been reported as stored.
     pub(crate) fn stored_upto(&self, group: u64) -> u64 {
         let inner = self.0.borrow();
-        let last = inner.told.get(&group).and_then(|told| told.all().last());
+        let last = inner
+            .reported
+            .get(&group)
+            .and_then(|reported| reported.all().last());
         last.map_or(0, |(_, last)| *last)
     }
 
     /// Returns the times of the restore points that the store has, newest first.
-    pub(crate) fn moments(&self) -> Vec<u64> {
+    pub(crate) fn restore_points(&self) -> Vec<u64> {
         let inner = self.0.borrow();
         let names = inner.store.objects().map(|(name, _)| name);
         let names = names.filter(|name| name.starts_with(name::MOMENTS));

@@ -48,9 +48,9 @@ impl Inner {
     }
 
     /// Performs a task without faults.
-    pub(super) fn ask_soundly(&mut self, task: Task) -> Result<Outcome, StoreError> {
+    pub(super) fn perform_without_faults(&mut self, task: Task) -> Result<Outcome, StoreError> {
         self.store.set_faults(Faults::default());
-        let result = self.ask(task);
+        let result = self.perform_directly(task);
         self.store.set_faults(self.faults);
         result
     }
@@ -63,7 +63,7 @@ impl Inner {
     fn put(&mut self, name: String, bytes: Bytes) {
         let pieces = vec![bytes];
         // An object that has taken the name meanwhile stays.
-        let _ = self.ask_soundly(Task::Create { name, pieces });
+        let _ = self.perform_without_faults(Task::Create { name, pieces });
     }
 
     /// Records what the judge must know of a task that a node is about to perform.
@@ -100,7 +100,7 @@ impl Inner {
     }
 
     /// Answers a task for the key provider, if the store uses a key ring.
-    pub(super) fn ask_key_ring(&self, task: &Task) -> Option<Result<Outcome, StoreError>> {
+    pub(super) fn perform_on_key_ring(&self, task: &Task) -> Option<Result<Outcome, StoreError>> {
         let keys = &mut *self.losses.as_ref()?.keys.borrow_mut();
         let key = match task {
             Task::NewKey => keys.generate(),
@@ -168,7 +168,7 @@ impl SimObjectStore {
     ) -> Result<Outcome, StoreError> {
         let inner = &mut *self.0.borrow_mut();
         let own = std::mem::replace(&mut inner.losses().keys, Rc::clone(keys));
-        let result = inner.ask_soundly(task);
+        let result = inner.perform_without_faults(task);
         inner.losses().keys = own;
         result
     }

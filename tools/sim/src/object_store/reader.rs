@@ -30,7 +30,7 @@ impl ObjectStore for Reader {
             drop(inner);
             return self.way.submit(token, task);
         };
-        let result = inner.ask_soundly(task);
+        let result = inner.perform_without_faults(task);
         answers.push(Ended { token, result });
         Ok(())
     }

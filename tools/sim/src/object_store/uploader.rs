@@ -17,7 +17,7 @@ use shard::receipt::Receipt;
 use shard::sealed_segments::History;
 
 use super::{BUDGET_BYTES, BYTES_MAX, CACHE_BYTES, PAGE_SIZES, SECOND, WAITING_MAX};
-use super::{SimObjectStore, Way, chores};
+use super::{SimObjectStore, Way, maintenance_plan};
 use crate::chance::Chance;
 use crate::clock::NodeClock;
 use crate::node::Node;
@@ -51,9 +51,9 @@ struct Thread {
 pub(crate) struct NodeUploader(Rc<RefCell<Thread>>);
 
 impl NodeUploader {
-    pub(crate) fn new(node: &Node, history: History, cores: u16, seed: u64) -> Self {
+    pub(crate) fn new(node: &Node, archived_log: History, cores: u16, seed: u64) -> Self {
         let store = node.backup();
-        let mut settings = Settings::new(chores(history));
+        let mut settings = Settings::new(maintenance_plan(archived_log));
         (settings.policy, settings.is_encrypted) = (store.policy(), store.is_encrypted());
         (settings.cache_bytes, settings.transfer_bytes) = (CACHE_BYTES, BYTES_MAX);
         settings.page_sizes = PAGE_SIZES;
@@ -211,8 +211,8 @@ impl StoreClient for CoreClient {
         true
     }
 
-    fn order(&mut self, group: u64, order: Order) {
-        self.send(|thread| thread.uploader.order(group, order));
+    fn order(&mut self, group: u64, command: Order) {
+        self.send(|thread| thread.uploader.order(group, command));
     }
 
     fn poll_events(&mut self, events: &mut Vec<(u64, Event)>) {

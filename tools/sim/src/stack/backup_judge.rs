@@ -67,17 +67,20 @@ impl Stack {
     pub(super) fn judge_backups(&mut self, world: &World) -> Result<(), Broken> {
         for cluster in 0..world.plan.asked.topology.clusters.len() {
             let store = world.backup_of(cluster);
-            let (known, moments) = (self.backups.0.entry(cluster).or_default(), store.moments());
-            let Some(&newest) = moments.first() else {
+            let (known, restore_points) = (
+                self.backups.0.entry(cluster).or_default(),
+                store.restore_points(),
+            );
+            let Some(&newest) = restore_points.first() else {
                 match known.is_empty() {
                     true => continue,
                     false => return Err(broken(KEPT, cluster, "all moments are gone")),
                 }
             };
             let kept_from = store.kept_from().min(newest);
-            for time in moments {
+            for time in restore_points {
                 if known.insert((time, time)) && time >= kept_from {
-                    world.judge_moment(cluster, time)?;
+                    world.judge_restore_point(cluster, time)?;
                 }
             }
             if self.chance.below(AUDIT_ONE_IN) == 0 {
@@ -221,18 +224,18 @@ impl World {
 
     /// Checks that the store has the objects of a restore point, and that the log up to its
     /// barriers contains every change up to its time.
-    fn judge_moment(&self, cluster: usize, time: u64) -> Result<(), Broken> {
+    fn judge_restore_point(&self, cluster: usize, time: u64) -> Result<(), Broken> {
         let store = self.backup_of(cluster);
         let route = store.inspect(async |store| catalog::route(store, Some(time)).await);
-        let moment = route.map_err(|error| broken(KEPT, cluster, error))?.moment;
-        let cuts = (0..).zip(moment.marks()).map(|(group, mark)| {
+        let restore_point = route.map_err(|error| broken(KEPT, cluster, error))?.moment;
+        let cuts = (0..).zip(restore_point.marks()).map(|(group, barrier)| {
             self.chronicle.books(Scope { cluster, group }, |all| {
-                let mut marked = all.range(..=mark.index);
+                let mut marked = all.range(..=barrier.index);
                 let last = marked.rfind(|(_, books)| books.time() <= time);
                 last.map_or(0, |(index, _)| *index)
             })
         });
-        self.judge_cuts(cluster, &moment, time, cuts)
+        self.judge_cuts(cluster, &restore_point, time, cuts)
     }
 
     /// Checks that each group's restored entries are exactly its changes up to `time`. A group's
@@ -240,11 +243,11 @@ impl World {
     fn judge_cuts(
         &self,
         cluster: usize,
-        moment: &StoredMoment,
+        restore_point: &StoredMoment,
         time: u64,
         cuts: impl Iterator<Item = u64>,
     ) -> Result<(), Broken> {
-        let made_at = self.made_at(cluster, moment);
+        let made_at = self.made_at(cluster, restore_point);
         for (group, cut) in (0..).zip(cuts) {
             let is_wrong = |(index, books): &(&u64, &Books)| match **index <= cut {
                 true => books.has_changed && books.time() > time + ENTRY_NS,
@@ -266,12 +269,15 @@ impl World {
 
     /// Returns the simulated time by which a restore point's barriers were applied, and a group had
     /// reached the restore point's time. The maker has read the idle groups after that.
-    fn made_at(&self, cluster: usize, moment: &StoredMoment) -> u64 {
+    fn made_at(&self, cluster: usize, restore_point: &StoredMoment) -> u64 {
         let (mut marked_at, mut reached_at) = (0, u64::MAX);
-        for (group, mark) in (0..).zip(moment.marks()) {
+        for (group, barrier) in (0..).zip(restore_point.marks()) {
             self.chronicle.books(Scope { cluster, group }, |all| {
-                marked_at = marked_at.max(all.get(&mark.index).map_or(u64::MAX, |it| it.seen_at));
-                let reached = all.values().find(|books| books.time() >= moment.time());
+                marked_at =
+                    marked_at.max(all.get(&barrier.index).map_or(u64::MAX, |it| it.seen_at));
+                let reached = all
+                    .values()
+                    .find(|books| books.time() >= restore_point.time());
                 reached_at = reached_at.min(reached.map_or(u64::MAX, |books| books.seen_at));
             });
         }
@@ -279,11 +285,11 @@ impl World {
     }
 
     /// Waits until every store has a restore point with all changes so far, and audits the stores.
-    pub(super) fn judge_last_moments(&mut self) -> Result<(), Broken> {
+    pub(super) fn judge_last_restore_points(&mut self) -> Result<(), Broken> {
         let changes = Vec::from_iter(self.scopes().map(|it| (it, self.last_change(it))));
         let (mut until, mut backlog) = (0, u64::MAX);
         for (scope, (index, time)) in changes.iter().copied() {
-            while !self.has_moment_after(scope, index, time) {
+            while !self.has_restore_point_after(scope, index, time) {
                 // Simulated groups seal a file every few entries, so a backlog can take minutes.
                 let unstored = changes.iter().map(|(scope, (index, _))| {
                     index.saturating_sub(self.backup_of(scope.cluster).stored_upto(scope.group))
@@ -317,17 +323,18 @@ impl World {
     }
 
     /// Returns whether the newest restore point includes a group's entry with this index and time.
-    pub(super) fn has_moment_after(&self, scope: Scope, index: u64, time: u64) -> bool {
+    pub(super) fn has_restore_point_after(&self, scope: Scope, index: u64, time: u64) -> bool {
         let store = self.backup_of(scope.cluster);
-        let newest = store.moments().first().copied();
+        let newest = store.restore_points().first().copied();
         newest
             .filter(|newest| *newest >= time)
             .is_some_and(|newest| {
-                let moment = store.inspect(async |store| StoredMoment::get(store, newest).await);
-                let mark = moment
+                let restore_point =
+                    store.inspect(async |store| StoredMoment::get(store, newest).await);
+                let barrier = restore_point
                     .ok()
                     .and_then(|it| it.marks().nth(scope.group as usize));
-                mark.is_some_and(|mark| mark.index >= index)
+                barrier.is_some_and(|barrier| barrier.index >= index)
             })
     }
 }

@@ -79,7 +79,7 @@ impl Bank {
         };
         if bank.clusters.len() > 1 {
             bank.map = Some(bank.map_of(topology, bank.clusters.len()));
-            bank.old_map = Some(bank.map_of(topology, bank.keepers() - 1));
+            bank.old_map = Some(bank.map_of(topology, bank.ledger_clusters() - 1));
         }
         bank
     }
@@ -95,7 +95,8 @@ impl Bank {
     /// Returns a map in which the first two regions have each other's ledgers, if there are two.
     pub(super) fn map_with_exchanged_ledgers(&self, topology: &Topology) -> Option<Arc<Regions>> {
         let exchanged = |cluster| if cluster < 2 { 1 - cluster } else { cluster };
-        (self.keepers() > 1).then(|| self.map_with(topology, self.clusters.len(), exchanged))
+        (self.ledger_clusters() > 1)
+            .then(|| self.map_with(topology, self.clusters.len(), exchanged))
     }
 
     /// Returns the map of the first `count` clusters.
@@ -130,7 +131,7 @@ impl Bank {
             });
             let last = first + groups as u32 - 1;
             _ = writeln!(text, "ledgers = ['{first}..{last}']");
-            text += &self.account_lines(cluster, count.min(self.keepers()));
+            text += &self.account_lines(cluster, count.min(self.ledger_clusters()));
         }
         Arc::new(Regions::parse(text.as_bytes()).expect("the map of a world is valid"))
     }
@@ -164,12 +165,12 @@ impl Bank {
     }
 
     /// Returns the number of clusters that keep ledgers. They precede the decision clusters.
-    pub(super) fn keepers(&self) -> usize {
+    pub(super) fn ledger_clusters(&self) -> usize {
         self.clusters.iter().filter(|(_, decides)| !decides).count()
     }
 
     pub(super) fn keeps_ledgers(&self, cluster: usize) -> bool {
-        cluster < self.keepers()
+        cluster < self.ledger_clusters()
     }
 
     /// Returns all accounts of a region.
@@ -191,39 +192,39 @@ impl Bank {
             .collect()
     }
 
-    /// Draws a payment of a client in the region `home`; `number` makes its ids unique. It may post
+    /// Draws a payment of a client in the region `local_cluster`; `number` makes its ids unique. It may post
     /// or void `pendings`.
     pub(super) fn payment(
         &self,
-        home: usize,
+        local_cluster: usize,
         number: u64,
         pendings: &Events,
         chance: &mut Chance,
     ) -> Events {
         let mut events = match chance.below(12) {
-            0 => self.closing(self.group_in(home, chance)),
-            1 => vec![self.transfer(home, home, chance)],
+            0 => self.closing(self.group_in(local_cluster, chance)),
+            1 => vec![self.transfer(local_cluster, local_cluster, chance)],
             2..=6 => {
-                let mut events = self.pattern(home, number, pendings, chance);
+                let mut events = self.pattern(local_cluster, number, pendings, chance);
                 if chance.permille(500) {
-                    events.extend(self.anywhere(home, chance));
+                    events.extend(self.anywhere(local_cluster, chance));
                 }
                 events
             }
             _ => {
                 let length = chance.pick(&[2, 2, 2, 3, 4]);
-                let at_home = chance.below(length);
-                let transfer = |place| match place != at_home && chance.permille(800) {
-                    true => self.anywhere(home, chance),
-                    false => vec![self.transfer(home, home, chance)],
+                let local_index = chance.below(length);
+                let transfer = |index| match index != local_index && chance.permille(800) {
+                    true => self.anywhere(local_cluster, chance),
+                    false => vec![self.transfer(local_cluster, local_cluster, chance)],
                 };
                 (0..length).flat_map(transfer).collect()
             }
         };
         let last = events.len() - 1;
-        for (place, (_, event)) in events.iter_mut().enumerate() {
-            event.id = transfer_id(number, place).into();
-            event.flags |= u16::from(place < last) * TransferFlags::LINKED.0;
+        for (index, (_, event)) in events.iter_mut().enumerate() {
+            event.id = transfer_id(number, index).into();
+            event.flags |= u16::from(index < last) * TransferFlags::LINKED.0;
         }
         events
     }
@@ -231,12 +232,12 @@ impl Bank {
     /// Draws a payment that is either a lone pending transfer, or the post or the void of `hold`.
     pub(super) fn hold_or_end(
         &self,
-        home: usize,
+        local_cluster: usize,
         number: u64,
         hold: Option<(Scope, Transfer)>,
         chance: &mut Chance,
     ) -> Events {
-        let (scope, new) = self.transfer(home, home, chance);
+        let (scope, new) = self.transfer(local_cluster, local_cluster, chance);
         let (scope, mut event) = match hold.filter(|_| chance.permille(500)) {
             Some((scope, pending)) => (scope, resolution(&pending, chance)),
             None => (scope, new.pending(0)),
@@ -246,9 +247,18 @@ impl Bank {
     }
 
     /// Draws the start of a chain whose transfers have flags, or depend on balances or on each
-    /// other. They are all in the region `home`, because other regions accept no flags.
-    fn pattern(&self, home: usize, number: u64, pendings: &Events, chance: &mut Chance) -> Events {
-        let (here, there) = (self.group_in(home, chance), self.group_in(home, chance));
+    /// other. They are all in the region `local_cluster`, because other regions accept no flags.
+    fn pattern(
+        &self,
+        local_cluster: usize,
+        number: u64,
+        pendings: &Events,
+        chance: &mut Chance,
+    ) -> Events {
+        let (here, there) = (
+            self.group_in(local_cluster, chance),
+            self.group_in(local_cluster, chance),
+        );
         let (first, second) = (self.spending(here, chance), self.spending(there, chance));
         match chance.below(13) {
             0 => [self.closing(here), self.closing(there)].concat(),
@@ -259,7 +269,7 @@ impl Bank {
             // The last transfer spends what the first pays in.
             2 => {
                 let loan = first.between(account_id(here.group, 0), first.debit_account_id.get());
-                let between = self.transfer(home, home, chance);
+                let between = self.transfer(local_cluster, local_cluster, chance);
                 vec![(here, loan), between, (here, first)]
             }
             // The chain succeeds only if an account has a certain balance.
@@ -269,7 +279,7 @@ impl Bank {
             }
             4 | 5 => {
                 let timeout = chance.pick(&[0, 1]);
-                let both = [(); 2].map(|()| self.transfer(home, home, chance));
+                let both = [(); 2].map(|()| self.transfer(local_cluster, local_cluster, chance));
                 Vec::from(both.map(|(scope, event)| (scope, event.pending(timeout))))
             }
             6..=8 if !pendings.is_empty() => {
@@ -280,12 +290,12 @@ impl Bank {
         }
     }
 
-    /// Draws the transfers by which a chain from the region `home` pays in any region.
-    fn anywhere(&self, home: usize, chance: &mut Chance) -> Events {
-        let cluster = chance.place(self.keepers());
-        match self.settles && cluster != home {
-            true => self.settled_transfers(home, cluster, chance),
-            false => vec![self.transfer(home, cluster, chance)],
+    /// Draws the transfers by which a chain from the region `local_cluster` pays in any region.
+    fn anywhere(&self, local_cluster: usize, chance: &mut Chance) -> Events {
+        let cluster = chance.place(self.ledger_clusters());
+        match self.settles && cluster != local_cluster {
+            true => self.settled_transfers(local_cluster, cluster, chance),
+            false => vec![self.transfer(local_cluster, cluster, chance)],
         }
     }
 
@@ -295,18 +305,23 @@ impl Bank {
     }
 
     /// Returns the two transfers by which a customer pays one in another region.
-    fn settled_transfers(&self, home: usize, other: usize, chance: &mut Chance) -> Events {
-        let (here, mut paid) = self.transfer(home, home, chance);
+    fn settled_transfers(&self, local_cluster: usize, other: usize, chance: &mut Chance) -> Events {
+        let (here, mut paid) = self.transfer(local_cluster, local_cluster, chance);
         let (there, mut received) = self.transfer(other, other, chance);
         paid.credit_account_id = account_id(here.group, OWED_TO + other as u64).into();
-        received.debit_account_id = account_id(there.group, OWED_BY + home as u64).into();
+        received.debit_account_id = account_id(there.group, OWED_BY + local_cluster as u64).into();
         received.amount = paid.amount;
         vec![(here, paid), (there, received)]
     }
 
-    fn transfer(&self, home: usize, cluster: usize, chance: &mut Chance) -> (Scope, Transfer) {
+    fn transfer(
+        &self,
+        local_cluster: usize,
+        cluster: usize,
+        chance: &mut Chance,
+    ) -> (Scope, Transfer) {
         let scope = self.group_in(cluster, chance);
-        let payers = if cluster == home {
+        let payers = if cluster == local_cluster {
             CLOSED_ACCOUNT
         } else {
             OPEN_ACCOUNTS
@@ -359,8 +374,8 @@ impl Bank {
     }
 }
 
-fn transfer_id(payment: u64, place: usize) -> u128 {
-    u128::from(payment + 1) << 8 | place as u128
+fn transfer_id(payment: u64, index: usize) -> u128 {
+    u128::from(payment + 1) << 8 | index as u128
 }
 
 /// Returns the number of the payment that an id would belong to, and the transfer's index in it.

@@ -15,10 +15,10 @@ use crate::world::World;
 /// The time after which a request is repeated at another node.
 const ATTEMPT_NS: u64 = 700 * MILLISECOND;
 /// The time after which a request is given up, as in production.
-const PATIENCE_NS: u64 = 5 * SECOND;
+const TIMEOUT_NS: u64 = 5 * SECOND;
 
 struct Call {
-    ask: Ask,
+    request: Ask,
     again_at: u64,
     until: u64,
     /// The number of attempts that have timed out. It picks the next node, because the hints of
@@ -34,7 +34,7 @@ pub(super) struct Caller {
     leaders: BTreeMap<u64, usize>,
     calls: BTreeMap<u64, Call>,
     /// The factor by which both timeouts are multiplied.
-    pub(super) patience: u64,
+    pub(super) timeout_factor: u64,
 }
 
 impl Caller {
@@ -47,15 +47,15 @@ impl Caller {
             cores: world.plan.cores,
             leaders: BTreeMap::new(),
             calls: BTreeMap::new(),
-            patience: 1,
+            timeout_factor: 1,
         }
     }
 
     /// Sends a request under a token that no other request has.
-    pub(super) fn ask(&mut self, token: u64, ask: Ask, now: u64) {
-        let (again_at, until) = (now, now + self.patience * PATIENCE_NS);
+    pub(super) fn submit(&mut self, token: u64, request: Ask, now: u64) {
+        let (again_at, until) = (now, now + self.timeout_factor * TIMEOUT_NS);
         let call = Call {
-            ask,
+            request,
             again_at,
             until,
             timeouts: 0,
@@ -89,7 +89,7 @@ impl Caller {
         for (token, call) in &mut self.calls {
             if call.again_at <= now {
                 call.timeouts += 1;
-                late.push((*token, address::group(call.ask.group), call.timeouts));
+                late.push((*token, address::group(call.request.group), call.timeouts));
             }
         }
         for (token, group, timeouts) in late {
@@ -101,21 +101,21 @@ impl Caller {
 
     fn send(&mut self, id: u64, now: u64) {
         let call = self.calls.get_mut(&id).expect("the call has not ended");
-        call.again_at = now + self.patience * ATTEMPT_NS;
-        let group = address::group(call.ask.group);
+        call.again_at = now + self.timeout_factor * ATTEMPT_NS;
+        let group = address::group(call.request.group);
         let head = RequestHead {
             id,
             group,
-            operation: call.ask.operation,
+            operation: call.request.operation,
             consistency: Consistency::Linearizable,
             ..RequestHead::default()
         };
         let leader = self.leaders.get(&group).copied().unwrap_or(0);
         let core = (leader, placement::core_of(group, self.cores));
-        if !(self.wires).ask(
+        if !(self.wires).send_request(
             core,
             (head, None),
-            Bytes::copy_from_slice(&call.ask.body),
+            Bytes::copy_from_slice(&call.request.body),
             now,
         ) {
             call.again_at = now + 1;

@@ -72,7 +72,7 @@ impl Disasters {
 impl Stack {
     pub(super) fn begin_trial(&mut self, world: &mut World, cluster: usize) -> Result<(), Broken> {
         let is_busy = self.disasters.restores.contains_key(&cluster);
-        if is_busy || world.backup_of(cluster).moments().is_empty() {
+        if is_busy || world.backup_of(cluster).restore_points().is_empty() {
             return Ok(());
         }
         let stores = empty_stores(self.chance.pick(&[1, 2, 3]));
@@ -84,7 +84,7 @@ impl Stack {
         let node = world.nodes_of(cluster)[0];
         if node.is_erased
             || node.members.len() > node.founders
-            || node.backup().moments().is_empty()
+            || node.backup().restore_points().is_empty()
         {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl Stack {
             runner,
             procedure: Box::pin(procedure),
             stores,
-            time: at.unwrap_or_else(|| object_store.moments()[0]),
+            time: at.unwrap_or_else(|| object_store.restore_points()[0]),
             faults: object_store.faults_injected(),
             is_in_calm: world.is_calm,
         };

@@ -62,25 +62,25 @@ const DARK_NS: u64 = 5 * SECOND;
 const AHEAD_NS: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Answer {
+enum PaymentAnswer {
     Created,
     Exists,
     Refused,
 }
 
 /// One request that contains a payment.
-struct Asking {
+struct PaymentRequest {
     payer: usize,
     sent_at: u64,
     /// True if a part of the payment was already in a ledger when the request was sent.
     had_happened: bool,
-    answer: Option<Answer>,
+    answer: Option<PaymentAnswer>,
 }
 
 struct Payment {
-    home: usize,
+    local_cluster: usize,
     events: Events,
-    askings: Vec<Asking>,
+    attempts: Vec<PaymentRequest>,
     /// The clusters that may have lost their part of it in a restore.
     lost_in: BTreeSet<usize>,
     is_decision_lost: bool,
@@ -103,11 +103,15 @@ pub(super) struct Payments {
 
 impl Payments {
     /// Adds a payment, made from its number, and returns that number.
-    pub(super) fn add(&mut self, home: usize, events: impl FnOnce(u64) -> Events) -> usize {
+    pub(super) fn add(
+        &mut self,
+        local_cluster: usize,
+        events: impl FnOnce(u64) -> Events,
+    ) -> usize {
         self.all.push(Payment {
-            home,
+            local_cluster,
             events: events(self.all.len() as u64),
-            askings: Vec::new(),
+            attempts: Vec::new(),
             lost_in: BTreeSet::new(),
             is_decision_lost: false,
         });
@@ -119,20 +123,25 @@ impl Payments {
         (world.plan.asked.requests_max).is_some_and(|most| self.all.len() as u64 >= most)
     }
 
-    /// Picks an earlier payment at random, and returns it if it originates in the region `home`.
+    /// Picks an earlier payment at random, and returns it if it originates in the region `local_cluster`.
     /// Only worlds with a horizon reach further back than the latest payments.
-    pub(super) fn earlier(&self, world: &World, home: usize, chance: &mut Chance) -> Option<usize> {
+    pub(super) fn earlier(
+        &self,
+        world: &World,
+        local_cluster: usize,
+        chance: &mut Chance,
+    ) -> Option<usize> {
         let back = match world.plan.has_horizon() && chance.permille(700) {
             true => 1 + chance.place(self.all.len() + 1),
             false => chance.magnitude(1, 64) as usize,
         };
         let number = self.all.len().checked_sub(back)?;
-        (self.all[number].home == home).then_some(number)
+        (self.all[number].local_cluster == local_cluster).then_some(number)
     }
 
-    /// Returns the pending transfers of the latest payment from the region `home` that leaves some.
+    /// Returns the pending transfers of the latest payment from the region `local_cluster` that leaves some.
     /// Those that are in the ledger have their timestamps.
-    pub(super) fn pendings(&self, world: &World, home: usize) -> Events {
+    pub(super) fn pendings(&self, world: &World, local_cluster: usize) -> Events {
         let left = |events: &Events| -> Events {
             let is_left = |(_, event): &&(Scope, Transfer)| {
                 event.flags().has(TransferFlags::PENDING)
@@ -146,17 +155,24 @@ impl Payments {
         // In worlds with a horizon, every other payment looks only at the first half of the run.
         let is_old = world.plan.has_horizon() && self.all.len().is_multiple_of(2);
         let end = self.all.len() >> u8::from(is_old);
-        let own = self.all[..end].iter().rev().filter(|one| one.home == home);
+        let own = self.all[..end]
+            .iter()
+            .rev()
+            .filter(|one| one.local_cluster == local_cluster);
         let found = own.map(|one| left(&one.events)).find(|all| !all.is_empty());
         found.unwrap_or_default()
     }
 
-    /// Picks one of the pending transfers that were payments of their own in the region `home`.
-    pub(super) fn any_hold(&self, home: usize, chance: &mut Chance) -> Option<(Scope, Transfer)> {
+    /// Picks one of the pending transfers that were payments of their own in the region `local_cluster`.
+    pub(super) fn any_hold(
+        &self,
+        local_cluster: usize,
+        chance: &mut Chance,
+    ) -> Option<(Scope, Transfer)> {
         let own = self
             .all
             .iter()
-            .filter(|one| one.home == home && one.events.len() == 1);
+            .filter(|one| one.local_cluster == local_cluster && one.events.len() == 1);
         let events = own.map(|one| one.events[0]);
         let holds = Vec::from_iter(events.filter(|one| one.1.flags().has(TransferFlags::PENDING)));
         (!holds.is_empty()).then(|| chance.pick(&holds))
@@ -172,8 +188,8 @@ impl Payments {
 
     /// Returns the transfer of a payment that has this id.
     fn transfer(&self, id: u128) -> Option<&Transfer> {
-        let (number, place) = payment_of(id)?;
-        Some(&self.all.get(number)?.events.get(place)?.1)
+        let (number, index) = payment_of(id)?;
+        Some(&self.all.get(number)?.events.get(index)?.1)
     }
 
     /// Records that a payer sends a new request with these payments, and returns their transfers.
@@ -185,13 +201,14 @@ impl Payments {
     ) -> Vec<Transfer> {
         let events = payments.iter().flat_map(|number| &self.all[*number].events);
         let scopes = events.map(|(scope, _)| *scope).collect();
-        let home = self.all[payments[0]].home;
-        self.requests.sent(world, payer, home, payments, scopes);
+        let local_cluster = self.all[payments[0]].local_cluster;
+        self.requests
+            .sent(world, payer, local_cluster, payments, scopes);
         let mut transfers = Vec::new();
         for number in payments {
             let payment = &mut self.all[*number];
             let had_happened = payment.events.iter().any(|event| world.has_transfer(event));
-            payment.askings.push(Asking {
+            payment.attempts.push(PaymentRequest {
                 payer,
                 sent_at: world.now,
                 had_happened,
@@ -200,7 +217,7 @@ impl Payments {
             transfers.extend(payment.events.iter().map(|(_, event)| *event));
             if let ([(scope, _)], [_], [event]) = (
                 &payment.events[..],
-                &payment.askings[..],
+                &payment.attempts[..],
                 &mut transfers[..],
             ) && payments.len() == 1
             {
@@ -239,27 +256,28 @@ impl Payments {
                     .any(|result| result.status.get() == status.number())
             };
             let answer = match (has(S::Created), has(S::Exists)) {
-                (true, _) => Answer::Created,
-                (false, true) => Answer::Exists,
-                (false, false) => Answer::Refused,
+                (true, _) => PaymentAnswer::Created,
+                (false, true) => PaymentAnswer::Exists,
+                (false, false) => PaymentAnswer::Refused,
             };
-            let asking = payment
-                .askings
+            let attempt = payment
+                .attempts
                 .iter_mut()
-                .rfind(|asking| asking.payer == payer);
-            let asking = asking.expect("the payer has sent it");
-            asking.answer = Some(answer);
-            let sent_at = asking.sent_at;
+                .rfind(|attempt| attempt.payer == payer);
+            let attempt = attempt.expect("the payer has sent it");
+            attempt.answer = Some(answer);
+            let sent_at = attempt.sent_at;
             let is_late = world.now - sent_at > FAILOVER_NS && !awaits_failovers;
-            let is_untrue =
-                answer == Answer::Refused && asking.had_happened && !world.plan.has_reservations();
+            let is_untrue = answer == PaymentAnswer::Refused
+                && attempt.had_happened
+                && !world.plan.has_reservations();
             if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
                 return Err(
                     payment.broken(number, "it was refused, although it had happened before")
                 );
             }
-            if answer == Answer::Exists
-                && payment.askings.len() == 1
+            if answer == PaymentAnswer::Exists
+                && payment.attempts.len() == 1
                 && world.plan.has_ledger_clients()
             {
                 return Err(payment.broken(
@@ -345,11 +363,12 @@ impl Payments {
             let has_part_in = |is_it: &dyn Fn(usize) -> bool| {
                 payment.events.iter().any(|one| is_it(one.0.cluster))
             };
-            let is_across = has_part_in(&|other| other != payment.home);
+            let is_across = has_part_in(&|other| other != payment.local_cluster);
             if has_part_in(&|other| other == cluster) {
                 payment.lost_in.insert(cluster);
             }
-            payment.is_decision_lost |= cluster == payment.home || is_across && !keeps_ledgers;
+            payment.is_decision_lost |=
+                cluster == payment.local_cluster || is_across && !keeps_ledgers;
         }
     }
 }
@@ -364,10 +383,10 @@ impl Payment {
         }
     }
 
-    fn count(&self, answer: Option<Answer>) -> usize {
-        self.askings
+    fn count(&self, answer: Option<PaymentAnswer>) -> usize {
+        self.attempts
             .iter()
-            .filter(|asking| asking.answer == answer)
+            .filter(|attempt| attempt.answer == answer)
             .count()
     }
 
@@ -392,9 +411,9 @@ impl Payment {
                 length: length as u64,
             });
         }
-        let created = self.count(Some(Answer::Created));
+        let created = self.count(Some(PaymentAnswer::Created));
         let how = match there {
-            0 if created + self.count(Some(Answer::Exists)) > 0 => {
+            0 if created + self.count(Some(PaymentAnswer::Exists)) > 0 => {
                 "it was confirmed, and is not in the books"
             }
             _ if created > 1 => "two requests were told that they had created it",
@@ -539,7 +558,7 @@ impl World {
             return stack.judge_reports(self);
         }
         stack.judge_settlement(self)?;
-        self.judge_last_moments()
+        self.judge_last_restore_points()
     }
 
     /// Checks that no two changes in a cluster have the same timestamp once all its groups use lanes.
@@ -567,15 +586,20 @@ impl World {
     pub(crate) fn payments_answered(&self) -> (u64, u64) {
         let payments = self.stack.iter().flat_map(|stack| &stack.payments.all);
         let answers = payments
-            .flat_map(|payment| &payment.askings)
-            .filter_map(|asking| asking.answer);
-        let refused = answers.clone().filter(|answer| *answer == Answer::Refused);
+            .flat_map(|payment| &payment.attempts)
+            .filter_map(|attempt| attempt.answer);
+        let refused = answers
+            .clone()
+            .filter(|answer| *answer == PaymentAnswer::Refused);
         (answers.count() as u64, refused.count() as u64)
     }
 
     /// Checks that the account that payers close has no balance while it is closed.
-    pub(super) fn judge_closed_accounts(&self, keepers: usize) -> Result<(), Broken> {
-        for scope in self.scopes().filter(|scope| scope.cluster < keepers) {
+    pub(super) fn judge_closed_accounts(&self, ledger_clusters: usize) -> Result<(), Broken> {
+        for scope in self
+            .scopes()
+            .filter(|scope| scope.cluster < ledger_clusters)
+        {
             let id = account_id(scope.group, CLOSED_ACCOUNT);
             if let Some(account) = self.newest(scope, |ledger| ledger.account(id)).flatten()
                 && account.flags().has(AccountFlags::CLOSED)

@@ -117,7 +117,7 @@ impl LedgerClient {
 
     fn receive(&mut self, now: u64, mail: &mut Mail) {
         for (from, letter) in mail.take(self.actor, now) {
-            let (Actor::Process(node), Letter::Said(_, message, body)) = (from, letter) else {
+            let (Actor::Process(node), Letter::ToPayer(_, message, body)) = (from, letter) else {
                 continue;
             };
             let (client, number) = match message {

@@ -19,7 +19,7 @@ pub(super) enum Letter {
     /// A payer has closed its connection with this number.
     Closed(u64),
     /// A gateway's message for a payer.
-    Said(Envelope, Message, Bytes),
+    ToPayer(Envelope, Message, Bytes),
     /// A request for the peering port of the cluster with the number `to`.
     Peering {
         to: u32,

@@ -72,9 +72,9 @@ impl Stack {
         // The judge below looks at the map that is in force afterwards, not at this answer.
         let _ = process.offer_map(world, &wrong, &mut self.chance);
         let map = process.services.map().expect("it has had a map");
-        let keeper = |cluster| map.keeper_of(self.bank.ledger(Scope { cluster, group: 0 }));
-        match (0..self.bank.keepers())
-            .find(|cluster| keeper(*cluster).is_some_and(|found| found != *cluster))
+        let owner = |cluster| map.keeper_of(self.bank.ledger(Scope { cluster, group: 0 }));
+        match (0..self.bank.ledger_clusters())
+            .find(|cluster| owner(*cluster).is_some_and(|found| found != *cluster))
         {
             Some(cluster) => Err(broken(
                 PROMISE,

@@ -31,9 +31,9 @@ use crate::world::World;
 /// A transfer above this amount needs copies at several sites.
 pub(super) const LARGE: u128 = 60;
 /// A transfer above this amount may not leave its region.
-pub(super) const ABROAD_MAX: u128 = 90;
+pub(super) const REMOTE_AMOUNT_MAX: u128 = 90;
 /// The node whose site some versions forbid.
-pub(super) const EXILE: NodeId = NodeId(2);
+pub(super) const FORBIDDEN_NODE: NodeId = NodeId(2);
 /// The first id of an amendment, which is far above those of the payments.
 const FIRST_ID: u128 = 1 << 80;
 
@@ -98,7 +98,7 @@ fn write_rules(plan: &Plan, number: u64, text: &mut String) {
         ),
         (
             "abroad",
-            format!("outgoing = true, amount_above = {ABROAD_MAX}"),
+            format!("outgoing = true, amount_above = {REMOTE_AMOUNT_MAX}"),
             format!("refuse = true\n{answer}"),
         ),
     ];
@@ -160,7 +160,7 @@ impl Stack {
     /// Lets the officers of each region act with some probability. After the faults, they only lift
     /// what would keep the cluster from becoming healthy.
     pub(super) fn officiate(&mut self, world: &mut World) {
-        for cluster in 0..self.bank.keepers() {
+        for cluster in 0..self.bank.ledger_clusters() {
             let Some(newest) = world.newest_policy(Scope { cluster, group: 0 }) else {
                 continue;
             };
@@ -172,7 +172,7 @@ impl Stack {
                 None => !world.is_calm && self.chance.permille(400),
             };
             let node = self.chance.pick(&world.nodes_of(cluster)[0].members);
-            let (name, ask) = if is_due {
+            let (name, request) = if is_due {
                 let number = newest.map_or(1, |policy| policy.version + 1);
                 let body = draw_version(world, cluster, number, &mut self.chance).encode();
                 (
@@ -189,7 +189,7 @@ impl Stack {
                 continue;
             };
             if let Some(process) = &mut self.processes[node] {
-                process.services.officers.submit(ask);
+                process.services.officers.submit(request);
                 world.note_action(node, name);
             }
         }

@@ -74,8 +74,8 @@ pub(super) struct Operator {
 
 impl Operator {
     pub(super) fn new(world: &World, bank: &Bank, chance: &mut Chance) -> Self {
-        let asked = &world.plan.asked;
-        let (keepers, clusters) = (bank.keepers(), asked.topology.clusters.len());
+        let options = &world.plan.asked;
+        let (ledger_clusters, clusters) = (bank.ledger_clusters(), options.topology.clusters.len());
         let all = [
             Action::Restore,
             Action::Restore,
@@ -85,7 +85,7 @@ impl Operator {
         ];
         let is_on = |action: &Action| {
             let fits = clusters > 1 || matches!(action, Action::Restore | Action::FoundAgain);
-            chance.permille(400) && fits && !asked.faults.is_empty()
+            chance.permille(400) && fits && !options.faults.is_empty()
         };
         let mut drawn: Vec<Action> = all.into_iter().filter(is_on).collect();
         if world.plan.has_backup() {
@@ -99,15 +99,19 @@ impl Operator {
             ];
             let allowed = outages
                 .iter()
-                .filter(|(kind, _)| clusters > 1 && asked.faults.contains(kind));
+                .filter(|(kind, _)| clusters > 1 && options.faults.contains(kind));
             drawn = allowed.map(|(_, action)| *action).collect();
         }
-        let actions = worlds::focus(&asked.planted).map_or(drawn, |(_, actions)| actions.to_vec());
-        let is_faultless = asked.faults.is_empty() && world.plan.has_stack_seed();
-        let may_darken = world.plan.has_ledger_clients() && is_faultless && keepers > 1;
+        let actions =
+            worlds::focus(&options.planted).map_or(drawn, |(_, actions)| actions.to_vec());
+        let is_faultless = options.faults.is_empty() && world.plan.has_stack_seed();
+        let may_darken = world.plan.has_ledger_clients() && is_faultless && ledger_clusters > 1;
         let dark_cluster = (may_darken && chance.permille(500))
-            .then(|| chance.pick(&[0, keepers - 1, clusters - 1]));
-        let outdated = world.nodes.iter().filter(|node| node.cluster + 1 < keepers);
+            .then(|| chance.pick(&[0, ledger_clusters - 1, clusters - 1]));
+        let outdated = world
+            .nodes
+            .iter()
+            .filter(|node| node.cluster + 1 < ledger_clusters);
         let outdated = outdated.filter(|_| actions.contains(&Action::ChangeMap));
         Self {
             outdated: outdated.map(|node| node.number).collect(),
@@ -115,7 +119,8 @@ impl Operator {
             odds: chance.pick(&[30, 80]),
             backups: BTreeMap::new(),
             restoring: BTreeSet::new(),
-            dead_decider: (is_faultless && clusters >= keepers + 2).then_some(keepers),
+            dead_decider: (is_faultless && clusters >= ledger_clusters + 2)
+                .then_some(ledger_clusters),
             dark_cluster,
             is_closing: false,
         }
@@ -130,7 +135,7 @@ impl Stack {
     pub(super) fn operate(&mut self, world: &mut World) -> Result<(), Broken> {
         self.mail.wake(Actor::Operator, world.now + LOOK_NS);
         if !world.plan.has_reservations() {
-            world.judge_closed_accounts(self.bank.keepers())?;
+            world.judge_closed_accounts(self.bank.ledger_clusters())?;
         }
         let recovered = self
             .operator
@@ -268,9 +273,9 @@ impl Stack {
         let nodes = world.stop_cluster(cluster, name);
         for (node, disks) in nodes.iter().zip(backup.disks) {
             let node = &world.nodes[*node];
-            for (core, (slots, marks, files)) in disks.into_iter().enumerate() {
+            for (core, (slots, watermarks, files)) in disks.into_iter().enumerate() {
                 node.disks[core].heal_reads();
-                node.disks[core].exchange_all(slots, marks);
+                node.disks[core].exchange_all(slots, watermarks);
                 node.stores[core].exchange(&files);
             }
         }

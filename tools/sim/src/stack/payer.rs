@@ -147,7 +147,7 @@ impl Stack {
     pub(super) fn pay(&mut self, world: &World, number: usize) -> Result<(), Broken> {
         let (now, actor) = (world.now, self.payers[number].actor());
         for (_, letter) in self.mail.take(actor, now) {
-            if let Letter::Said(envelope, message, body) = letter {
+            if let Letter::ToPayer(envelope, message, body) = letter {
                 self.hear(world, number, envelope.view, message, &body)?;
             }
         }

@@ -19,7 +19,7 @@ use crate::chance::Chance;
 use crate::clock::WALL_START_NS;
 use crate::stack::mail::{Letter, Mail};
 use crate::stack::reconciliation::Reconciliation;
-use crate::stack::restore_points::Moments;
+use crate::stack::restore_points::RestorePointMaker;
 use crate::stack::services::Services;
 use crate::stack::wires::Wires;
 use crate::stack::{Actor, maps};
@@ -40,7 +40,7 @@ pub(super) struct Process {
     coordinator: Coordinator,
     effects: Vec<Effect>,
     pub(super) services: Services,
-    pub(super) moments: Option<Moments>,
+    pub(super) restore_points: Option<RestorePointMaker>,
     /// The reconciliation that the operator runs on this node's machine.
     pub(super) reconciliation: Option<Reconciliation>,
     sweep_at: u64,
@@ -55,9 +55,9 @@ impl Process {
         });
         let cluster = node.cluster_number;
         let layout = Layout::new(cluster, addresses.collect(), world.plan.cores, node.groups);
-        let place = node.id.0 as usize - 1;
-        let services = Services::new(&layout, place, map.as_ref());
-        let mut coordinator = Coordinator::new(layout, place, Arc::default());
+        let index = node.id.0 as usize - 1;
+        let services = Services::new(&layout, index, map.as_ref());
+        let mut coordinator = Coordinator::new(layout, index, Arc::default());
         if let Some(map) = &map {
             coordinator = coordinator.in_region(map);
         }
@@ -70,7 +70,7 @@ impl Process {
             coordinator,
             effects: Vec::new(),
             services,
-            moments: node.uploader.is_some().then(Moments::default),
+            restore_points: node.uploader.is_some().then(RestorePointMaker::default),
             reconciliation: None,
             sweep_at: 0,
         };
@@ -123,11 +123,11 @@ impl Process {
         for (head, body) in answers {
             self.answer(0, &head, body, now);
         }
-        for (place, core) in lost {
-            self.coordinator.upstream_lost(place, core, now);
+        for (index, core) in lost {
+            self.coordinator.upstream_lost(index, core, now);
             self.services
                 .runners()
-                .for_each(|runner| runner.upstream_lost(place, core, now));
+                .for_each(|runner| runner.upstream_lost(index, core, now));
         }
         for (from, letter) in mail.take(self.actor(), now.0) {
             self.read(world, mail, from, letter);
@@ -149,8 +149,8 @@ impl Process {
             .min();
         let due = due.map_or(u64::MAX, |due| due.0);
         mail.wake(self.actor(), due.clamp(now.0 + 1, self.sweep_at));
-        if let Some(moments) = &mut self.moments {
-            let due = moments.turn(world, &world.nodes[self.node]);
+        if let Some(restore_points) = &mut self.restore_points {
+            let due = restore_points.turn(world, &world.nodes[self.node]);
             mail.wake_by(self.actor(), due.clamp(now.0 + 1, self.sweep_at));
         }
         if let Some(reconciliation) = &mut self.reconciliation {
@@ -217,7 +217,7 @@ impl Process {
                 self.answer(port.expect("it was asked").0, &head, body, now);
             }
             Letter::Refused { start, id } if start == self.start => self.unreachable(id, now),
-            Letter::Answer { .. } | Letter::Refused { .. } | Letter::Said(..) => {}
+            Letter::Answer { .. } | Letter::Refused { .. } | Letter::ToPayer(..) => {}
         }
     }
 
@@ -225,7 +225,7 @@ impl Process {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Ask {
-                    place,
+                    place: index,
                     core,
                     head,
                     body,
@@ -235,9 +235,14 @@ impl Process {
                         Some(runner) => runner.caller_of(head.id),
                         None => self.coordinator.caller_of(head.id),
                     };
-                    match place.checked_sub(self.members) {
-                        Some(port) => self.ask_port(self.ports[port], head, body, now.0, mail),
-                        None if self.wires.ask((place, core), (head, caller), body, now.0) => {}
+                    match index.checked_sub(self.members) {
+                        Some(port) => self.send_to_port(self.ports[port], head, body, now.0, mail),
+                        None if self.wires.send_request(
+                            (index, core),
+                            (head, caller),
+                            body,
+                            now.0,
+                        ) => {}
                         None => self.unreachable(head.id, now),
                     }
                 }
@@ -246,9 +251,9 @@ impl Process {
                     header,
                     body,
                 } => {
-                    let said =
+                    let to_payer =
                         Announced::parse(&header).expect("the coordinator writes valid headers");
-                    let letter = Letter::Said(said.envelope, said.message, body);
+                    let letter = Letter::ToPayer(to_payer.envelope, to_payer.message, body);
                     mail.send(now.0, self.actor(), Actor::Payer(guest.place), letter);
                 }
                 Effect::Close(_) => unreachable!("payers keep to the protocol"),
@@ -281,7 +286,7 @@ impl Process {
                     };
                     let decider = address::cluster(votes.group);
                     for port in self.ports.iter().filter(|(known, _)| *known == decider) {
-                        self.ask_port(*port, head, votes.body.clone().into(), now.0, mail);
+                        self.send_to_port(*port, head, votes.body.clone().into(), now.0, mail);
                     }
                 }
                 _ => {}
@@ -289,7 +294,7 @@ impl Process {
         }
     }
 
-    fn ask_port(
+    fn send_to_port(
         &self,
         port: (u32, usize),
         head: RequestHead,

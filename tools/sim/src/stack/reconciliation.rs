@@ -28,7 +28,7 @@ impl Reconciliation {
             let mut caller = Caller::new(world, node, at);
             // With so small a cache, one read of old history makes its requests one after the other.
             if world.is_calm && world.plan.has_horizon() {
-                caller.patience = 30;
+                caller.timeout_factor = 30;
             }
             (one.cluster as u32, caller)
         });
@@ -52,16 +52,17 @@ impl Reconciliation {
         }
         while self.open == 0 && self.result.is_none() {
             self.first_token += self.answers.len() as u64;
-            let asks = match self.reconciler.step(std::mem::take(&mut self.answers)) {
-                Step::Ask(asks) => asks,
+            let requests = match self.reconciler.step(std::mem::take(&mut self.answers)) {
+                Step::Ask(requests) => requests,
                 Step::Done(result) => return self.result = Some(result),
             };
-            (self.answers, self.open) = (vec![None; asks.len()], asks.len());
-            for (token, ask) in (self.first_token..).zip(asks) {
+            (self.answers, self.open) = (vec![None; requests.len()], requests.len());
+            for (token, request) in (self.first_token..).zip(requests) {
                 let mut callers = self.callers.iter_mut();
-                let found = callers.find(|(cluster, _)| *cluster == address::cluster(ask.group));
+                let found =
+                    callers.find(|(cluster, _)| *cluster == address::cluster(request.group));
                 let (_, caller) = found.expect("only the map's clusters are asked");
-                caller.ask(token, ask, now);
+                caller.submit(token, request, now);
             }
         }
     }

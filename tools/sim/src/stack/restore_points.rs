@@ -24,7 +24,7 @@ const LOOK_NS: u64 = 500 * MILLISECOND;
 
 /// The thread of one process that makes restore points.
 #[derive(Default)]
-pub(super) struct Moments {
+pub(super) struct RestorePointMaker {
     look_at: u64,
     maker: Option<Maker>,
 }
@@ -38,7 +38,7 @@ struct Maker {
     report: Rc<RefCell<Report>>,
 }
 
-impl Moments {
+impl RestorePointMaker {
     /// Returns the reason for which this process's maker is waiting, if it has one.
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
         self.maker.as_ref()?.report.borrow().obstacle().cloned()
@@ -100,8 +100,8 @@ impl Maker {
         let (local, wall) = node.backup().begin_turn(&node.clock, now);
         self.runner.objects().set_time(local, wall);
         let _pending = self.runner.poll(self.procedure.as_mut(), local, wall);
-        while let Some((token, ask)) = self.groups.next_request() {
-            self.caller.ask(token, ask, now);
+        while let Some((token, request)) = self.groups.next_request() {
+            self.caller.submit(token, request, now);
         }
         let timer = self.runner.wake_at().map(|at| node.clock.world(at));
         let due = timer

@@ -20,7 +20,7 @@ pub(super) fn read(
     group: u64,
     request: (u8, &[u8]),
 ) -> Option<Vec<u8>> {
-    let (mut progress, mut reply, mut orders) = (None, Vec::new(), Vec::new());
+    let (mut progress, mut reply, mut commands) = (None, Vec::new(), Vec::new());
     // The restored files must stay as they are, so indexes that are made again go elsewhere.
     let mut written = BTreeMap::new();
     let mut conditions = Conditions::default();
@@ -33,9 +33,9 @@ pub(super) fn read(
         let old = machine.old_history_mut()?;
         // Volume maintenance pauses if it finds the progress that an interrupted restore has left.
         conditions.now += MILLISECOND;
-        old.advance(&conditions, &mut orders);
-        for (token, file, order) in orders.drain(..) {
-            let answer = match order {
+        old.advance(&conditions, &mut commands);
+        for (token, file, command) in commands.drain(..) {
+            let answer = match command {
                 FileOrder::Read { offset, bytes, .. } => {
                     let mut whole: Option<Vec<u8>> = written.get(&file).cloned();
                     disk.edit(chapter_name(group, file), |it| {

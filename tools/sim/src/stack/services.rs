@@ -26,8 +26,8 @@ pub(super) struct Services {
 }
 
 impl Services {
-    pub(super) fn new(layout: &Layout, place: usize, map: Option<&Arc<Regions>>) -> Self {
-        let runner = |number: u64| Runner::new(layout, place, map, number << RUNNER_SHIFT);
+    pub(super) fn new(layout: &Layout, index: usize, map: Option<&Arc<Regions>>) -> Self {
+        let runner = |number: u64| Runner::new(layout, index, map, number << RUNNER_SHIFT);
         let mut resolver = runner(1);
         resolver.spawn_node_services();
         Self {

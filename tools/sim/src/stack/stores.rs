@@ -91,7 +91,7 @@ pub(crate) fn disk_scrub_rate(plan: &Plan) -> u64 {
 
 /// Runs a world through its rounds and its final checks.
 pub(crate) fn live(world: &mut World) -> Result<(), Broken> {
-    let mut run = Run::new(world);
+    let mut run = StoreRun::new(world);
     run.fill()?;
     let mut procedure = Procedure::first_of(run.world.plan.seed);
     let end = run.world.now + run.world.plan.asked.faulty_ns;
@@ -107,7 +107,7 @@ pub(crate) fn live(world: &mut World) -> Result<(), Broken> {
 }
 
 /// A run in progress. The operator's procedures are sequential code that lets the world run on.
-struct Run<'a> {
+struct StoreRun<'a> {
     world: &'a mut World,
     chance: Chance,
     /// The store that the operator means all nodes to have.
@@ -123,7 +123,7 @@ struct Run<'a> {
     kept_time: Option<u64>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> StoreRun<'a> {
     fn new(world: &'a mut World) -> Self {
         Self {
             chance: Chance::named(world.plan.seed, "stores"),
@@ -155,7 +155,7 @@ impl<'a> Run<'a> {
             return Err(broken("old history reaches the store", status));
         }
         if matches!(self.store.policy(), Policy::Keep | Policy::Expire(DAY)) {
-            self.kept_time = self.store.moments().last().copied();
+            self.kept_time = self.store.restore_points().last().copied();
         }
         Ok(())
     }

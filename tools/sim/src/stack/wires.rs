@@ -35,7 +35,7 @@ struct Upstream {
 /// The streams of one process. Dropping the value closes them.
 pub(super) struct Wires {
     network: Network,
-    place: Place,
+    endpoint: Place,
     machine: Machine,
     cluster: u64,
     members: Vec<Machine>,
@@ -48,7 +48,7 @@ impl Wires {
     pub(super) fn towards(world: &World, node: usize, member: &Node) -> Self {
         Self {
             network: world.network.clone(),
-            place: world.services_place(node),
+            endpoint: world.services_endpoint(node),
             machine: node,
             cluster: member.cluster_number,
             members: member.members.clone(),
@@ -58,10 +58,10 @@ impl Wires {
     }
 
     /// Sends a request as soon as the stream is open. Returns false if none can be dialled.
-    pub(super) fn ask(&mut self, to: Core, head: Named, body: Bytes, now: u64) -> bool {
+    pub(super) fn send_request(&mut self, to: Core, head: Named, body: Bytes, now: u64) -> bool {
         if !self.upstreams.contains_key(&to) {
             let address = transport::address(self.members[to.0], to.1);
-            let Some(end) = self.network.dial(self.place, self.machine, address) else {
+            let Some(end) = self.network.dial(self.endpoint, self.machine, address) else {
                 return false;
             };
             let session = Session::new(self.cluster, Codec::None, self.pool.clone());

@@ -100,8 +100,8 @@ const HORIZON_RATE: u64 = 40;
 /// Returns the size of each ledger's cache of old history. One step of every reader must fit into it,
 /// and those of a reconciliation between regions need the most.
 pub(crate) fn cache_bytes(seed: u64) -> usize {
-    let place = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
-    let least = match HORIZON_WORLDS.get(place as usize) {
+    let index = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
+    let least = match HORIZON_WORLDS.get(index as usize) {
         // These histories are longer, and a larger cache lets a reader request more pages at once.
         _ if seed >= super::FIRST_RULES_SEED => return 8 << 20,
         Some((2.., ..)) => 1 << 20,
@@ -118,7 +118,7 @@ pub(crate) fn with_horizon() -> Vec<Asked> {
     });
     let all = HORIZON_WORLDS.into_iter().map(world).chain(banks);
     let rate = Some(HORIZON_RATE);
-    all.map(|asked| Asked { rate, ..asked }).collect()
+    all.map(|options| Asked { rate, ..options }).collect()
 }
 
 /// Returns the worlds with rules. A seed selects one in the same way as in [`all`].

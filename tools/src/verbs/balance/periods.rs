@@ -144,9 +144,9 @@ mod tests {
         ];
         for (every, zone, text, expected) in cases {
             let zone = parse_zone(zone).expect("a zone");
-            let moment = parse_instant(text).and_then(|typed| typed.resolve(&zone, 0));
+            let span = parse_instant(text).and_then(|typed| typed.resolve(&zone, 0));
             let every = parse_every(every).expect("a period");
-            let begin = every.begin(moment.expect("a time").first, &zone);
+            let begin = every.begin(span.expect("a time").first, &zone);
             assert_eq!(display_local(begin, &zone), expected);
         }
         for wrong in ["", "0", "fortnight", "-1h"] {
@@ -173,14 +173,14 @@ mod tests {
                 let mut before = (0, 0);
                 for instant in changes.iter().flat_map(near) {
                     let begin = every.begin(instant, &zone);
-                    let told = (name, zone.iana_name(), instant);
-                    assert!(begin == before.0 || begin > before.1, "{told:?}");
+                    let case = (name, zone.iana_name(), instant);
+                    assert!(begin == before.0 || begin > before.1, "{case:?}");
                     assert!(
                         begin <= instant && begin.is_multiple_of(interval),
-                        "{told:?}"
+                        "{case:?}"
                     );
-                    assert_eq!(every.begin(begin, &zone), begin, "{told:?}");
-                    assert!(every.begin(begin - 1, &zone) < begin, "{told:?}");
+                    assert_eq!(every.begin(begin, &zone), begin, "{case:?}");
+                    assert!(every.begin(begin - 1, &zone) < begin, "{case:?}");
                     before = (begin, instant);
                 }
             }

@@ -21,7 +21,7 @@ use crate::instants::{SECOND, display_instant, display_local, display_zone};
 const AT_ONCE: u32 = 8_000;
 
 #[derive(Serialize)]
-struct Report {
+struct SumsReport {
     schema_version: u32,
     /// The start of the requested range, or null if it has none.
     from: Option<String>,
@@ -29,11 +29,11 @@ struct Report {
     to: Option<String>,
     /// The zone of the periods, and of `begin_local`. The other times are in UTC.
     time_zone: String,
-    accounts: Vec<Line>,
+    accounts: Vec<SumsLine>,
 }
 
 #[derive(Serialize)]
-struct Line {
+struct SumsLine {
     id: u128,
     ledger: u32,
     /// The periods in which the account had transfers.
@@ -83,13 +83,13 @@ pub(super) fn run(
     output: Output,
 ) -> Result<Answer, Failure> {
     let line = |account: &Account| {
-        Ok(Line {
+        Ok(SumsLine {
             id: account.id.get(),
             ledger: account.ledger.get(),
             periods: periods(arguments, times, ledger, account)?,
         })
     };
-    let report = Report {
+    let report = SumsReport {
         schema_version: SCHEMA_VERSION,
         from: times.first.map(display_instant),
         to: times.last.map(display_instant),
@@ -128,8 +128,8 @@ fn periods(
     };
     let mut periods: BTreeMap<u64, Period> = BTreeMap::new();
     loop {
-        let told = ledger.ask(|client| client.account_sums(&filter))?;
-        for sums in &told {
+        let reply = ledger.request(|client| client.account_sums(&filter))?;
+        for sums in &reply {
             let first = sums.timestamp_first.get();
             // The node has found no transfer in the range that it has scanned so far.
             if first == 0 {
@@ -152,7 +152,7 @@ fn periods(
                 );
             }
         }
-        match told.last().map_or(0, |last| last.next.get()) {
+        match reply.last().map_or(0, |last| last.next.get()) {
             0 => break,
             next => filter.timestamp_min = next.into(),
         }
@@ -166,7 +166,7 @@ fn periods(
     Ok(named.collect())
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &SumsReport) -> String {
     let mut rows = vec![
         [
             "account",

@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use super::Arguments;
 use crate::catalogue::usage;
 use crate::failure::Failure;
-use crate::instants::{Moment, Typed, display_local, display_zone};
+use crate::instants::{TimeSpan, TypedTime, display_local, display_zone};
 
 /// The times that a command queries. Both ends of a range are included.
 pub(super) struct Times {
@@ -21,11 +21,11 @@ impl Times {
     /// Rejects a time in the future, and a range that ends before it begins.
     pub(super) fn of(arguments: &Arguments, now: u64) -> Result<Self, Failure> {
         let usual = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
-        let resolve = |flag: &str, typed: &Option<Typed>| {
-            let moment = typed
+        let resolve = |flag: &str, typed: &Option<TypedTime>| {
+            let span = typed
                 .as_ref()
-                .map(|typed| moment_of(flag, typed, &usual, now));
-            moment.transpose()
+                .map(|typed| span_of(flag, typed, &usual, now));
+            span.transpose()
         };
         let (at, from) = (
             resolve("--at", &arguments.at)?,
@@ -38,8 +38,8 @@ impl Times {
         let ends = [first.or(last), last.or(first)].map(|end| end.unwrap_or(now).min(now));
         let zone = zone(arguments, &usual, ends)?;
         let shown = |instant| display_local(instant, &zone);
-        for (flag, moment) in [("--at", at), ("--since", from)] {
-            if let Some(Moment { first, .. }) = moment.filter(|moment| moment.first > now) {
+        for (flag, span) in [("--at", at), ("--since", from)] {
+            if let Some(TimeSpan { first, .. }) = span.filter(|span| span.first > now) {
                 let (then, now) = (shown(first), shown(now));
                 let cause = format!("{then} is in the future: this machine's clock says {now}");
                 return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flag)
@@ -68,12 +68,12 @@ impl Times {
 }
 
 /// Returns the interval that a flag's value covers. `usual` is the zone of a time that names none.
-pub(crate) fn moment_of(
+pub(crate) fn span_of(
     flag: &str,
-    typed: &Typed,
+    typed: &TypedTime,
     usual: &TimeZone,
     now: u64,
-) -> Result<Moment, Failure> {
+) -> Result<TimeSpan, Failure> {
     typed.resolve(usual, now).map_err(|cause| {
         let fix = "give the time with the offset that you mean, as in 2026-10-25T02:30+02:00";
         Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()])

@@ -11,7 +11,7 @@ use jiff::tz::TimeZone;
 
 use crate::catalogue::usage;
 use crate::failure::Failure;
-use crate::instants::{SECOND, Typed, display_instant, parse_instant};
+use crate::instants::{SECOND, TypedTime, display_instant, parse_instant};
 use crate::nodes::Nodes;
 use crate::quantity::parse_cluster;
 
@@ -82,7 +82,7 @@ pub(crate) struct Clients {
     /// Begin the load at this time, as in "2026-06-30 14:05", so that several machines load the cluster
     /// together. It is UTC unless it names a zone
     #[arg(long, value_name = "WHEN", requires = "addresses", conflicts_with = "repeats", value_parser = parse_instant)]
-    start_at: Option<Typed>,
+    start_at: Option<TypedTime>,
 }
 
 impl Clients {
@@ -150,7 +150,7 @@ impl Clients {
 }
 
 /// Returns the wall-clock time of `--start-at`, which must lie within the next day.
-fn start(typed: &Typed) -> Result<u64, Failure> {
+fn start(typed: &TypedTime) -> Result<u64, Failure> {
     let (now, wrong) = (SystemClock.wall(), |cause| {
         Failure::new(&usage::COMMAND_LINE, cause, "--start-at")
     });

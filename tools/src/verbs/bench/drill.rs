@@ -59,7 +59,9 @@ pub(super) fn run(drill: &Drill, output: Output) -> Result<Answer, Failure> {
     let targets = Targets::new(drill.loss_max, drill.recovery_max);
     let report = match drill.moments {
         None => bench::drill::erase(&options, store.as_ref(), targets, &stopped),
-        Some(moments) => bench::drill::travel(&options, store.as_ref(), moments, &stopped),
+        Some(restore_points) => {
+            bench::drill::travel(&options, store.as_ref(), restore_points, &stopped)
+        }
     };
     let report = report.map_err(|error| failure(&error, &stopped))?;
     Ok(reported(output, &report, report.passed()))

@@ -17,7 +17,7 @@ use crate::quantity::{parse_duration, parse_positive_duration, parse_size};
 
 /// All shared flags.
 #[derive(Clone, Debug, Parser)]
-pub(super) struct Shared {
+pub(super) struct SharedFlags {
     /// Number of replicas; each is a process on this machine
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5), help_heading = "Cluster")]
     replicas: u32,
@@ -114,9 +114,9 @@ pub(super) trait Benchmark {
 
 /// The shared flags, of which only those that `B` takes can be typed. The others have their defaults.
 #[derive(Clone, Debug)]
-pub(super) struct Taken<B>(Shared, PhantomData<B>);
+pub(super) struct Taken<B>(SharedFlags, PhantomData<B>);
 
-impl Shared {
+impl SharedFlags {
     /// Converts the flags into the options of a benchmark, whose sessions may be those of `--clients`.
     pub(super) fn options(&self, has_clients: bool) -> Result<Options, Failure> {
         self.check(has_clients)?;
@@ -185,7 +185,7 @@ impl<B: Benchmark> Taken<B> {
     }
 
     fn flags() -> Vec<Arg> {
-        let all = Shared::command();
+        let all = SharedFlags::command();
         let taken = all
             .get_arguments()
             .filter(|flag| flag.get_long().is_some_and(Self::takes));
@@ -215,7 +215,7 @@ impl<B: Benchmark> FromArgMatches for Taken<B> {
                 .flatten();
             words.extend(values.map(|value| [OsStr::new(&name), value].join(OsStr::new(""))));
         }
-        Ok(Self(Shared::try_parse_from(words)?, PhantomData))
+        Ok(Self(SharedFlags::try_parse_from(words)?, PhantomData))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

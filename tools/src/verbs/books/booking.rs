@@ -222,7 +222,7 @@ pub(crate) fn lookup<T: Booked>(
 ) -> Result<ById<T>, Failure> {
     let mut found = ById::new();
     for ids in Vec::from_iter(ids).chunks(IDS_AT_ONCE) {
-        for one in ledger.ask_all_groups(|client| T::lookup(client, ids))? {
+        for one in ledger.request_all_groups(|client| T::lookup(client, ids))? {
             found.entry(one.id()).or_insert_with(Vec::new).push(one);
         }
     }
@@ -249,7 +249,7 @@ pub(super) fn send<T: Booked>(
     ledger: &Ledger,
     events: &[T],
 ) -> Result<Vec<(Range<usize>, Outcome)>, Failure> {
-    let results = ledger.ask(|client| T::create(client, events))?;
+    let results = ledger.request(|client| T::create(client, events))?;
     let status = |at: usize| T::status(&results[at]).unwrap_or("unknown_status");
     let outcome = |chain: Range<usize>| {
         let cause = chain
@@ -272,7 +272,7 @@ pub(super) fn send<T: Booked>(
     if ids.is_empty() {
         return Ok(outcomes);
     }
-    let stored = ledger.ask(|client| T::lookup(client, &ids))?;
+    let stored = ledger.request(|client| T::lookup(client, &ids))?;
     let stored = BTreeMap::from_iter(stored.into_iter().map(|one| (one.id(), one)));
     let agrees = |event: &T| {
         stored

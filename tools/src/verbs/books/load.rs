@@ -75,7 +75,7 @@ struct Totals {
 }
 
 /// The totals by ledger, and the events that the ledger has refused.
-struct Report {
+struct LoadReport {
     ledgers: BTreeMap<u32, Totals>,
     refused: Table,
     statuses: BTreeSet<&'static str>,
@@ -83,7 +83,7 @@ struct Report {
 
 pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
     let (events, ledger) = read_and_check::<T>(arguments)?;
-    let mut report = Report {
+    let mut report = LoadReport {
         ledgers: BTreeMap::new(),
         refused: Table::new(&["line", "id", "status"]),
         statuses: BTreeSet::new(),
@@ -250,7 +250,7 @@ fn file_refused(faults: impl Iterator<Item = (String, String)>, file: &str) -> F
 fn send<T: Booked>(
     ledger: &Ledger,
     events: &Events<T>,
-    report: &mut Report,
+    report: &mut LoadReport,
 ) -> Result<(), Failure> {
     let style =
         ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} rows, {eta} left");
@@ -289,7 +289,7 @@ fn send<T: Booked>(
     Ok(())
 }
 
-impl Report {
+impl LoadReport {
     fn totals(&self, is_dry: bool) -> Table {
         let table = Table::new(&["ledger", "rows", "amount", "created", "existed", "refused"]);
         let mut table = table.showing(if is_dry { 3 } else { 6 });

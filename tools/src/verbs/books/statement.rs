@@ -12,7 +12,7 @@ use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::instants::{Typed, display_local, parse_instant};
+use crate::instants::{TypedTime, display_local, parse_instant};
 use crate::table::{Cell, Table};
 use crate::verbs::balance::{find_all, parse_id};
 
@@ -52,15 +52,15 @@ pub(crate) struct Arguments {
 
     /// Begin at this time, or with this day or month [default: the first transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
-    since: Option<Typed>,
+    since: Option<TypedTime>,
 
     /// End with this time, day or month [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
-    to: Option<Typed>,
+    to: Option<TypedTime>,
 
     /// End just before this time
     #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
-    before: Option<Typed>,
+    before: Option<TypedTime>,
 
     #[command(flatten)]
     zone: Zone,
@@ -168,7 +168,7 @@ fn next_page(
     filter: &mut AccountFilter,
 ) -> Result<Vec<Transfer>, Failure> {
     while filter.timestamp_min <= filter.timestamp_max {
-        let mut page = ledger.ask(|client| client.account_transfers(filter))?;
+        let mut page = ledger.request(|client| client.account_transfers(filter))?;
         let Some(end) = page.last() else { break };
         filter.timestamp_min = end.timestamp + 1;
         // Another group may have an account with the same id.

@@ -207,7 +207,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
     }
 }
 
-fn make(legs: &[Leg], terms: &Terms, place: &str, format: Format) -> Result<Answer, Failure> {
+fn make(legs: &[Leg], terms: &Terms, location: &str, format: Format) -> Result<Answer, Failure> {
     let mut shared = Transfer {
         flags: terms.flags.into(),
         user_data_128: terms.user_data.user_data_128.into(),
@@ -236,11 +236,11 @@ fn make(legs: &[Leg], terms: &Terms, place: &str, format: Format) -> Result<Answ
     let ledgers = transfers.iter().map(|transfer| transfer.ledger.get());
     let amounts = terms
         .amounts
-        .parse(ledgers.zip(legs.iter().map(|leg| &*leg.amount)), place)?;
+        .parse(ledgers.zip(legs.iter().map(|leg| &*leg.amount)), location)?;
     for (transfer, amount) in transfers.iter_mut().zip(amounts) {
         transfer.amount.set(amount);
         plausibility::of_transfer(transfer)
-            .map_or(Ok(()), |fault| Err(refuse_value(fault, place)))?;
+            .map_or(Ok(()), |fault| Err(refuse_value(fault, location)))?;
     }
     let retry = terms.sending.link(&mut transfers);
     booking::book(&ledger, &transfers, format, &retry)
@@ -277,7 +277,7 @@ impl Pendings {
         if ledger.groups == 1 && !are_needed {
             return Ok(Vec::new());
         }
-        let found = ledger.ask_all_groups(|client| client.lookup_transfers(&self.ids))?;
+        let found = ledger.request_all_groups(|client| client.lookup_transfers(&self.ids))?;
         warn_of_duplicates(
             "transfer",
             found.iter().map(|one| (one.id.get(), one.ledger.get())),
@@ -339,7 +339,7 @@ fn new_id() -> u128 {
 fn show(ids: &[u128], connection: &Connection, format: Format) -> Result<Answer, Failure> {
     let found = connection
         .open()?
-        .ask_all_groups(|client| client.lookup_transfers(ids))?;
+        .request_all_groups(|client| client.lookup_transfers(ids))?;
     warn_of_duplicates(
         "transfer",
         found.iter().map(|one| (one.id.get(), one.ledger.get())),

@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::choices::Format;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
-use crate::instants::{Typed, parse_instant};
+use crate::instants::{TypedTime, parse_instant};
 use crate::table::{Cell, Table};
 
 const EXAMPLES: &str = "\
@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
 
     /// Show the balances at this time, or at the end of this day or month [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
-    at: Option<Typed>,
+    at: Option<TypedTime>,
 
     #[command(flatten)]
     zone: Zone,
@@ -106,7 +106,7 @@ fn report_duplicates(ledger: &Ledger, page: &[Account]) -> Result<(), Failure> {
     {
         let ids = Vec::from_iter(BTreeSet::from_iter(part.iter().map(|one| one.id.get())));
         let own = BTreeSet::from_iter(part.iter().map(|one| (one.id, one.ledger)));
-        let all = ledger.ask_all_groups(|client| client.lookup_accounts(&ids))?;
+        let all = ledger.request_all_groups(|client| client.lookup_accounts(&ids))?;
         let same_id = all.chunk_by(|one, next| one.id == next.id);
         let hidden = same_id.filter(|same| {
             same.get(1)
@@ -122,7 +122,7 @@ fn report_duplicates(ledger: &Ledger, page: &[Account]) -> Result<(), Failure> {
 
 /// Reads the next accounts, and moves the filter past them.
 fn next_page(ledger: &Ledger, filter: &mut QueryFilter) -> Result<Vec<Account>, Failure> {
-    let mut page = ledger.ask(|client| client.query_accounts(filter))?;
+    let mut page = ledger.request(|client| client.query_accounts(filter))?;
     let end = page.last().map_or(0, |last| last.timestamp.get());
     // Imported accounts of two groups can have the same timestamp, and a page may end between them.
     let is_full = page.len() == PAGE as usize;

@@ -21,14 +21,14 @@ pub(super) fn print(
     after: Position,
 ) -> Result<(), Failure> {
     let refuse = |error| match error {
-        ChangesError::Client(error) => unanswered(&error, arguments.nodes.places()),
+        ChangesError::Client(error) => unanswered(&error, arguments.nodes.addresses_text()),
         error => {
             let fix =
                 "continue after an earlier cursor, or leave --after out to read everything again";
             let failure = Failure::new(
                 &disk::READER_AHEAD,
                 error.to_string(),
-                arguments.nodes.places(),
+                arguments.nodes.addresses_text(),
             );
             failure.with_fix(vec![fix.to_owned()])
         }

@@ -42,7 +42,7 @@ Balances stay as they are. Without these rows:
 ";
 
 /// The time between two queries to a group that is still searching.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const QUERY_EVERY: Duration = Duration::from_millis(200);
 
 /// The nanoseconds after which a query makes the leader examine the lost files again.
 const EXAMINED_NS: u64 = 2_500_000_000;
@@ -68,7 +68,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct AcceptLossReport {
     schema_version: u32,
     /// The number of lost rows whose loss is not accepted.
     rows_lost: u64,
@@ -117,13 +117,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 .filter(|one| one.group == group && !one.accepted);
             let records = Vec::from_iter(new.map(|one| one.record));
             if !records.is_empty() {
-                arguments.ask(&mut client, group, ACCEPT_LOSS, records.as_bytes())?;
+                arguments.query_losses(&mut client, group, ACCEPT_LOSS, records.as_bytes())?;
             }
         }
         losses.iter_mut().for_each(|one| one.accepted = true);
         rows_lost = 0;
     }
-    let report = Report {
+    let report = AcceptLossReport {
         schema_version: SCHEMA_VERSION,
         rows_lost,
         losses,
@@ -136,11 +136,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 impl Arguments {
-    fn place(&self, group: u64) -> String {
-        format!("group {group} at {}", self.nodes.places())
+    fn location(&self, group: u64) -> String {
+        format!("group {group} at {}", self.nodes.addresses_text())
     }
 
-    fn ask(
+    fn query_losses(
         &self,
         client: &mut Client,
         group: u64,
@@ -158,9 +158,9 @@ impl Arguments {
                     &cold::LOSS_UNCERTAIN,
                     "the leader has changed, or has found some of the rows meanwhile",
                 ),
-                error => return crate::client::unanswered(&error, self.place(group)),
+                error => return crate::client::unanswered(&error, self.location(group)),
             };
-            Failure::new(entry, cause, self.place(group))
+            Failure::new(entry, cause, self.location(group))
         })
     }
 
@@ -176,7 +176,7 @@ impl Arguments {
                 Err(Failure::new(
                     &cold::LOSS_UNCERTAIN,
                     cause,
-                    self.place(group),
+                    self.location(group),
                 ))
             }
             failure => Ok(failure.is_none() && file < INDEX_FILES),
@@ -186,12 +186,12 @@ impl Arguments {
     /// Returns a group's losses, as soon as its leader has looked everywhere.
     fn search(&self, client: &mut Client, group: u64) -> Result<Vec<Loss>, Failure> {
         let (began, uncertain) = (SystemClock.now(), |cause| {
-            Failure::new(&cold::LOSS_UNCERTAIN, cause, self.place(group))
+            Failure::new(&cold::LOSS_UNCERTAIN, cause, self.location(group))
         });
         let mut rebuilding_at = None;
         loop {
             // The first read waits for a leader, and has the usual errors. Only the leader's search counts.
-            self.ask(client, group, GET_LOST_ROWS, &[])?;
+            self.query_losses(client, group, GET_LOST_ROWS, &[])?;
             let reply = client.read_at_leader(group, GET_LOST_ROWS);
             let reply = reply.ok_or_else(|| uncertain("the group's leader does not answer"))?;
             let parsed = LossReport::read_from_prefix(&reply).ok();
@@ -227,7 +227,7 @@ impl Arguments {
                     false => "the search has not ended, or a store does not answer",
                 }));
             }
-            thread::park_timeout(ASK_EVERY);
+            thread::park_timeout(QUERY_EVERY);
         }
     }
 }
@@ -251,7 +251,7 @@ impl Loss {
     }
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &AcceptLossReport) -> String {
     if report.losses.is_empty() {
         return "no rows are known to be lost\n".to_owned();
     }

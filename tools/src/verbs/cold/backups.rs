@@ -169,7 +169,7 @@ impl Session {
     }
 
     pub(crate) fn refusal(&self, error: RouteError) -> Failure {
-        restore::failure(&error.into(), "").at(&self.place)
+        restore::failure(&error.into(), "").at(&self.address)
     }
 }
 
@@ -240,14 +240,14 @@ impl Backup {
         &mut self,
         store: &Store,
         groups: &BTreeSet<u64>,
-        has_moments: bool,
+        has_restore_points: bool,
         depth: Depth,
     ) -> Result<(), ObjectError> {
         let style = ProgressStyle::with_template("verifying the backup: {human_pos} objects");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let progress = |objects| bar.set_position(objects);
         let mut done = Verification::new(store, depth == Depth::Hashes, &progress);
-        if has_moments && depth != Depth::Listed {
+        if has_restore_points && depth != Depth::Listed {
             done.check_moments().await?;
         }
         for group in groups {
@@ -319,12 +319,12 @@ impl Backup {
             .as_ref()
             .filter(|done| done.moments + done.states > 0)
         {
-            let (moments, states) = (
+            let (restore_points, states) = (
                 count(done.moments, "restore point"),
                 count(done.states, "snapshot"),
             );
             lines.push(format!(
-                "verified {moments}, {states} and {}",
+                "verified {restore_points}, {states} and {}",
                 count(done.blocks, "block")
             ));
         }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::Session;
 use crate::catalogue::{disk, usage};
 use crate::failure::Failure;
-use crate::instants::{Typed, display_instant};
+use crate::instants::{TypedTime, display_instant};
 use crate::verbs::restore;
 
 /// A replay in which every group had the cluster's digest.
@@ -38,10 +38,10 @@ struct ReplayedGroup {
 }
 
 /// Returns the last nanosecond of `--at`, as `quorate backup restore` does.
-pub(super) fn time(typed: &Typed) -> Result<u64, Failure> {
-    let moment = typed.resolve(&TimeZone::UTC, SystemClock.wall());
-    let moment = moment.map_err(|cause| Failure::new(&usage::COMMAND_LINE, cause, "--at"))?;
-    Ok(moment.last)
+pub(super) fn time(typed: &TypedTime) -> Result<u64, Failure> {
+    let span = typed.resolve(&TimeZone::UTC, SystemClock.wall());
+    let span = span.map_err(|cause| Failure::new(&usage::COMMAND_LINE, cause, "--at"))?;
+    Ok(span.last)
 }
 
 impl Session {
@@ -73,13 +73,13 @@ impl Session {
         let style = ProgressStyle::with_template("replaying {msg}: {bytes}, {bytes_per_sec}");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let (began, mut groups, has_keys) = (SystemClock.now().0, Vec::new(), self.has_keys);
-        let place = std::env::temp_dir().display().to_string();
+        let location = std::env::temp_dir().display().to_string();
         let parts = (0..).zip(&route.groups);
         for (group, part) in parts.filter(|(group, _)| only.is_none_or(|only| only == *group)) {
             let dir = tempfile::Builder::new().prefix("quorate-replay-").tempdir();
             let dir = dir.map_err(|error| {
                 let fix = vec!["set TMPDIR to a folder with room for the largest group".to_owned()];
-                Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), &place).with_fix(fix)
+                Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), &location).with_fix(fix)
             })?;
             bar.set_message(format!("group {group}"));
             let proof = self.run(async |store| {
@@ -87,8 +87,8 @@ impl Session {
                 let mut copy = GroupCopy::open((route, group), dir.path(), has_keys)?;
                 copy.advance(store, route, &progress).await
             });
-            let places = format!("{}, replayed in {place}", self.place);
-            proof.map_err(|error| restore::failure(&error, &place).at(&places))?;
+            let locations = format!("{}, replayed in {location}", self.address);
+            proof.map_err(|error| restore::failure(&error, &location).at(&locations))?;
             let base = part.base.map_or(0, |base| base.index);
             let entries = part.mark.index - base;
             groups.push(ReplayedGroup {

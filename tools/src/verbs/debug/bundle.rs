@@ -85,9 +85,9 @@ pub(super) fn run(bundle: &Arguments, output: Output) -> Result<Answer, Failure>
 
 /// Returns the first page of the status, and the histograms, of each core of a node.
 fn cores_of(contact: &Contact, address: &str, timeout: Duration) -> Vec<Value> {
-    let place = address.parse::<engine::addresses::place::Place>().ok();
+    let host = address.parse::<engine::addresses::place::Place>().ok();
     let first =
-        place.and_then(|place| Nodes::ask_at(&place, |at| Ok(contact.connect(at, timeout)?)).ok());
+        host.and_then(|host| Nodes::query_at(&host, |at| Ok(contact.connect(at, timeout)?)).ok());
     let Some((mut address, _)) = first else {
         return Vec::new();
     };
@@ -99,12 +99,12 @@ fn cores_of(contact: &Contact, address: &str, timeout: Duration) -> Vec<Value> {
     };
     while (all.len() as u64) < cores(&all).min(u16::MAX.into()) {
         let core = contact.connect(address, timeout).and_then(|mut connection| {
-            let mut ask = |topic| {
+            let mut query = |topic| {
                 connection.ask(&InspectHead { id: 0, topic, argument: 0 })?;
                 connection.receive(timeout).map(|frame| frame.bulk)
             };
-            let status: Value = serde_json::from_slice(&ask(Topic::Status)?).unwrap_or_default();
-            Ok(json!({ "status": status, "histograms_base64": STANDARD.encode(ask(Topic::Histograms)?) }))
+            let status: Value = serde_json::from_slice(&query(Topic::Status)?).unwrap_or_default();
+            Ok(json!({ "status": status, "histograms_base64": STANDARD.encode(query(Topic::Histograms)?) }))
         });
         all.push(core.unwrap_or_else(|error| json!({ "error": error.to_string() })));
         address.set_port(address.port().saturating_add(1));

@@ -41,7 +41,9 @@ pub(super) fn take_over(import: &mut Import, next: &mut u64, known: u64) -> Resu
         let after = last.timestamp.get() + 1;
         if accounts[0].timestamp.get() <= known {
             let ids: Vec<u128> = accounts.iter().map(|account| account.id.get()).collect();
-            let there = import.target.ask(|client| client.lookup_accounts(&ids))?;
+            let there = import
+                .target
+                .request(|client| client.lookup_accounts(&ids))?;
             let is_there = |account: &Account| there.iter().any(|other| other.id == account.id);
             accounts.retain(|account| !is_there(account));
         }
@@ -78,7 +80,7 @@ fn create(import: &mut Import, accounts: &[Account]) -> Result<(), Failure> {
     }
     let results: Vec<CreateResult> = import
         .target
-        .ask(|client| client.create_accounts(&events))?;
+        .request(|client| client.create_accounts(&events))?;
     for (event, result) in events.iter().zip(results) {
         let status = result.account_status();
         if !matches!(
@@ -92,8 +94,8 @@ fn create(import: &mut Import, accounts: &[Account]) -> Result<(), Failure> {
                 display_instant(event.timestamp.get()),
                 super::hint(name)
             );
-            let place = import.target.places();
-            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place));
+            let location = import.target.addresses_text();
+            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, location));
         }
     }
     Ok(())

@@ -44,12 +44,12 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Reads to the end of the history, and returns the number of new transfers. It calls `told`
+    /// Reads to the end of the history, and returns the number of new transfers. It calls `on_page`
     /// with each page, and with the total after it.
     pub(super) fn read(
         &mut self,
         source: &mut Client,
-        mut told: impl FnMut(&[ChangeEvent], u64),
+        mut on_page: impl FnMut(&[ChangeEvent], u64),
     ) -> Result<u64, ClientError> {
         let before = self.transfers;
         loop {
@@ -61,7 +61,7 @@ impl History {
             for change in &changes {
                 self.note(change);
             }
-            told(&changes, self.transfers);
+            on_page(&changes, self.transfers);
         }
     }
 

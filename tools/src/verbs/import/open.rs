@@ -41,7 +41,7 @@ pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<()
         format!("void transfer {id}, or wait until {until}"),
         "--ahead imports the history before that transfer".to_owned(),
     ];
-    let failure = Failure::new(&cluster::IMPORT_STOPPED, cause, import.places());
+    let failure = Failure::new(&cluster::IMPORT_STOPPED, cause, import.addresses_text());
     Err(failure.with_fix(fix))
 }
 
@@ -97,7 +97,7 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
         try_first(import, &events)?;
         let results = import
             .target
-            .ask(|client| client.create_transfers(&events))?;
+            .request(|client| client.create_transfers(&events))?;
         for (event, result) in events.iter().zip(results) {
             let status = result.transfer_status();
             let is_there = [
@@ -108,8 +108,8 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
             if !status.is_some_and(|status| is_there.contains(&status)) {
                 let name = status.map_or("unknown", Status::name);
                 let cause = format!("transfer {}, still pending: {name}", event.id.get());
-                let place = import.target.places();
-                return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place));
+                let location = import.target.addresses_text();
+                return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, location));
             }
         }
     }
@@ -121,7 +121,9 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
 /// invalid event.
 fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
     let ids = Vec::from_iter(events.iter().map(|event| event.id.get()));
-    let there = import.target.ask(|client| client.lookup_transfers(&ids))?;
+    let there = import
+        .target
+        .request(|client| client.lookup_transfers(&ids))?;
     let there = BTreeSet::from_iter(there.iter().map(|one| one.id.get()));
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for event in events.iter().filter(|one| !there.contains(&one.id.get())) {
@@ -138,7 +140,7 @@ fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
         chain.push(Transfer::new(fresh_id(0), new[0].ledger.get(), 1));
         let results = import
             .target
-            .ask(|client| client.create_transfers(&chain))?;
+            .request(|client| client.create_transfers(&chain))?;
         let statuses = results.iter().map(|result| result.transfer_status());
         let mut all = new.iter().zip(&chain).zip(statuses);
         if let Some(((event, tried), status)) =
@@ -154,7 +156,7 @@ fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
             return Err(Failure::new(
                 &cluster::IMPORT_STOPPED,
                 cause,
-                import.target.places(),
+                import.target.addresses_text(),
             ));
         }
     }
@@ -180,7 +182,7 @@ fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Fail
     let events: Vec<Transfer> = open.iter().map(witness).collect();
     let results = import
         .target
-        .ask(|client| client.create_transfers(&events))?;
+        .request(|client| client.create_transfers(&events))?;
     for (change, result) in open.iter().zip(results) {
         let status = result.transfer_status();
         if !matches!(
@@ -192,8 +194,8 @@ fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Fail
                 status.map_or("unknown", Status::name),
             );
             let cause = format!("the timeout of transfer {id}: {name}{}", super::hint(name));
-            let place = import.target.places();
-            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place));
+            let location = import.target.addresses_text();
+            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, location));
         }
     }
     Ok(())

@@ -43,8 +43,8 @@ pub(super) fn compare(import: &mut Import) -> Result<Found, Failure> {
             let page = import.source.request::<U128, Account>(LOOKUP_ACCOUNTS, ids);
             let page = page.map_err(|error| import.silent(&error))?;
             let differing = differing(import, &page)?;
-            let told = differing.into_iter().map(|(_, what)| what);
-            found.differing.extend(told);
+            let differences = differing.into_iter().map(|(_, what)| what);
+            found.differing.extend(differences);
         }
         if found.differing.is_empty() {
             break;
@@ -60,7 +60,9 @@ pub(super) fn compare(import: &mut Import) -> Result<Found, Failure> {
 /// difference.
 fn differing(import: &mut Import, page: &[Account]) -> Result<Vec<(U128, String)>, Failure> {
     let ids: Vec<u128> = page.iter().map(|account| account.id.get()).collect();
-    let there = import.target.ask(|client| client.lookup_accounts(&ids))?;
+    let there = import
+        .target
+        .request(|client| client.lookup_accounts(&ids))?;
     let mut there = there.iter().peekable();
     let differs = |account: &Account| {
         let other = there.next_if(|other| other.id == account.id);

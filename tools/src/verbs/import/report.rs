@@ -7,7 +7,7 @@ use super::history::History;
 use super::{Arguments, display_instant};
 
 #[derive(Default, Serialize)]
-pub(super) struct Report {
+pub(super) struct ImportReport {
     pub(super) schema_version: u32,
     /// True if everything was copied and every account was found equal.
     pub(super) complete: bool,
@@ -66,7 +66,7 @@ pub(super) fn notes(history: &History, groups: u64, is_ahead: bool) -> Vec<Strin
     notes
 }
 
-pub(super) fn render(report: &Report, arguments: &Arguments) -> String {
+pub(super) fn render(report: &ImportReport, arguments: &Arguments) -> String {
     if arguments.dry_run {
         let notes = report.notes.iter().map(|note| format!("  {note}\n"));
         let (transfers, expired) = (report.transfers, report.expired);

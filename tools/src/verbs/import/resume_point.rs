@@ -14,7 +14,7 @@ use crate::catalogue::cluster;
 use crate::failure::Failure;
 
 /// The point at which an earlier run stopped.
-pub(super) struct Stand {
+pub(super) struct ResumePoint {
     /// The timestamp before which everything has been copied.
     pub(super) next: u64,
     /// The timestamp up to which some rows may have been copied.
@@ -23,19 +23,21 @@ pub(super) struct Stand {
 
 /// Derives the resume point from the newest timestamps in the new cluster, newest first. It goes
 /// back one full batch, because the last request may have been applied only in part.
-fn stand(newest: &[u64]) -> Stand {
-    Stand {
+fn resume_point_of(newest: &[u64]) -> ResumePoint {
+    ResumePoint {
         next: newest.get(BATCH - 1).copied().unwrap_or(0),
         known: newest.first().copied().unwrap_or(0),
     }
 }
 
-pub(super) fn of_accounts(import: &mut Import) -> Result<Stand, Failure> {
+pub(super) fn of_accounts(import: &mut Import) -> Result<ResumePoint, Failure> {
     let filter = QueryFilter {
         flags: QueryFilter::REVERSED.into(),
         ..with_limit(BATCH)
     };
-    let newest = import.target.ask(|client| client.query_accounts(&filter))?;
+    let newest = import
+        .target
+        .request(|client| client.query_accounts(&filter))?;
     let own = newest
         .iter()
         .find(|account| !account.flags().has(AccountFlags::IMPORTED));
@@ -53,14 +55,14 @@ pub(super) fn of_accounts(import: &mut Import) -> Result<Stand, Failure> {
     });
     if let Some(account) = own.or(foreign) {
         let cause = format!("account {} does not come from the source", account.id.get());
-        let place = import.target.places();
-        return Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, place));
+        let location = import.target.addresses_text();
+        return Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, location));
     }
     let newest: Vec<u64> = newest.iter().map(|one| one.timestamp.get()).collect();
-    Ok(stand(&newest))
+    Ok(resume_point_of(&newest))
 }
 
-pub(super) fn of_transfers(import: &mut Import) -> Result<Stand, Failure> {
+pub(super) fn of_transfers(import: &mut Import) -> Result<ResumePoint, Failure> {
     let (mut until, mut newest) = (0_u64, Vec::new());
     loop {
         let filter = QueryFilter {
@@ -70,7 +72,7 @@ pub(super) fn of_transfers(import: &mut Import) -> Result<Stand, Failure> {
         };
         let page: Vec<Transfer> = import
             .target
-            .ask(|client| client.query_transfers(&filter))?;
+            .request(|client| client.query_transfers(&filter))?;
         // The source must know every transfer without the flag `imported`, which an earlier run has
         // recreated. One imported transfer is checked too, as a sample.
         let is_imported = |one: &&Transfer| one.flags().has(TransferFlags::IMPORTED);
@@ -83,7 +85,7 @@ pub(super) fn of_transfers(import: &mut Import) -> Result<Stand, Failure> {
             Some(last) if page.len() == BATCH && newest.len() < BATCH => {
                 until = last.timestamp.get() - 1;
             }
-            _ => return Ok(stand(&newest)),
+            _ => return Ok(resume_point_of(&newest)),
         }
     }
 }
@@ -106,8 +108,8 @@ fn check_source(import: &mut Import, transfers: &[&Transfer]) -> Result<(), Fail
                 "transfer {} does not come from the source",
                 transfer.id.get()
             );
-            let place = import.target.places();
-            Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, place))
+            let location = import.target.addresses_text();
+            Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, location))
         }
     }
 }

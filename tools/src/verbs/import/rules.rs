@@ -50,15 +50,16 @@ impl RulesTrial {
 
     /// Fails if the rules would refuse one of the transfers so far.
     pub(super) fn check(&self, target: &Ledger<'_>) -> Result<(), Failure> {
-        let failure = |cause| Failure::new(&cluster::IMPORT_STOPPED, cause, target.places());
-        let failure = self.objection().map(failure);
+        let failure =
+            |cause| Failure::new(&cluster::IMPORT_STOPPED, cause, target.addresses_text());
+        let failure = self.first_refusal().map(failure);
         failure.map_or(Ok(()), |failure| {
             Err(failure.with_fix(vec![LIFT_RULES.to_owned()]))
         })
     }
 
     /// Says what the rules would refuse, if anything.
-    pub(super) fn objection(&self) -> Option<String> {
+    pub(super) fn first_refusal(&self) -> Option<String> {
         let (
             Refused {
                 id, rule, cause, ..

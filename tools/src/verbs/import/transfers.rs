@@ -104,8 +104,8 @@ impl Replay {
         } else if flags.has(TransferFlags::RESERVED) {
             let id = change.transfer_id.get();
             let cause = format!("transfer {id} has flags that no release 0.17 knows: {flags:?}");
-            let place = import.places();
-            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place));
+            let location = import.addresses_text();
+            return Err(Failure::new(&cluster::IMPORT_STOPPED, cause, location));
         } else {
             self.chain.push(imported(change));
         }
@@ -139,7 +139,9 @@ impl Replay {
         let is_known = self.batch.first();
         if is_known.is_some_and(|first| first.timestamp.get() <= self.known) {
             let ids: Vec<u128> = self.batch.iter().map(|event| event.id.get()).collect();
-            let there = import.target.ask(|client| client.lookup_transfers(&ids))?;
+            let there = import
+                .target
+                .request(|client| client.lookup_transfers(&ids))?;
             let there: BTreeMap<u128, Transfer> =
                 there.iter().map(|one| (one.id.get(), *one)).collect();
             for event in &self.batch {
@@ -147,8 +149,8 @@ impl Replay {
                 if other.is_some_and(|other| other.timestamp != event.timestamp) {
                     let id = event.id.get();
                     let cause = format!("transfer {id} already exists with another timestamp");
-                    let place = import.target.places();
-                    return Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, place));
+                    let location = import.target.addresses_text();
+                    return Err(Failure::new(&cluster::IMPORT_INTO_OTHERS, cause, location));
                 }
             }
             self.batch
@@ -158,7 +160,7 @@ impl Replay {
             let events = std::mem::take(&mut self.batch);
             let results = import
                 .target
-                .ask(|client| client.create_transfers(&events))?;
+                .request(|client| client.create_transfers(&events))?;
             let mut all = Vec::from_iter(events.iter().zip(results));
             // The transfer that has broken a chain is the one to report.
             all.sort_by_key(|(_, result)| {
@@ -194,8 +196,8 @@ impl Replay {
         let name = status.map_or("unknown", Status::name);
         let (id, at) = (event.id.get(), display_instant(event.timestamp.get()));
         let cause = format!("transfer {id} of {at}: {name}{}", super::hint(name));
-        let place = import.target.places();
-        Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place))
+        let location = import.target.addresses_text();
+        Err(Failure::new(&cluster::IMPORT_STOPPED, cause, location))
     }
 }
 

@@ -17,8 +17,8 @@ use serde::Serialize;
 use wal::archive::folder::UNFINISHED;
 
 use super::log::{self, DamageLine};
-use super::manifest::{self, Line};
-use super::sealed_file::{Report as FileReport, look, unreadable};
+use super::manifest::{self, ManifestLine};
+use super::sealed_file::{SegmentReport as FileReport, look, unreadable};
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
 
 /// The result of verifying a folder.
 #[derive(Debug, Default, Serialize)]
-struct Report {
+struct IntegrityReport {
     schema_version: u32,
     folder: String,
     intact: bool,
@@ -67,15 +67,15 @@ struct Report {
     records: u64,
     log_damage: Vec<DamageLine>,
     /// The manifests of the groups with any damage to their files, if the folder belongs to a node.
-    manifests: Vec<Line>,
+    manifests: Vec<ManifestLine>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let folder = &arguments.folder;
-    let mut report = Report {
+    let mut report = IntegrityReport {
         schema_version: SCHEMA_VERSION,
         folder: folder.display().to_string(),
-        ..Report::default()
+        ..IntegrityReport::default()
     };
     let mut sealed = Vec::new();
     find(folder, &mut sealed, &mut report).map_err(|error| unreadable(&error, folder))?;
@@ -86,7 +86,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         match look(&path) {
             Ok(Some(mut found)) => {
                 if let Some(node) = &node {
-                    found.expect_at_home(&path, node.layout().cluster.into());
+                    found.check_file_name(&path, node.layout().cluster.into());
                 }
                 if !found.intact {
                     report.damaged.push(found);
@@ -126,7 +126,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::looked(text, report.intact))
 }
 
-impl Report {
+impl IntegrityReport {
     fn note_unreadable(&mut self, path: &Path, error: &io::Error) {
         self.unreadable.push(format!("{}: {error}", path.display()));
     }
@@ -143,7 +143,11 @@ fn progress(sealed: &[(PathBuf, u64)]) -> ProgressBar {
 }
 
 /// Finds the sealed segments below a folder, with their sizes; the folder itself must be readable.
-fn find(folder: &Path, sealed: &mut Vec<(PathBuf, u64)>, report: &mut Report) -> io::Result<()> {
+fn find(
+    folder: &Path,
+    sealed: &mut Vec<(PathBuf, u64)>,
+    report: &mut IntegrityReport,
+) -> io::Result<()> {
     let mut entries = folder.read_dir()?.collect::<Result<Vec<_>, _>>()?;
     // Skip the file system's own entries, such as `lost+found`, which may be unreadable.
     entries.retain(|entry| !is_of_file_system(&entry.file_name()));
@@ -187,7 +191,7 @@ fn is_sealed(path: &Path) -> io::Result<Option<u64>> {
     Ok(is_sealed.then_some(bytes))
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &IntegrityReport) -> String {
     let all = if report.intact { "all " } else { "" };
     let state = super::verdict(report.empty, report.intact);
     let mut lines = vec![format!(

@@ -34,12 +34,12 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
 /// Opens the data folder of a stopped node.
 pub(super) fn open(data_dir: &Path) -> Result<Folder, Failure> {
-    let place = data_dir.display().to_string();
+    let location = data_dir.display().to_string();
     if !data_dir.is_dir() {
         let cause = "there is no such folder";
-        return Err(Failure::new(&disk::FOLDER_UNUSABLE, cause, place));
+        return Err(Failure::new(&disk::FOLDER_UNUSABLE, cause, location));
     }
-    Folder::open(data_dir, None).map_err(|error| refusal::of_engine(&error, &place))
+    Folder::open(data_dir, None).map_err(|error| refusal::of_engine(&error, &location))
 }
 
 /// Returns all cores of a folder, or the core `only`, which must be one of them.
@@ -65,7 +65,7 @@ pub(super) fn look(data_dir: &Path, only: Option<u16>, output: Output) -> Result
         cores.push(look_at_core(&folder, core)?);
     }
     let empty = cores.iter().any(CoreLog::is_empty);
-    let report = Report {
+    let report = LogReport {
         schema_version: SCHEMA_VERSION,
         cluster: layout.cluster,
         node: folder.node().0,
@@ -81,7 +81,7 @@ pub(super) fn look(data_dir: &Path, only: Option<u16>, output: Output) -> Result
 
 /// The report on the logs in one data folder.
 #[derive(Debug, Serialize)]
-struct Report {
+struct LogReport {
     schema_version: u32,
     cluster: u64,
     node: u32,
@@ -131,9 +131,9 @@ struct GroupLine {
 
 pub(super) fn look_at_core(folder: &Folder, core: u16) -> Result<CoreLog, Failure> {
     let path = folder.core_dir(core);
-    let place = path.display().to_string();
-    let told = |error: InspectError| refusal::of_inspect(&error, &place);
-    let files = inspect::files(&path).map_err(told)?;
+    let location = path.display().to_string();
+    let to_failure = |error: InspectError| refusal::of_inspect(&error, &location);
+    let files = inspect::files(&path).map_err(to_failure)?;
     is_ours(folder, core, &files)?;
     let mut groups: BTreeMap<u64, GroupLine> = BTreeMap::new();
     let opening = inspect::records_of(&path, folder.log_identity(core), &mut |recovered| {
@@ -150,10 +150,10 @@ pub(super) fn look_at_core(folder: &Folder, core: u16) -> Result<CoreLog, Failur
             line.payload_bytes += record.payload.len() as u64;
         }
     });
-    let opening = opening.map_err(told)?;
+    let opening = opening.map_err(to_failure)?;
     Ok(CoreLog {
         core,
-        path: place,
+        path: location,
         files: files.iter().map(describe).collect(),
         records: opening.records,
         bytes: opening.bytes,
@@ -176,7 +176,7 @@ fn is_ours(folder: &Folder, core: u16, files: &[FileInfo]) -> Result<(), Failure
             continue;
         };
         if identity != expected {
-            let told = |of: Identity| {
+            let describe = |of: Identity| {
                 format!(
                     "core {} of node {} of cluster {}",
                     of.log, of.node, of.cluster
@@ -184,11 +184,11 @@ fn is_ours(folder: &Folder, core: u16, files: &[FileInfo]) -> Result<(), Failure
             };
             let cause = format!(
                 "the segment at offset 0 belongs to the log of {}; this folder is {}",
-                told(identity),
-                told(expected)
+                describe(identity),
+                describe(expected)
             );
-            let place = file.path.display().to_string();
-            return Err(Failure::new(&disk::FOLDER_OF_ANOTHER, cause, place));
+            let location = file.path.display().to_string();
+            return Err(Failure::new(&disk::FOLDER_OF_ANOTHER, cause, location));
         }
     }
     Ok(())
@@ -261,7 +261,7 @@ fn describe(file: &FileInfo) -> FileLine {
     }
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &LogReport) -> String {
     let mut lines = vec![format!(
         "node {} of cluster {}: {} core(s), {} group(s), {}",
         report.node,

@@ -20,18 +20,18 @@ use crate::choices::Output;
 use crate::failure::Failure;
 
 #[derive(Debug, Serialize)]
-struct Report {
+struct ManifestReport {
     schema_version: u32,
     node: u32,
     intact: bool,
     /// True if there is no manifest, so that nothing was verified.
     empty: bool,
-    manifests: Vec<Line>,
+    manifests: Vec<ManifestLine>,
 }
 
 /// The report on one manifest and the files that it lists.
 #[derive(Debug, Serialize)]
-pub(super) struct Line {
+pub(super) struct ManifestLine {
     file: String,
     core: u16,
     group: u64,
@@ -81,7 +81,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     for core in log::cores(&folder, arguments.core)? {
         manifests.extend(of_core(&folder, core, is_encrypted)?);
     }
-    let report = Report {
+    let report = ManifestReport {
         schema_version: SCHEMA_VERSION,
         node: folder.node().0,
         empty: manifests.is_empty(),
@@ -97,14 +97,14 @@ pub(super) fn of_core(
     folder: &Folder,
     core: u16,
     is_encrypted: bool,
-) -> Result<Vec<Line>, Failure> {
+) -> Result<Vec<ManifestLine>, Failure> {
     let archive = folder.archive_dir(core);
     if !archive.is_dir() {
         return Ok(Vec::new());
     }
     let failed = |error: std::io::Error| {
-        let place = archive.display().to_string();
-        Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), place)
+        let location = archive.display().to_string();
+        Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), location)
     };
     let mut names = Vec::new();
     for entry in archive.read_dir().map_err(failed)? {
@@ -121,7 +121,7 @@ pub(super) fn of_core(
 
 /// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters up
 /// to the last one that is there.
-fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line) {
+fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut ManifestLine) {
     let of = |kind, number| Name {
         kind,
         number,
@@ -163,9 +163,9 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line
 
 /// Reads one manifest and verifies its files. For an encrypted folder, `encrypted` lists all files
 /// of the archive.
-fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Line {
+fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> ManifestLine {
     let path = archive.join(name.to_string());
-    let mut line = Line {
+    let mut line = ManifestLine {
         file: path.display().to_string(),
         core,
         group: name.group,
@@ -234,7 +234,7 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
     line
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &ManifestReport) -> String {
     let state = super::verdict(report.empty, report.intact);
     let count = report.manifests.len();
     let mut lines = vec![format!(

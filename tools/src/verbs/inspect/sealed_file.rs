@@ -40,11 +40,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let file = &arguments.file;
     let report = look(file).map_err(|error| unreadable(&error, file))?;
     let report = report.ok_or_else(|| {
-        let place = file.display().to_string();
+        let location = file.display().to_string();
         Failure::new(
             &disk::NOT_SEALED,
             "neither end is that of a sealed segment",
-            place,
+            location,
         )
     })?;
     let text = formatted(output, &report, render);
@@ -53,13 +53,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
 /// Returns the error for a path that cannot be read.
 pub(super) fn unreadable(error: &io::Error, path: &Path) -> Failure {
-    let place = path.display().to_string();
-    Failure::new(&disk::FILE_UNREADABLE, error.to_string(), place)
+    let location = path.display().to_string();
+    Failure::new(&disk::FILE_UNREADABLE, error.to_string(), location)
 }
 
 /// The report on one sealed segment.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct SegmentReport {
     schema_version: u32,
     pub(super) file: String,
     pub(super) bytes: u64,
@@ -131,10 +131,10 @@ impl DamageLine {
     }
 }
 
-impl Report {
+impl SegmentReport {
     /// Reports damage if the segment's content does not match the cluster, or the group and first
     /// index in its file name. Such a file is intact but misplaced.
-    pub(super) fn expect_at_home(&mut self, path: &Path, cluster: u128) {
+    pub(super) fn check_file_name(&mut self, path: &Path, cluster: u128) {
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.and_then(Name::parse);
         let name = name.filter(|name| name.kind == ArchiveKind::Sealed);
@@ -165,7 +165,7 @@ impl Report {
 }
 
 /// Reads and verifies a file. Returns `None` if it is not a sealed segment.
-pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
+pub(super) fn look(path: &Path) -> io::Result<Option<SegmentReport>> {
     // A node ends a segment at 32 MiB.
     const BYTES_MAX: u64 = 256 << 20;
     let bytes = wal::whole_file::read(path, BYTES_MAX)?;
@@ -174,7 +174,7 @@ pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
     }
     let mut damage = Vec::new();
     let content = look_at_segment(&bytes, &mut damage);
-    Ok(Some(Report {
+    Ok(Some(SegmentReport {
         schema_version: SCHEMA_VERSION,
         file: path.display().to_string(),
         bytes: bytes.len() as u64,
@@ -185,7 +185,7 @@ pub(super) fn look(path: &Path) -> io::Result<Option<Report>> {
     }))
 }
 
-fn look_at_encrypted(path: &Path, bytes: u64) -> Report {
+fn look_at_encrypted(path: &Path, bytes: u64) -> SegmentReport {
     let name = encrypted::name_of(path);
     let line = |(offset, problem)| DamageLine {
         part: "the encrypted file".to_owned(),
@@ -199,7 +199,7 @@ fn look_at_encrypted(path: &Path, bytes: u64) -> Report {
             .to_owned(),
     };
     let damage: Vec<_> = encrypted::damage(path).into_iter().map(line).collect();
-    Report {
+    SegmentReport {
         schema_version: SCHEMA_VERSION,
         file: path.display().to_string(),
         bytes,
@@ -272,7 +272,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &SegmentReport) -> String {
     let state = if report.intact { "intact" } else { "DAMAGED" };
     let mut lines = Vec::new();
     lines.push(format!("{}: sealed segment, {state}", report.file));

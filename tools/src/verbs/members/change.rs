@@ -64,15 +64,15 @@ enum Newcomer {
 
 fn parse_newcomer(text: &str) -> Result<Newcomer, String> {
     if text.contains('=') {
-        return parse_node(text).map(|node| Newcomer::At(Some(node.id), node.place));
+        return parse_node(text).map(|node| Newcomer::At(Some(node.id), node.address));
     }
     if let Ok(id) = text.trim().parse() {
         return Ok(Newcomer::Known(id));
     }
-    let place = text
+    let host = text
         .parse()
         .map_err(|error: PlaceError| error.to_string())?;
-    Ok(Newcomer::At(None, place))
+    Ok(Newcomer::At(None, host))
 }
 
 fn parse_replacement(text: &str) -> Result<(u32, Newcomer), String> {
@@ -182,7 +182,7 @@ impl Newcomer {
         cluster: &Progress,
         node_at: NodeAt<'_>,
     ) -> Result<NodeId, String> {
-        let (id, place) = match self {
+        let (id, host) = match self {
             Self::Known(id) if is_listed(cluster, *id) || cluster.removed.contains(id) => {
                 (*id, None)
             }
@@ -191,22 +191,22 @@ impl Newcomer {
                     "the address of node {id} is not known: write {id}=HOST:PORT in place of {id}"
                 ));
             }
-            Self::At(id, place) => {
-                let text = place.to_string();
+            Self::At(id, host) => {
+                let text = host.to_string();
                 let ordered = target
                     .addresses
                     .iter()
                     .find(|(node, known)| *known == text && target.voters.contains(node));
-                match (*id, node_at(place), ordered) {
+                match (*id, node_at(host), ordered) {
                     (Some(id), Ok(there), _) if id != there => {
-                        return Err(format!("node {there} listens at {place}, not node {id}"));
+                        return Err(format!("node {there} listens at {host}, not node {id}"));
                     }
                     (Some(id), ..) | (None, Ok(id), _) | (None, _, Some(&(NodeId(id), _))) => {
                         (id, Some(text))
                     }
                     (None, Err(why), None) => {
                         return Err(format!(
-                            "no node answers at {place}: {why}; start it, or write ID={place}"
+                            "no node answers at {host}: {why}; start it, or write ID={host}"
                         ));
                     }
                 }
@@ -216,9 +216,9 @@ impl Newcomer {
         if cluster.removed.contains(&id) {
             return Err(TargetError::Retired(node).to_string());
         }
-        if let Some(place) = place.filter(|place| target.address_of(node) != Some(place)) {
+        if let Some(host) = host.filter(|host| target.address_of(node) != Some(host)) {
             target.addresses.retain(|(known, _)| *known != node);
-            target.addresses.push((node, place));
+            target.addresses.push((node, host));
         }
         Ok(node)
     }

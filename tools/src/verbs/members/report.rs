@@ -11,14 +11,14 @@ use crate::answer::SCHEMA_VERSION;
 use crate::membership_change::Survey;
 
 #[derive(Serialize)]
-pub(super) struct Report {
+pub(super) struct MembersReport {
     schema_version: u32,
     level: u8,
     quorums: &'static str,
     election: usize,
     commit: usize,
     groups: u64,
-    nodes: Vec<Line>,
+    nodes: Vec<MemberLine>,
     removed: Vec<u32>,
     /// The steps of the latest membership change that are not complete yet.
     open: Vec<String>,
@@ -28,7 +28,7 @@ pub(super) struct Report {
 }
 
 #[derive(Serialize)]
-struct Line {
+struct MemberLine {
     node: u32,
     address: String,
     is: &'static str,
@@ -38,13 +38,13 @@ struct Line {
     leads: u64,
 }
 
-impl Report {
+impl MembersReport {
     pub(super) fn of(survey: &Survey<'_>, cost: Option<String>) -> Self {
         let target = survey.target();
         let (_, groups) = survey.reached(target.number);
         let nodes = survey.newest.nodes.nodes.iter().map(|node| {
             let votes = survey.sum(node.id, |core| core.votes);
-            Line {
+            MemberLine {
                 node: node.id,
                 address: node.place.clone(),
                 is: match survey.answers.get(&node.id) {
@@ -85,7 +85,7 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for MembersReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             level,
@@ -99,7 +99,7 @@ impl fmt::Display for Report {
             "level {level}; {election} nodes elect, {commit} commit ({quorums})\n"
         )?;
         writeln!(f, "node  is       to be    votes in  leads  address")?;
-        for Line {
+        for MemberLine {
             node,
             address,
             is,

@@ -19,8 +19,8 @@ use crate::verbs::{bench as benchmark, rules};
 /// The number of nodes that survive a failure, below which no default lies.
 const NODES_MIN: usize = 3;
 
-fn wrong(cause: String, place: &str, fix: &str) -> Failure {
-    Failure::new(&usage::CONFIGURATION, cause, place).with_fix(vec![fix.to_owned()])
+fn wrong(cause: String, location: &str, fix: &str) -> Failure {
+    Failure::new(&usage::CONFIGURATION, cause, location).with_fix(vec![fix.to_owned()])
 }
 
 pub(super) fn gather(arguments: &Arguments) -> Result<(World, Request), Failure> {

@@ -15,7 +15,7 @@ use crate::instants::display_instant;
 const CASES_MAX: usize = 100;
 
 #[derive(Serialize)]
-pub(super) struct Report {
+pub(super) struct ReconcileReport {
     schema_version: u32,
     dry_run: bool,
     /// True if nothing remains to be done.
@@ -77,7 +77,7 @@ impl Booking {
     }
 }
 
-impl Report {
+impl ReconcileReport {
     pub(super) fn new(map: &Regions, found: &reconcile::Report, options: Options) -> Self {
         let name = |cluster| map.of_cluster(cluster).map_or("", |region| &region.name);
         let leg = |leg: &reconcile::Leg| Leg {
@@ -128,7 +128,7 @@ impl Report {
     }
 }
 
-pub(super) fn render(report: &Report) -> String {
+pub(super) fn render(report: &ReconcileReport) -> String {
     let mut text = String::new();
     // Payments with an obstacle come first, so that the limit on lines does not hide them.
     let mut payments: Vec<&Payment> = report.payments.iter().collect();

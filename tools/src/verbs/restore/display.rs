@@ -15,7 +15,7 @@ use crate::instants::SECOND;
 pub(super) const TARGET: &str = "quorate";
 
 /// The time between two lines of the same kind, in nanoseconds.
-const SAID_AGAIN_NS: u64 = 10 * SECOND;
+const LOG_AGAIN_NS: u64 = 10 * SECOND;
 
 /// Consecutive chapters of a group's old history that are lost.
 #[derive(Serialize)]
@@ -41,7 +41,7 @@ pub(super) struct Display {
     /// The bar is drawn on standard error, and only if that is a terminal.
     bar: ProgressBar,
     /// The kind and the monotonic time of the last line.
-    said: Mutex<(&'static str, u64)>,
+    last_line: Mutex<(&'static str, u64)>,
     lost: Mutex<Vec<Lost>>,
 }
 
@@ -51,7 +51,7 @@ impl Display {
         let style = ProgressStyle::with_template(template).expect("the template is valid");
         Self {
             bar: ProgressBar::no_length().with_style(style),
-            said: Mutex::default(),
+            last_line: Mutex::default(),
             lost: Mutex::default(),
         }
     }
@@ -111,15 +111,18 @@ impl Display {
     /// Logs a line unless one of its kind was logged recently. A standby's steps are mentioned only
     /// if one of them takes long.
     fn say(&self, kind: &'static str, level: log::Level, text: &str) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_line = self
+            .last_line
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let now = SystemClock.now().0;
-        let patience = match (said.0, kind) {
-            ("following" | "stalled", "working") => 2 * SAID_AGAIN_NS,
-            (last, _) if last == kind => SAID_AGAIN_NS,
+        let interval = match (last_line.0, kind) {
+            ("following" | "stalled", "working") => 2 * LOG_AGAIN_NS,
+            (last, _) if last == kind => LOG_AGAIN_NS,
             _ => 0,
         };
-        if now.saturating_sub(said.1) >= patience {
-            *said = (kind, now);
+        if now.saturating_sub(last_line.1) >= interval {
+            *last_line = (kind, now);
             self.bar
                 .suspend(|| log::log!(target: TARGET, level, "{text}"));
         } else if kind == "following" {

@@ -120,10 +120,10 @@ impl Customers {
         };
         let all =
             (to_mark.iter().map(|id| (mark, *id))).chain(to_unmark.iter().map(|id| (unmark, *id)));
-        let one = |((subject, id), place)| {
+        let one = |((subject, id), position)| {
             amendment(
                 subject,
-                fresh_id(place),
+                fresh_id(position),
                 (id, self.ledger.unwrap_or(0)),
                 self.name,
                 self.case,

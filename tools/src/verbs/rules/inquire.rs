@@ -16,10 +16,11 @@ use crate::catalogue::{cluster, usage};
 use crate::choices::{Format, Output};
 use crate::failure::Failure;
 use crate::instants::{
-    SECOND, Typed, display_instant, display_local, parse_instant, parse_zone, start_of, timestamp,
+    SECOND, TypedTime, display_instant, display_local, parse_instant, parse_zone, start_of,
+    timestamp,
 };
 use crate::table::{Cell, Table};
-use crate::verbs::balance::times::moment_of;
+use crate::verbs::balance::times::span_of;
 use crate::verbs::books::parse_number;
 
 const HOUR: u64 = 3_600 * SECOND;
@@ -40,7 +41,7 @@ pub(super) struct ShowArguments {
 pub(super) struct ReportArguments {
     /// The day, such as 2027-04-02, today or yesterday
     #[arg(long, value_name = "DAY", value_parser = parse_instant)]
-    day: Typed,
+    day: TypedTime,
 
     /// Time zone in which the day of single transfers begins; a sum has the period of its rule
     #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = parse_zone, env = "QUORATE_TIME_ZONE", allow_hyphen_values = true)]
@@ -104,7 +105,7 @@ pub(super) fn show(arguments: &ShowArguments, output: Output) -> Result<Answer, 
         return Err(Failure::new(
             &cluster::NOT_RECORDED,
             cause,
-            connection.nodes.places(),
+            connection.nodes.addresses_text(),
         ));
     };
     let shown = Shown {
@@ -121,7 +122,7 @@ pub(super) fn show(arguments: &ShowArguments, output: Output) -> Result<Answer, 
 
 pub(super) fn report(arguments: &ReportArguments, format: Format) -> Result<Answer, Failure> {
     let (connection, zone) = (&arguments.connection, &arguments.time_zone);
-    let day = moment_of("--day", &arguments.day, zone, SystemClock.wall())?;
+    let day = span_of("--day", &arguments.day, zone, SystemClock.wall())?;
     if !(22 * HOUR..26 * HOUR).contains(&(day.last - day.first)) {
         let failure = Failure::new(&usage::COMMAND_LINE, "it is not one whole day", "--day");
         return Err(failure.with_fix(vec![
@@ -262,7 +263,7 @@ pub(super) fn why(arguments: &WhyArguments, output: Output) -> Result<Answer, Fa
         return Err(Failure::new(
             &cluster::NOT_RECORDED,
             cause,
-            connection.nodes.places(),
+            connection.nodes.addresses_text(),
         ));
     }
     let explained = Explained {

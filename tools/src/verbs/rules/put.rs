@@ -40,7 +40,7 @@ pub(super) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct PutReport {
     #[serde(flatten)]
     review: Review,
     /// True if the version is in force in every group, and false if it is not active yet.
@@ -92,13 +92,13 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
         review
             .warnings
-            .extend(check_places(&survey, file.policy(), path)?);
+            .extend(check_residency(&survey, file.policy(), path)?);
         send(connection, &mut client, &file.version, path)?;
     }
     let is_in_force = wait(connection, &mut client, groups, review.version)?;
     Ok(Answer::done(formatted(
         output,
-        &Report {
+        &PutReport {
             review,
             is_in_force,
         },
@@ -107,24 +107,28 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 /// Refuses a policy that the present members or their stores break, and returns warnings.
-fn check_places(survey: &Survey<'_>, policy: &Policy, path: &Path) -> Result<Vec<String>, Failure> {
+fn check_residency(
+    survey: &Survey<'_>,
+    policy: &Policy,
+    path: &Path,
+) -> Result<Vec<String>, Failure> {
     let (residency, mut breaches) = (&policy.residency, Vec::new());
-    for (node, place) in &survey.placements {
-        if !residency.permits_node(&place.site, place.address) {
-            let address = place
+    for (node, placement) in &survey.placements {
+        if !residency.permits_node(&placement.site, placement.address) {
+            let address = placement
                 .address
                 .map_or_else(String::new, |address| format!(" and the address {address}"));
             breaches.push(format!(
                 "node {node} has the location {:?}{address}, which `sites` does not permit",
-                place.site
+                placement.site
             ));
         }
-        if residency.is_encrypted && !place.has_keys {
+        if residency.is_encrypted && !placement.has_keys {
             breaches.push(format!(
                 "node {node} has no --keys, which `encrypted` demands"
             ));
         }
-        if let Some(store) = place
+        if let Some(store) = placement
             .store
             .as_ref()
             .filter(|store| !residency.permits_store(store))
@@ -143,7 +147,7 @@ fn check_places(survey: &Survey<'_>, policy: &Policy, path: &Path) -> Result<Vec
     let stated = voters
         .iter()
         .filter_map(|node| survey.placements.get(&node.0));
-    let sites = engine::members::count_sites(stated.map(|place| place.site.as_str()));
+    let sites = engine::members::count_sites(stated.map(|placement| placement.site.as_str()));
     let (most, demanded) = (sites + silent.len(), usize::from(policy.sites_max()));
     if most < demanded {
         breaches.push(format!(
@@ -204,7 +208,7 @@ fn wait(
     groups: u64,
     version: u64,
 ) -> Result<bool, Failure> {
-    let patience = u64::try_from(connection.timeout.as_nanos()).unwrap_or(u64::MAX);
+    let timeout = u64::try_from(connection.timeout.as_nanos()).unwrap_or(u64::MAX);
     let (mut group, mut since, mut is_in_force) = (0, SystemClock.now(), true);
     while group < groups {
         let (state, _) =
@@ -213,15 +217,17 @@ fn wait(
             is_in_force &= state.in_force >= version;
             confirm(connection, client, group)?;
             (group, since) = (group + 1, SystemClock.now());
-        } else if SystemClock.now().since(since) > patience {
+        } else if SystemClock.now().since(since) > timeout {
             let cause = format!(
                 "group 0 has accepted version {version}, and group {group} does not have it yet"
             );
             let fix = "check that group with `quorate status`; the nodes carry the version there by themselves, and the same command waits again";
-            return Err(
-                Failure::new(&cluster::NOBODY_ANSWERS, cause, connection.nodes.places())
-                    .with_fix(vec![fix.to_owned()]),
-            );
+            return Err(Failure::new(
+                &cluster::NOBODY_ANSWERS,
+                cause,
+                connection.nodes.addresses_text(),
+            )
+            .with_fix(vec![fix.to_owned()]));
         } else {
             thread::park_timeout(POLL);
         }
@@ -243,7 +249,7 @@ fn confirm(connection: &Connection, client: &mut Client, group: u64) -> Result<(
     reply.map(drop).map_err(failure)
 }
 
-fn render(report: &Report) -> String {
+fn render(report: &PutReport) -> String {
     let state = if report.is_in_force {
         "it is in force"
     } else {

@@ -17,10 +17,10 @@ pub(super) fn address(
     arguments: &Arguments,
     security: &Security,
 ) -> Result<Option<SocketAddr>, Failure> {
-    let Some(place) = &arguments.http else {
+    let Some(host) = &arguments.http else {
         return Ok(None);
     };
-    let found = place
+    let found = host
         .resolve()
         .map_err(|error| cannot_listen(&error, arguments))?;
     match found.first() {
@@ -29,7 +29,7 @@ pub(super) fn address(
             Err(Failure::new(
                 &usage::HTTP_OPEN,
                 cause,
-                format!("--http {place}"),
+                format!("--http {host}"),
             ))
         }
         address => Ok(address.copied()),
@@ -69,7 +69,12 @@ pub(super) fn with_gateway(
 }
 
 pub(super) fn cannot_listen(error: &std::io::Error, arguments: &Arguments) -> Failure {
-    let place = String::from_iter(arguments.http.iter().map(|place| format!("--http {place}")));
+    let location = String::from_iter(
+        arguments
+            .http
+            .iter()
+            .map(|location| format!("--http {location}")),
+    );
     let fix = vec!["choose a free port on this machine".to_owned()];
-    Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), place).with_fix(fix)
+    Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), location).with_fix(fix)
 }

@@ -17,7 +17,7 @@ use log::{Level, LevelFilter};
 
 use super::Arguments;
 use super::options::options;
-use crate::arguments::{Cli, Reading, Verb};
+use crate::arguments::{Cli, ParsedLine, Verb};
 use crate::catalogue::{cluster, usage};
 use crate::failure::Failure;
 use crate::refusal;
@@ -126,9 +126,9 @@ pub(crate) fn read(
     line: impl IntoIterator<Item = OsString>,
 ) -> Result<(Box<Arguments>, LevelFilter), Failure> {
     let cli = match Cli::read(line) {
-        Reading::Verb(cli) => cli,
-        Reading::Refused(_, failure) => return Err(failure),
-        Reading::Asked(_) => {
+        ParsedLine::Verb(cli) => cli,
+        ParsedLine::Refused(_, failure) => return Err(failure),
+        ParsedLine::Help(_) => {
             return Err(Failure::new(
                 &usage::COMMAND_LINE,
                 "expected the name of a file",
@@ -159,15 +159,15 @@ pub(crate) fn read_file(file: Option<&Path>) -> Result<Box<Arguments>, Failure> 
 
 /// Returns the engine's options after validating them against the layout in the data folder.
 pub(super) fn fitting_options(arguments: &Arguments) -> Result<Options, Failure> {
-    let (options, place) = (
+    let (options, location) = (
         options(arguments)?,
         arguments.data_dir.display().to_string(),
     );
     let layout = Folder::peek(&arguments.data_dir, arguments.cluster)
-        .map_err(|error| refusal::of_engine(&error, &place))?;
+        .map_err(|error| refusal::of_engine(&error, &location))?;
     options
         .check(&layout)
-        .map_err(|error: ConfigError| refusal::of_engine(&error.into(), &place))?;
+        .map_err(|error: ConfigError| refusal::of_engine(&error.into(), &location))?;
     Ok(options)
 }
 
@@ -189,10 +189,10 @@ impl Operation {
         match &self.admin {
             None => Ok(Some(USUAL_ADMIN)),
             Some(AdminPort::None) => Ok(None),
-            Some(AdminPort::At(place)) => place
+            Some(AdminPort::At(host)) => host
                 .resolve()
                 .map(|found| found.first().copied())
-                .map_err(|error| cannot_listen(&error, place)),
+                .map_err(|error| cannot_listen(&error, host)),
         }
     }
 
@@ -259,12 +259,12 @@ impl Operation {
     }
 }
 
-fn cannot_listen(error: &std::io::Error, place: &Place) -> Failure {
+fn cannot_listen(error: &std::io::Error, host: &Place) -> Failure {
     let fix = "choose a free port on this machine, or give --admin none".to_owned();
     Failure::new(
         &cluster::CANNOT_LISTEN,
         error.to_string(),
-        format!("--admin {place}"),
+        format!("--admin {host}"),
     )
     .with_fix(vec![fix])
 }

@@ -39,19 +39,19 @@ pub(super) fn options(arguments: &Arguments) -> Result<Options, Failure> {
     options.election_timeout_ms = arguments
         .election_timeout
         .unwrap_or(options.election_timeout_ms);
-    options.history = history(arguments);
+    options.history = archive_options(arguments);
     options.tigerbeetle = gateway(arguments)?;
     Ok(options)
 }
 
 /// Returns the options of the gateway for TigerBeetle clients, or `None` without `--tigerbeetle`.
 pub(super) fn gateway(arguments: &Arguments) -> Result<Option<GatewayOptions>, Failure> {
-    let Some(place) = &arguments.tigerbeetle else {
+    let Some(host) = &arguments.tigerbeetle else {
         return Ok(None);
     };
-    let found = place.resolve().map_err(|error| {
-        let place = format!("--tigerbeetle {place}");
-        Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), place)
+    let found = host.resolve().map_err(|error| {
+        let host = format!("--tigerbeetle {host}");
+        Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), host)
     })?;
     Ok(found.first().map(|&address| GatewayOptions {
         address,
@@ -97,12 +97,12 @@ fn region(arguments: &Arguments) -> Result<Option<Region>, Failure> {
         return Ok(None);
     };
     let region = Region::open(map, certificates::open(dir)?);
-    let place = format!("--map {}", map.display());
-    let region = region.map_err(|error| refusal::of_engine(&error, &place))?;
-    let address = arguments.peering.as_ref().map(|place| {
-        let found = place.resolve().map_err(|error| {
-            let place = format!("--peering {place}");
-            Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), place)
+    let location = format!("--map {}", map.display());
+    let region = region.map_err(|error| refusal::of_engine(&error, &location))?;
+    let address = arguments.peering.as_ref().map(|location| {
+        let found = location.resolve().map_err(|error| {
+            let location = format!("--peering {location}");
+            Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), location)
         })?;
         Ok(found.first().copied())
     });
@@ -113,16 +113,16 @@ fn region(arguments: &Arguments) -> Result<Option<Region>, Failure> {
 pub(super) fn addresses(arguments: &Arguments) -> Addresses {
     let nodes = arguments.nodes.iter();
     let addresses = nodes.fold(Addresses::default(), |addresses, node| {
-        addresses.with_node(node.id, node.place.clone())
+        addresses.with_node(node.id, node.address.clone())
     });
     match &arguments.listen {
-        Some(place) => addresses.with_listen(place.clone()),
+        Some(host) => addresses.with_listen(host.clone()),
         None => addresses,
     }
 }
 
 /// Returns the options of the archive, or `None` unless `--keep-history` or `--cold` enables it.
-pub(super) fn history(arguments: &Arguments) -> Option<ArchiveOptions> {
+pub(super) fn archive_options(arguments: &Arguments) -> Option<ArchiveOptions> {
     if arguments.keep_history.is_none() && arguments.cold.is_none() {
         return None;
     }
@@ -142,8 +142,8 @@ pub(super) fn history(arguments: &Arguments) -> Option<ArchiveOptions> {
 }
 
 /// Returns the requested I/O driver, or by default the best driver that works on this machine.
-pub(crate) fn driver(asked: Option<Io>) -> engine::config::Io {
-    match asked {
+pub(crate) fn driver(requested: Option<Io>) -> engine::config::Io {
+    match requested {
         None => engine::config::Io::detect(),
         Some(Io::Glommio) => engine::config::Io::Glommio,
         Some(Io::Threads) => engine::config::Io::Threads,

@@ -39,7 +39,7 @@ struct InForce {
 }
 
 impl InForce {
-    fn tell_node(&self) {
+    fn notify_node(&self) {
         if let Some(node) = &self.node {
             node.reload(&self.options);
             node.keep_slow_requests(self.slow_requests.into());
@@ -78,14 +78,14 @@ impl Operated {
                 node: None,
             })),
         };
-        let told = operated.clone();
+        let notified = operated.clone();
         let wait = move || {
             for signal in signals.forever() {
                 match signal {
-                    SIGHUP => told
+                    SIGHUP => notified
                         .reload()
-                        .unwrap_or_else(|failure| told.refuse(&failure)),
-                    _ => told.admin.stops(),
+                        .unwrap_or_else(|failure| notified.refuse(&failure)),
+                    _ => notified.admin.stops(),
                 }
             }
         };
@@ -102,7 +102,7 @@ impl Operated {
         let (monitor, reloader) = self.admin.monitor();
         let mut in_force = self.in_force();
         in_force.node = Some(reloader);
-        in_force.tell_node();
+        in_force.notify_node();
         monitor
     }
 
@@ -153,7 +153,7 @@ impl Operated {
         self.admin.change(|before| *before = profile);
         (in_force.settings.given, in_force.options) = (given, options);
         in_force.slow_requests = arguments.operation.slow_requests;
-        in_force.tell_node();
+        in_force.notify_node();
         log::set_max_level(level);
         events::set_format(arguments.operation.format());
         let changed = if changed.is_empty() {

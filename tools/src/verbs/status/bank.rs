@@ -14,11 +14,11 @@ use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::nodes::{Nodes, Silence, in_parallel, unanswered};
+use crate::nodes::{Nodes, QueryError, in_parallel, unanswered};
 use crate::table::columns;
 
 #[derive(Serialize)]
-struct Report {
+struct BankReport {
     schema_version: u32,
     healthy: bool,
     same_map: bool,
@@ -28,7 +28,7 @@ struct Report {
 
 pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let bank = fetch(&arguments.nodes, arguments.timeout)?.ok_or_else(|| in_no_region("--bank"))?;
-    let report = Report {
+    let report = BankReport {
         schema_version: SCHEMA_VERSION,
         healthy: is_healthy(&bank),
         same_map: bank.has_one_map(),
@@ -45,17 +45,17 @@ pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Fail
 }
 
 /// Returns the failure of a command that needs a bank, but has found a cluster without a map.
-pub(crate) fn in_no_region(place: &str) -> Failure {
+pub(crate) fn in_no_region(location: &str) -> Failure {
     let cause = "the nodes have no view of a bank: they were started without --map, or run an older version";
     let fix = "name the nodes of a region, which `quorate start --map` has started";
-    Failure::new(&usage::CONFIGURATION, cause, place).with_fix(vec![fix.to_owned()])
+    Failure::new(&usage::CONFIGURATION, cause, location).with_fix(vec![fix.to_owned()])
 }
 
 /// Returns the view of the node at the given addresses that receives reports from the most regions,
 /// or `None` if the nodes are in no region.
 pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Failure> {
     let contact = nodes.contact()?;
-    let ask = |address| {
+    let query = |address| {
         let mut connection = contact.connect(address, timeout)?;
         connection.ask(&InspectHead {
             id: 0,
@@ -64,13 +64,14 @@ pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Fa
         })?;
         let body = connection.receive(timeout)?.bulk;
         // A node in no region answers with a page of its status, and so does one that reads its log.
-        let page: serde_json::Value = serde_json::from_slice(&body).map_err(|_| Silence::Report)?;
+        let page: serde_json::Value =
+            serde_json::from_slice(&body).map_err(|_| QueryError::Report)?;
         match page["storage"] == "starting" {
-            true => Err(Silence::Report),
+            true => Err(QueryError::Report),
             false => Ok(serde_json::from_value::<Bank>(page).ok()),
         }
     };
-    let answers = in_parallel(&contact.addresses, |place| Nodes::ask_at(place, ask));
+    let answers = in_parallel(&contact.addresses, |host| Nodes::query_at(host, query));
     if answers.iter().all(Result::is_err) {
         let silences = answers.into_iter().filter_map(Result::err);
         return Err(unanswered(contact.addresses.iter().zip(silences)));
@@ -118,7 +119,7 @@ fn render(bank: &Bank) -> String {
     let mut causes = String::new();
     for region in &bank.regions {
         let from = own.filter(|own| own.name != region.name);
-        let heard = if region.health == Health::Silent {
+        let last_report = if region.health == Health::Silent {
             0
         } else {
             region.nodes.len()
@@ -126,7 +127,7 @@ fn render(bank: &Bank) -> String {
         let cells = [
             Some(region.name.clone()),
             Some(region.health.name().to_owned()),
-            Some(format!("{heard}/{}", region.ports)),
+            Some(format!("{last_report}/{}", region.ports)),
             from.and_then(|own| bank.round_trip_ns(own, region))
                 .map(display_nanos),
             from.map(|own| rate(bank.payments_per_second(own, region))),

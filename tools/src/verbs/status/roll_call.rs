@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::addresses::place::Place;
 
-use crate::nodes::{Silence, in_parallel};
+use crate::nodes::{QueryError, in_parallel};
 
 /// The answer of a node.
-pub(super) struct Present<T> {
+pub(super) struct NodeAnswer<T> {
     pub(super) node: u32,
     /// The nodes of the cluster as this node knows them. It is empty while the node starts.
     pub(super) members: Vec<(u32, Place)>,
@@ -18,23 +18,23 @@ pub(super) struct Present<T> {
 /// The members that were named last. `--watch` keeps them, so that it goes on when the node at the
 /// only given address fails.
 #[derive(Default)]
-pub(super) struct RollCall {
+pub(super) struct MemberPoll {
     members: BTreeMap<u32, Place>,
 }
 
-type Answers<T> = Vec<(Place, Result<Present<T>, Silence>)>;
+type Answers<T> = Vec<(Place, Result<NodeAnswer<T>, QueryError>)>;
 
-impl RollCall {
+impl MemberPoll {
     /// Queries every node, and returns for each its answer or the reason why there is none.
     pub(super) fn take<T: Send>(
         &mut self,
         given: &[Place],
-        ask: impl Fn(&Place) -> Result<Present<T>, Silence> + Sync,
+        query: impl Fn(&Place) -> Result<NodeAnswer<T>, QueryError> + Sync,
     ) -> Answers<T> {
         let mut answers: Answers<T> = given
             .iter()
             .cloned()
-            .zip(in_parallel(given, &ask))
+            .zip(in_parallel(given, &query))
             .collect();
         self.learn(&answers);
         let mut present = BTreeSet::new();
@@ -42,14 +42,14 @@ impl RollCall {
         let others = self
             .members
             .iter()
-            .filter(|(node, place)| !present.contains(*node) && !given.contains(place));
-        let others: Vec<Place> = others.map(|(_, place)| place.clone()).collect();
+            .filter(|(node, host)| !present.contains(*node) && !given.contains(host));
+        let others: Vec<Place> = others.map(|(_, host)| host.clone()).collect();
         let mut silent = Vec::new();
-        for (place, answer) in others.iter().zip(in_parallel(&others, &ask)) {
+        for (host, answer) in others.iter().zip(in_parallel(&others, &query)) {
             match &answer {
                 Ok(one) if !present.insert(one.node) => {}
-                Ok(_) => answers.push((place.clone(), answer)),
-                Err(_) => silent.push((place.clone(), answer)),
+                Ok(_) => answers.push((host.clone(), answer)),
+                Err(_) => silent.push((host.clone(), answer)),
             }
         }
         self.learn(&answers);
@@ -57,10 +57,10 @@ impl RollCall {
         // cluster knows that member under another address.
         let missing = self.members.len().saturating_sub(answers.len());
         if missing < silent.len() {
-            let addresses = |place: &Place| place.resolve().unwrap_or_default();
-            let asked: Vec<_> = given.iter().flat_map(addresses).collect();
-            silent.sort_by_cached_key(|(place, _)| {
-                addresses(place).iter().any(|one| asked.contains(one))
+            let addresses = |host: &Place| host.resolve().unwrap_or_default();
+            let queried: Vec<_> = given.iter().flat_map(addresses).collect();
+            silent.sort_by_cached_key(|(host, _)| {
+                addresses(host).iter().any(|one| queried.contains(one))
             });
             silent.truncate(missing);
         }
@@ -84,20 +84,20 @@ impl RollCall {
 
 #[test]
 fn every_member_is_listed_once_whichever_addresses_are_given() {
-    let place = |port: u32| {
+    let host = |port: u32| {
         format!("127.0.0.1:{port}")
             .parse::<Place>()
             .expect("an address")
     };
     // Node n listens on port n, and a tunnel leads to it from port 10 + n.
-    let listed = |call: &mut RollCall, given: &[u32], running: &[u32]| {
-        let given: Vec<Place> = given.iter().copied().map(place).collect();
+    let listed = |call: &mut MemberPoll, given: &[u32], running: &[u32]| {
+        let given: Vec<Place> = given.iter().copied().map(host).collect();
         let answers = call.take(&given, |at| {
             let (node, members) = (
                 u32::from(at.port()) % 10,
-                [1, 2, 3].map(|id| (id, place(id))).to_vec(),
+                [1, 2, 3].map(|id| (id, host(id))).to_vec(),
             );
-            let present = Present {
+            let present = NodeAnswer {
                 node,
                 members,
                 status: (),
@@ -105,7 +105,7 @@ fn every_member_is_listed_once_whichever_addresses_are_given() {
             running
                 .contains(&node)
                 .then_some(present)
-                .ok_or(Silence::Report)
+                .ok_or(QueryError::Report)
         });
         Vec::from_iter(
             answers
@@ -113,7 +113,7 @@ fn every_member_is_listed_once_whichever_addresses_are_given() {
                 .map(|(at, answer)| (at.port(), answer.is_ok())),
         )
     };
-    let once = |given: &[u32], running: &[u32]| listed(&mut RollCall::default(), given, running);
+    let once = |given: &[u32], running: &[u32]| listed(&mut MemberPoll::default(), given, running);
     assert_eq!(once(&[12], &[1, 2, 3]), [(12, true), (1, true), (3, true)]);
     assert_eq!(once(&[1, 11], &[1, 2]), [(1, true), (2, true), (3, false)]);
     assert_eq!(
@@ -121,7 +121,7 @@ fn every_member_is_listed_once_whichever_addresses_are_given() {
         [(11, true), (12, true), (13, false)]
     );
     assert_eq!(once(&[1], &[2, 3]), [(1, false)]);
-    let mut watch = RollCall::default();
+    let mut watch = MemberPoll::default();
     listed(&mut watch, &[1], &[1, 2, 3]);
     assert_eq!(
         listed(&mut watch, &[1], &[2, 3]),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use admin::words::timestamp;
 use engine::clock::SystemClock;
 
-use super::{Arguments, RollCall, look};
+use super::{Arguments, MemberPoll, look};
 use crate::answer::{Answer, Exit, is_still_read};
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const FILE_NOTICED_NS: u64 = 3_000_000_000;
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let (mut call, mut reached_since) = (RollCall::default(), None);
+    let (mut call, mut reached_since) = (MemberPoll::default(), None);
     let steady_ns = match arguments.until.as_deref() {
         Some("same-map") => FILE_NOTICED_NS,
         _ => 0,

@@ -118,8 +118,8 @@ impl Change {
             Self::Sweep(objects) => {
                 let is_free = |object: &&String| !manifest.names_object(object);
                 let free: BTreeSet<String> = objects.iter().filter(is_free).cloned().collect();
-                let is_told = free.iter().all(|object| manifest.has_swept(object));
-                (!is_told).then(|| manifest.sweep(free))
+                let is_released = free.iter().all(|object| manifest.has_swept(object));
+                (!is_released).then(|| manifest.sweep(free))
             }
         }
     }

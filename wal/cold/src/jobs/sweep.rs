@@ -48,12 +48,12 @@ pub struct Swept {
 
 /// The indexes at which the second and the third pass of a partial sweep start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Marks {
+pub(crate) struct SweepCursors {
     recent: u64,
     roving: u64,
 }
 
-impl Marks {
+impl SweepCursors {
     /// Returns the cursors of a node that has not swept this group yet. The third pass starts at a
     /// position that the time selects, so that frequent restarts leave no part of the log out.
     fn first(manifest: &Manifest, now: u64) -> Self {
@@ -86,13 +86,13 @@ struct Passes {
 
 impl Passes {
     /// Ends the current pass, and moves the cursors. Returns the start of the next pass, if any.
-    fn end(&mut self, marks: &mut Marks, has_more: bool) -> Option<u64> {
+    fn end(&mut self, cursors: &mut SweepCursors, has_more: bool) -> Option<u64> {
         // A first pass that reaches the end has seen everything.
         let is_all = self.nth == 0 && !has_more;
         if self.nth == 1 || is_all {
-            marks.recent = self.young.unwrap_or(self.reached);
+            cursors.recent = self.young.unwrap_or(self.reached);
         } else if self.nth == 2 {
-            marks.roving = if has_more { self.reached } else { 0 };
+            cursors.roving = if has_more { self.reached } else { 0 };
         }
         self.nth += 1;
         let start = *self.starts.get(self.nth).filter(|_| !is_all)?;
@@ -137,7 +137,7 @@ impl Job for Sweep {
 /// The settings of a partial sweep.
 pub(crate) struct Partial {
     /// The cursors that the previous sweep has left. This sweep moves them, even if it fails later.
-    pub(crate) marks: Shared<Option<Marks>>,
+    pub(crate) cursors: Shared<Option<SweepCursors>>,
     /// The first index of a merge since the previous sweep.
     pub(crate) merged: Option<u64>,
 }
@@ -179,11 +179,11 @@ impl Sweeper {
             return Ok(self.swept);
         }
         self.check_for_later_edits().await?;
-        let marks = match partial {
+        let cursors = match partial {
             Some(partial) if !self.manifest.links().is_empty() => self.plan_passes(partial),
             _ => Shared::default(),
         };
-        self.sweep_segments(&marks).await?;
+        self.sweep_segments(&cursors).await?;
         self.sweep_snapshots().await?;
         let kept = self.manifest.checkpoint().saturating_sub(SNAPSHOT_EVERY);
         if kept > 0 && !self.is_refused() {
@@ -220,21 +220,25 @@ impl Sweeper {
     }
 
     /// Chooses where the passes start, and returns the cursors that they move.
-    fn plan_passes(&mut self, partial: Partial) -> Shared<Option<Marks>> {
-        let mut marks = partial.marks.lock();
-        let marks = marks.get_or_insert_with(|| Marks::first(&self.manifest, self.before));
-        marks.recent = marks.recent.min(partial.merged.unwrap_or(u64::MAX));
+    fn plan_passes(&mut self, partial: Partial) -> Shared<Option<SweepCursors>> {
+        let mut cursors = partial.cursors.lock();
+        let cursors =
+            cursors.get_or_insert_with(|| SweepCursors::first(&self.manifest, self.before));
+        cursors.recent = cursors.recent.min(partial.merged.unwrap_or(u64::MAX));
         self.passes = Some(Passes {
-            starts: [0, marks.recent, marks.roving],
+            starts: [0, cursors.recent, cursors.roving],
             nth: 0,
             named: 0,
             reached: 0,
             young: None,
         });
-        partial.marks.clone()
+        partial.cursors.clone()
     }
 
-    async fn sweep_segments(&mut self, marks: &Shared<Option<Marks>>) -> Result<(), JobError> {
+    async fn sweep_segments(
+        &mut self,
+        cursors: &Shared<Option<SweepCursors>>,
+    ) -> Result<(), JobError> {
         let (prefix, mut next) = (name::segments_of(self.group), Some(String::new()));
         while let Some(after) = next.filter(|_| !self.is_refused()) {
             let (listed, has_more) = self.store.list(&prefix, &after).await?;
@@ -244,10 +248,10 @@ impl Sweeper {
             }
             let doomed = self.unreferenced(&listed);
             next = continuation(&listed, has_more);
-            if let (Some(passes), Some(marks)) = (&mut self.passes, &mut *marks.lock())
+            if let (Some(passes), Some(cursors)) = (&mut self.passes, &mut *cursors.lock())
                 && (next.is_none() || passes.named >= PASS_OBJECTS)
             {
-                let start = passes.end(marks, next.is_some());
+                let start = passes.end(cursors, next.is_some());
                 next = start.map(|start| format!("{prefix}{start:020}"));
             }
             if !doomed.is_empty() {

@@ -72,7 +72,7 @@ impl From<CommandError> for KeyError {
 #[derive(Clone, Debug)]
 pub struct KeyCommand {
     program: PathBuf,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Parses the program's output as a wrapped key, which must be one line of printable ASCII.
@@ -90,10 +90,10 @@ pub(crate) fn key_of(output: Vec<u8>) -> Option<DataKey> {
 }
 
 impl KeyCommand {
-    /// Creates the provider. A run of the program that exceeds the timeout `patience` is killed.
+    /// Creates the provider. A run of the program that exceeds the timeout `timeout` is killed.
     #[must_use]
-    pub const fn new(program: PathBuf, patience: Duration) -> Self {
-        Self { program, patience }
+    pub const fn new(program: PathBuf, timeout: Duration) -> Self {
+        Self { program, timeout }
     }
 
     /// Generates a data key, and returns it both in plaintext and wrapped. The key is unwrapped
@@ -162,10 +162,10 @@ impl KeyCommand {
         thread::Builder::new()
             .name("key-command".to_owned())
             .spawn(wait)?;
-        let Ok(ended) = ended.recv_timeout(self.patience) else {
+        let Ok(ended) = ended.recv_timeout(self.timeout) else {
             // Kill the program and its children. The call fails if they have just ended.
             let _ = kill_process_group(group, Signal::KILL);
-            return Err(CommandError::Silent(self.patience));
+            return Err(CommandError::Silent(self.timeout));
         };
         match ended? {
             (_, output) if output.len() as u64 > OUTPUT_BYTES_MAX => {

@@ -4,17 +4,17 @@ use super::bucket::BucketClient;
 use super::deadline::{Deadlines, STALL};
 use super::folder::Folder;
 use super::remote::OpenError;
-use super::task_summary::Asked;
+use super::task_summary::TaskSummary;
 use super::{Outcome, StoreError, Task};
 use crate::limits::{LIST_MAX, list_max};
 use crate::location::Location;
 
 pub(super) struct Backend {
-    place: Place,
+    client: BackendClient,
     deadlines: Deadlines,
 }
 
-enum Place {
+enum BackendClient {
     Folder(Folder),
     Bucket(Box<BucketClient>),
 }
@@ -24,35 +24,35 @@ impl Backend {
         location: &Location,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, OpenError> {
-        let place = match location {
-            Location::Folder(path) => Place::Folder(Folder::open(path)?),
+        let client = match location {
+            Location::Folder(path) => BackendClient::Folder(Folder::open(path)?),
             Location::Bucket(bucket) => {
-                Place::Bucket(Box::new(BucketClient::open(bucket, variables)?))
+                BackendClient::Bucket(Box::new(BucketClient::open(bucket, variables)?))
             }
         };
         let deadlines = Deadlines::new(STALL);
-        Ok(Self { place, deadlines })
+        Ok(Self { client, deadlines })
     }
 
     pub(super) fn find_all_hidden(&self) {
-        if let Place::Bucket(bucket) = &self.place {
+        if let BackendClient::Bucket(bucket) = &self.client {
             bucket.find_all_hidden();
         }
     }
 
     pub(super) async fn perform(&self, task: Task) -> Result<Outcome, StoreError> {
-        let asked = &Asked::of(&task).ok_or(StoreError::Unsupported)?;
+        let summary = &TaskSummary::of(&task).ok_or(StoreError::Unsupported)?;
         let most = match &task {
             Task::List { prefix, after } => list_max(prefix, after),
             _ => LIST_MAX,
         };
         let perform = |deadline| async move {
-            match &self.place {
-                Place::Folder(folder) => folder.perform(task, asked, deadline).await,
-                Place::Bucket(bucket) => bucket.perform(task, asked, deadline).await,
+            match &self.client {
+                BackendClient::Folder(folder) => folder.perform(task, summary, deadline).await,
+                BackendClient::Bucket(bucket) => bucket.perform(task, summary, deadline).await,
             }
         };
-        match self.deadlines.watch(&asked.name, perform).await {
+        match self.deadlines.watch(&summary.name, perform).await {
             Ok(Ok(Outcome::Listed(mut found, _))) => {
                 // Each backend lists until it has more objects than fit, or none are left.
                 let has_more = found.len() > most;
@@ -60,7 +60,7 @@ impl Backend {
                 Ok(Outcome::Listed(found, has_more))
             }
             Ok(result) => result,
-            Err(silence) => Err(asked.no_answer(format!("{asked}: {silence}"))),
+            Err(silence) => Err(summary.no_answer(format!("{summary}: {silence}"))),
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) use self::hidden::fuzz_page;
 use self::s3::S3;
 use super::deadline::{Deadline, locked};
 use super::remote::OpenError;
-use super::task_summary::Asked;
+use super::task_summary::TaskSummary;
 use super::{Listed, Outcome, StoreError, Task};
 use crate::limits::{LIST_MAX, list_max};
 use crate::location::{Bucket, Service};
@@ -145,29 +145,29 @@ impl BucketClient {
     pub(super) async fn perform(
         &self,
         task: Task,
-        asked: &Asked,
+        summary: &TaskSummary,
         deadline: Arc<Deadline>,
     ) -> Result<Outcome, StoreError> {
         let perform = async {
             let Client::S3(s3) = &self.client else {
-                return self.on_version(task, asked, None).await;
+                return self.on_version(task, summary, None).await;
             };
             if let Task::List { prefix, after } = &task {
-                let listed = match s3.hidden.list(&s3.signed, asked, after).await? {
+                let listed = match s3.hidden.list(&s3.signed, summary, after).await? {
                     Some(found) => found,
-                    None => (self.list(prefix, after).await).map_err(self.failed(asked))?,
+                    None => (self.list(prefix, after).await).map_err(self.failed(summary))?,
                 };
                 if listed.is_empty() && after.is_empty() {
-                    self.explain_emptiness(s3, asked).await?;
+                    self.explain_emptiness(s3, summary).await?;
                 }
                 return Ok(Outcome::Listed(listed, false));
             }
             let again = hidden::may_concern(&task).then(|| task.clone());
-            match (self.on_version(task, asked, None).await, again) {
+            match (self.on_version(task, summary, None).await, again) {
                 (Err(StoreError::NotFound), Some(task)) => {
-                    let version = s3.hidden.find(&s3.signed, asked).await?;
+                    let version = s3.hidden.find(&s3.signed, summary).await?;
                     let version = version.ok_or(StoreError::NotFound)?;
-                    self.on_version(task, asked, Some(version)).await
+                    self.on_version(task, summary, Some(version)).await
                 }
                 (result, _) => result,
             }
@@ -176,13 +176,13 @@ impl BucketClient {
     }
 
     /// Fails if the whole store only looks empty, because all its objects are hidden.
-    async fn explain_emptiness(&self, s3: &S3, asked: &Asked) -> Result<(), StoreError> {
-        let Some(cause) = s3.hidden.obstacle(&s3.signed, asked).await? else {
+    async fn explain_emptiness(&self, s3: &S3, summary: &TaskSummary) -> Result<(), StoreError> {
+        let Some(cause) = s3.hidden.obstacle(&s3.signed, summary).await? else {
             return Ok(());
         };
         match self.objects().list(Some(&self.prefix.encoded)).next().await {
             None => Err(StoreError::Denied(cause.to_owned())),
-            Some(first) => first.map(drop).map_err(self.failed(asked)),
+            Some(first) => first.map(drop).map_err(self.failed(summary)),
         }
     }
 
@@ -190,15 +190,15 @@ impl BucketClient {
     async fn on_version(
         &self,
         task: Task,
-        asked: &Asked,
+        summary: &TaskSummary,
         version: Option<String>,
     ) -> Result<Outcome, StoreError> {
-        let path = self.prefix.path(&asked.name);
+        let path = self.prefix.path(&summary.name);
         if let Task::Create { .. } | Task::Begin { .. } = task {
-            self.must_create_once(asked).await?;
+            self.must_create_once(summary).await?;
         }
         let result = match (task, &self.client) {
-            (Task::Create { pieces, .. }, _) => match self.create(&path, pieces, asked).await? {
+            (Task::Create { pieces, .. }, _) => match self.create(&path, pieces, summary).await? {
                 true => Ok(Outcome::Done),
                 false => return Err(StoreError::Exists),
             },
@@ -212,17 +212,17 @@ impl BucketClient {
             (Task::List { prefix, after }, _) => {
                 (self.list(&prefix, &after).await).map(|found| Outcome::Listed(found, false))
             }
-            (Task::Delete { .. }, _) => return self.delete(&path, asked).await,
+            (Task::Delete { .. }, _) => return self.delete(&path, summary).await,
             (Task::Lock { until, .. }, Client::S3(s3)) => {
-                return lock::lock(&s3.signed, asked, &path, version.as_deref(), until).await;
+                return lock::lock(&s3.signed, summary, &path, version.as_deref(), until).await;
             }
             (Task::LockOf { .. }, Client::S3(s3)) => {
-                return lock::lock_of(&s3.signed, asked, &path, version.as_deref()).await;
+                return lock::lock_of(&s3.signed, summary, &path, version.as_deref()).await;
             }
             (task, Client::S3(s3)) => s3.in_parts(&path, task).await,
             _ => return Err(StoreError::Unsupported),
         };
-        result.map_err(self.failed(asked))
+        result.map_err(self.failed(summary))
     }
 
     fn objects(&self) -> &dyn Objects {
@@ -233,8 +233,8 @@ impl BucketClient {
         }
     }
 
-    fn failed(&self, asked: &Asked) -> impl Fn(Error) -> StoreError {
-        move |error| answer::failed(self.service, asked, &error, noted::last())
+    fn failed(&self, summary: &TaskSummary) -> impl Fn(Error) -> StoreError {
+        move |error| answer::failed(self.service, summary, &error, noted::last())
     }
 
     /// Creates an object with a conditional put. Returns false if it exists.
@@ -242,7 +242,7 @@ impl BucketClient {
         &self,
         path: &Path,
         pieces: Vec<Bytes>,
-        asked: &Asked,
+        summary: &TaskSummary,
     ) -> Result<bool, StoreError> {
         let payload = PutPayload::from_iter(pieces);
         let created = match &self.client {
@@ -253,7 +253,7 @@ impl BucketClient {
                 .await)
                 .map(drop),
         };
-        match created.map_err(self.failed(asked)) {
+        match created.map_err(self.failed(summary)) {
             Err(StoreError::Exists) => Ok(false),
             created => created.map(|()| true),
         }
@@ -262,14 +262,14 @@ impl BucketClient {
     /// Fails if the bucket overwrites existing objects despite a conditional put, because two
     /// writers could then both create the same manifest edit. Ceph's gateway does this in versioned
     /// buckets.
-    async fn must_create_once(&self, asked: &Asked) -> Result<(), StoreError> {
+    async fn must_create_once(&self, summary: &TaskSummary) -> Result<(), StoreError> {
         let creates_once = self.creates_once.lock().await;
         if creates_once.holds() {
             return Ok(());
         }
         for _ in 0..2 {
             if !self
-                .create(&self.prefix.path(PROBE), Vec::new(), asked)
+                .create(&self.prefix.path(PROBE), Vec::new(), summary)
                 .await?
             {
                 creates_once.set(true);
@@ -330,12 +330,12 @@ impl BucketClient {
         Ok(self.objects().get_opts(path, options).await?.meta)
     }
 
-    async fn delete(&self, path: &Path, asked: &Asked) -> Result<Outcome, StoreError> {
+    async fn delete(&self, path: &Path, summary: &TaskSummary) -> Result<Outcome, StoreError> {
         let deleted = match &self.client {
             Client::Azure(azure) => azure.delete(path).await,
             _ => self.objects().delete(path).await,
         };
-        match deleted.map_err(self.failed(asked)) {
+        match deleted.map_err(self.failed(summary)) {
             Ok(()) | Err(StoreError::NotFound) => Ok(Outcome::Done),
             Err(error) => Err(error),
         }

@@ -23,7 +23,7 @@ use self::files::Files;
 use self::root::Root;
 use super::deadline::Deadline;
 use super::remote::OpenError;
-use super::task_summary::Asked;
+use super::task_summary::TaskSummary;
 use super::{Outcome, StoreError, Task};
 
 /// The time for which opening a store waits for the file system.
@@ -34,12 +34,12 @@ const OPENING: Duration = Duration::from_secs(1);
 static LATE_LOOKS: AtomicUsize = AtomicUsize::new(0);
 
 pub(super) struct Folder {
-    shared: Arc<Shared>,
+    shared: Arc<FolderState>,
     calls: Calls,
 }
 
 /// The state that the blocking calls share.
-struct Shared {
+struct FolderState {
     root: Root,
     files: Files,
 }
@@ -55,7 +55,7 @@ impl Folder {
         }
         let (root, files) = (Root::new(path), Files::default());
         Ok(Self {
-            shared: Arc::new(Shared { root, files }),
+            shared: Arc::new(FolderState { root, files }),
             calls: Calls::default(),
         })
     }
@@ -63,7 +63,7 @@ impl Folder {
     pub(super) async fn perform(
         &self,
         task: Task,
-        asked: &Asked,
+        summary: &TaskSummary,
         deadline: Arc<Deadline>,
     ) -> Result<Outcome, StoreError> {
         let (Task::Create { .. }
@@ -76,12 +76,15 @@ impl Folder {
         };
         let shared = Arc::clone(&self.shared);
         let call = move || shared.perform(&task, &deadline);
-        let result = self.calls.run(&asked.name, call).await;
-        result.map_err(|error| self.meaning(asked, &error))
+        let result = self.calls.run(&summary.name, call).await;
+        result.map_err(|error| self.meaning(summary, &error))
     }
 
-    fn meaning(&self, asked: &Asked, error: &io::Error) -> StoreError {
-        let why = format!("{asked} in {}: {error}", self.shared.root.path().display());
+    fn meaning(&self, summary: &TaskSummary, error: &io::Error) -> StoreError {
+        let why = format!(
+            "{summary} in {}: {error}",
+            self.shared.root.path().display()
+        );
         match error.kind() {
             ErrorKind::NotFound if error.get_ref().is_none() && error.raw_os_error().is_none() => {
                 StoreError::NotFound
@@ -95,12 +98,12 @@ impl Folder {
             | ErrorKind::NotADirectory
             | ErrorKind::InvalidInput
             | ErrorKind::Unsupported => StoreError::Denied(why),
-            _ => asked.no_answer(why),
+            _ => summary.no_answer(why),
         }
     }
 }
 
-impl Shared {
+impl FolderState {
     /// Performs a task. The errors `NotFound` and `AlreadyExists` are about the object only if they
     /// have no number of the operating system. `NotConnected` means that nothing was tried.
     fn perform(&self, task: &Task, deadline: &Deadline) -> io::Result<Outcome> {

@@ -31,7 +31,7 @@ const AFTER_STORED: Duration = Duration::from_secs(300);
 const BEFORE_STORED: Duration = Duration::from_secs(30);
 
 /// The time for which a task waits for the provider, including the calls that are ahead of it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of unwrapped keys that are kept.
 const OPENED_MAX: usize = 4_096;
@@ -54,12 +54,14 @@ struct Parent {
 }
 
 impl Keys {
-    pub(super) fn new(keeper: Option<Box<dyn KeyKeeper>>) -> Self {
-        let is_service = keeper.as_ref().is_some_and(|keeper| keeper.is_service());
+    pub(super) fn new(provider: Option<Box<dyn KeyKeeper>>) -> Self {
+        let is_service = provider
+            .as_ref()
+            .is_some_and(|provider| provider.is_service());
         let opened = Opened(is_service.then(|| Arc::new(Mutex::new(Cache::new(OPENED_MAX)))));
-        let cached = |keeper| Cached(keeper, opened.clone());
+        let cached = |provider| Cached(provider, opened.clone());
         Self {
-            provider: keeper.map(|keeper| Arc::new(Turn::new(cached(keeper)))),
+            provider: provider.map(|provider| Arc::new(Turn::new(cached(provider)))),
             is_service,
             opened,
             parent: Mutex::new(None),
@@ -75,7 +77,7 @@ impl Keys {
         if !self.is_service {
             return Ok(self.call(Cached::generate).await?);
         }
-        let turn = timeout(PATIENCE, self.renewal.lock()).await;
+        let turn = timeout(PROVIDER_TIMEOUT, self.renewal.lock()).await;
         let mut may_derive = turn.map_err(|_| KeyError::Unavailable)?;
         if let Some(key) = self.derive(Instant::now()) {
             return Ok(key);
@@ -191,7 +193,7 @@ impl Keys {
             let mut provider = provider.lock_owned().await;
             tokio::task::spawn_blocking(move || call(&mut provider)).await
         };
-        match timeout(PATIENCE, in_turn).await {
+        match timeout(PROVIDER_TIMEOUT, in_turn).await {
             Ok(Ok(result)) => result,
             _ => Err(KeyError::Unavailable),
         }

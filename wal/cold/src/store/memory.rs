@@ -58,9 +58,9 @@ pub struct Memory {
     /// Earlier listings, from which stale listings are served.
     past: Vec<Vec<Listed>>,
     waiting: Vec<(u64, Task, u64)>,
-    keeper: Option<Box<dyn KeyKeeper>>,
+    provider: Option<Box<dyn KeyKeeper>>,
     faults: Faults,
-    dice: Dice,
+    random: Dice,
     /// The store's clock, seconds since the Unix epoch.
     pub now: u64,
     /// The number of seconds for which newly written objects are locked, like a bucket's default
@@ -82,18 +82,18 @@ impl Memory {
         Self::with_faults(Faults::default(), Box::new(|| 0))
     }
 
-    /// Creates an empty store that injects these faults, using the random numbers of `dice`.
+    /// Creates an empty store that injects these faults, using the random numbers of `random`.
     #[must_use]
-    pub fn with_faults(faults: Faults, dice: Dice) -> Self {
+    pub fn with_faults(faults: Faults, random: Dice) -> Self {
         Self {
             objects: BTreeMap::new(),
             uploads: BTreeMap::new(),
             uploads_begun: 0,
             past: Vec::new(),
             waiting: Vec::new(),
-            keeper: None,
+            provider: None,
             faults,
-            dice,
+            random,
             now: 0,
             lock_seconds: 0,
             has_locks: false,
@@ -104,8 +104,8 @@ impl Memory {
 
     /// Sets the key provider.
     #[must_use]
-    pub fn with_keeper(mut self, keeper: Box<dyn KeyKeeper>) -> Self {
-        self.keeper = Some(keeper);
+    pub fn with_keeper(mut self, provider: Box<dyn KeyKeeper>) -> Self {
+        self.provider = Some(provider);
         self
     }
 
@@ -118,7 +118,7 @@ impl Memory {
     /// random.
     pub fn abandon(&mut self) {
         for (_, task, _) in std::mem::take(&mut self.waiting) {
-            if (self.dice)() & 1 == 1 {
+            if (self.random)() & 1 == 1 {
                 // The task takes effect, but the killed process never sees its result.
                 let _ = self.perform(task);
             }
@@ -166,7 +166,7 @@ impl Memory {
     }
 
     fn strikes(&mut self, chance: u8) -> bool {
-        let strikes = chance > 0 && (self.dice)() & 0xff < u64::from(chance);
+        let strikes = chance > 0 && (self.random)() & 0xff < u64::from(chance);
         self.faults_injected += u64::from(strikes);
         strikes
     }
@@ -259,18 +259,18 @@ impl Memory {
                 Ok(Outcome::LockedUntil(object.locked_until))
             }
             Task::NewKey => {
-                let (key, wrapped) = self.keeper()?.generate()?;
+                let (key, wrapped) = self.provider()?.generate()?;
                 Ok(Outcome::Key(key, wrapped))
             }
             Task::OpenKey(wrapped) => {
-                let key = self.keeper()?.open(&wrapped)?;
+                let key = self.provider()?.open(&wrapped)?;
                 Ok(Outcome::Key(key, wrapped))
             }
         }
     }
 
-    fn keeper(&mut self) -> Result<&mut Box<dyn KeyKeeper>, KeyError> {
-        self.keeper.as_mut().ok_or(KeyError::NoKeeper)
+    fn provider(&mut self) -> Result<&mut Box<dyn KeyKeeper>, KeyError> {
+        self.provider.as_mut().ok_or(KeyError::NoKeeper)
     }
 
     fn part(&mut self, upload: &str, part: usize, pieces: &[Bytes]) -> Result<Outcome, StoreError> {
@@ -311,10 +311,10 @@ impl Memory {
         let start = usize::try_from(from).unwrap_or(usize::MAX).min(end);
         let mut bytes = object.bytes.slice(start..end);
         if truncated {
-            bytes.truncate((self.dice)() as usize % (bytes.len() + 1));
+            bytes.truncate((self.random)() as usize % (bytes.len() + 1));
         }
         if flipped && !bytes.is_empty() {
-            let at = (self.dice)() as usize % (bytes.len() * 8);
+            let at = (self.random)() as usize % (bytes.len() * 8);
             let mut wrong = bytes.to_vec();
             wrong[at / 8] ^= 1 << (at % 8);
             bytes = wrong.into();
@@ -325,10 +325,10 @@ impl Memory {
     fn list(&mut self, prefix: &str, after: &str) -> Outcome {
         let is_old = self.strikes(self.faults.stale_listing) && !self.past.is_empty();
         let mut found: Vec<Listed> = if is_old {
-            let which = (self.dice)() as usize % self.past.len();
-            let is_asked =
+            let which = (self.random)() as usize % self.past.len();
+            let is_wanted =
                 |listed: &&Listed| listed.name.starts_with(prefix) && listed.name.as_str() > after;
-            self.past[which].iter().filter(is_asked).cloned().collect()
+            self.past[which].iter().filter(is_wanted).cloned().collect()
         } else {
             let from = if after < prefix {
                 Bound::Included(prefix)
@@ -397,7 +397,7 @@ impl ObjectStore for Memory {
         }
         let polls = match self.faults.slow {
             0 => 0,
-            most => (self.dice)() % (u64::from(most) + 1),
+            most => (self.random)() % (u64::from(most) + 1),
         };
         self.waiting.push((token, task, polls));
         Ok(())

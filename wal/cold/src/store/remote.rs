@@ -79,7 +79,7 @@ pub struct Remote {
     tasks: Option<UnboundedSender<(u64, Task)>>,
     ended: Receiver<Ended>,
     under_way: usize,
-    side: Arc<Side>,
+    side: Arc<WorkerState>,
     /// A channel that closes when all threads of the store have ended.
     closed: Receiver<()>,
 }
@@ -92,10 +92,10 @@ impl Remote {
     /// Fails if the address or the settings cannot be used.
     pub fn open(
         location: &Location,
-        keeper: Option<Box<dyn KeyKeeper>>,
+        provider: Option<Box<dyn KeyKeeper>>,
         wake: Wake,
     ) -> Result<Self, OpenError> {
-        Self::open_with(location, keeper, wake, environment())
+        Self::open_with(location, provider, wake, environment())
     }
 
     /// Opens the store like `open`, but takes the settings from `variables` and not from the
@@ -105,14 +105,14 @@ impl Remote {
     /// Fails if the address or the settings cannot be used.
     pub fn open_with(
         location: &Location,
-        keeper: Option<Box<dyn KeyKeeper>>,
+        provider: Option<Box<dyn KeyKeeper>>,
         wake: Wake,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, OpenError> {
         let (outbox, ended) = channel();
-        let side = Arc::new(Side {
+        let side = Arc::new(WorkerState {
             backend: Backend::open(location, variables)?,
-            keys: Keys::new(keeper),
+            keys: Keys::new(provider),
             outbox,
             wake,
         });
@@ -175,14 +175,14 @@ impl ObjectStore for Remote {
 }
 
 /// The state that the tasks on the background thread share.
-struct Side {
+struct WorkerState {
     backend: Backend,
     keys: Keys,
     outbox: Sender<Ended>,
     wake: Wake,
 }
 
-impl Side {
+impl WorkerState {
     async fn serve(self: Arc<Self>, mut inbox: UnboundedReceiver<(u64, Task)>) {
         while let Some((token, task)) = inbox.recv().await {
             let side = Arc::clone(&self);

@@ -19,13 +19,13 @@ pub(super) enum Verb {
 
 /// A task without its content.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct TaskSummary {
     pub(super) verb: Verb,
     /// The name of the object, or the prefix of a listing.
     pub(super) name: String,
 }
 
-impl Asked {
+impl TaskSummary {
     /// Returns `None` for a task of the key provider.
     pub(super) fn of(task: &Task) -> Option<Self> {
         let (verb, name) = match task {
@@ -55,7 +55,7 @@ impl Asked {
     }
 }
 
-impl fmt::Display for Asked {
+impl fmt::Display for TaskSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.verb {
             Verb::Create => "creating",

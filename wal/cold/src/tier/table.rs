@@ -9,7 +9,7 @@ use super::{Ending, Finished, JOBS_MAX, JobId, TierBusy, TierCounts};
 use crate::jobs::JobError;
 use crate::jobs::download::Depth;
 use crate::jobs::publish::{Bounds, Change, Publisher, Wanted};
-use crate::jobs::sweep::{Marks, Partial, Sweeper};
+use crate::jobs::sweep::{Partial, SweepCursors, Sweeper};
 use crate::jobs::upload::{File, Resume, UploadPlan};
 use crate::manifest::{Manifest, PageSizes};
 use crate::name::Segment;
@@ -38,7 +38,7 @@ enum Progress {
     None,
     Upload(Segment, Shared<Option<Resume>>),
     /// The group and the cursors of a partial sweep.
-    Sweep(u64, Shared<Option<Marks>>),
+    Sweep(u64, Shared<Option<SweepCursors>>),
 }
 
 /// The part of a tier that is independent of the type of its store.
@@ -51,7 +51,7 @@ pub(crate) struct JobTable {
     /// True if uploads are encrypted.
     is_secret: bool,
     /// The positions at which the next partial sweep continues, for each group that has pages.
-    marks: BTreeMap<u64, Marks>,
+    cursors: BTreeMap<u64, SweepCursors>,
     /// The groups whose manifests may have pages, with the sizes of new ones.
     pub(super) page_sizes: BTreeMap<u64, PageSizes>,
     pub(super) finished: VecDeque<Ending>,
@@ -67,7 +67,7 @@ impl JobTable {
             bytes: 0,
             bytes_max,
             is_secret,
-            marks: BTreeMap::new(),
+            cursors: BTreeMap::new(),
             page_sizes: BTreeMap::new(),
             finished: VecDeque::new(),
             counts: TierCounts {
@@ -165,8 +165,8 @@ impl JobTable {
         before: u64,
         merged: Option<u64>,
     ) -> Result<JobId, TierBusy> {
-        let marks = Shared::new(self.marks.get(&group).copied());
-        self.sweep(group, before, Some(Partial { marks, merged }))
+        let cursors = Shared::new(self.cursors.get(&group).copied());
+        self.sweep(group, before, Some(Partial { cursors, merged }))
     }
 
     /// Starts a sweep of the objects that were written before the Unix time `before`.
@@ -178,7 +178,7 @@ impl JobTable {
     ) -> Result<JobId, TierBusy> {
         let sizes = self.page_sizes.get(&group).copied();
         let progress = match &partial {
-            Some(partial) => Progress::Sweep(group, partial.marks.clone()),
+            Some(partial) => Progress::Sweep(group, partial.cursors.clone()),
             None => Progress::None,
         };
         self.start_with(0, progress, |store| async move {
@@ -187,18 +187,18 @@ impl JobTable {
         })
     }
 
-    /// Delivers the result of a job's request. `dice` returns random numbers for the backoff.
+    /// Delivers the result of a job's request. `random` returns random numbers for the backoff.
     pub(super) fn answer(
         &mut self,
         id: JobId,
         result: Result<Outcome, StoreError>,
-        dice: &mut dyn FnMut() -> u64,
+        random: &mut dyn FnMut() -> u64,
     ) {
         if let Some(job) = self.running.get_mut(&id)
             && let Some(token) = job.token.take()
         {
             if result.as_ref().is_err_and(StoreError::is_passing) {
-                job.port.state.lock().jitter = Some(dice());
+                job.port.state.lock().jitter = Some(random());
             }
             job.port.answer(token, result);
         }
@@ -237,8 +237,9 @@ impl JobTable {
     fn finish(&mut self, id: JobId, result: Result<Finished, JobError>) {
         if let Some(job) = self.running.remove(&id) {
             self.bytes -= job.bytes;
-            if let Progress::Sweep(group, marks) = &job.progress {
-                self.marks.extend(marks.lock().map(|marks| (*group, marks)));
+            if let Progress::Sweep(group, cursors) = &job.progress {
+                self.cursors
+                    .extend(cursors.lock().map(|cursors| (*group, cursors)));
             }
         }
         self.counts.done += u64::from(result.is_ok());

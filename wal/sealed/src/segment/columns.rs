@@ -90,7 +90,7 @@ fn choose(values: &[u64]) -> (Layout, usize) {
 /// scratch buffer.
 pub(crate) fn encode(records: &[u8], words: &mut Vec<u64>, out: &mut Vec<u8>) -> Option<u32> {
     let count = records.len() / RECORD;
-    let (mut layouts, mut said) = (0, 0);
+    let (mut layouts, mut significant_total) = (0, 0);
     for word in 0..WORDS {
         words.clear();
         let (cells, _) = records.as_chunks::<8>();
@@ -98,8 +98,8 @@ pub(crate) fn encode(records: &[u8], words: &mut Vec<u64>, out: &mut Vec<u8>) ->
         words.extend(column.map(|cell| u64::from_le_bytes(*cell)));
         let (layout, significant) = choose(words);
         layouts |= layout.bits(word);
-        said += significant;
-        if said * 4 > records.len() * 3 {
+        significant_total += significant;
+        if significant_total * 4 > records.len() * 3 {
             return None;
         }
         match layout {
@@ -186,10 +186,12 @@ mod tests {
 
     #[test]
     fn records_of_every_kind_come_back() {
-        let mut dice = 7_u64;
+        let mut random = 7_u64;
         let mut roll = || {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            dice >> 11 ^ dice << 40
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            random >> 11 ^ random << 40
         };
         for count in [0, 1, 2, 7, 63, 500] {
             let pool: Vec<u64> = (0..4).map(|_| roll()).collect();

@@ -127,9 +127,9 @@ pub(crate) fn copy_stored_crcs(blocks: &[u8], archive: &mut [u8]) {
     // fuzzing.
     let crcs: Vec<_> = crcs.flatten().collect();
     for (old, new) in crcs {
-        let place = archive.windows(4).position(|window| window == old);
-        if let Some(place) = place {
-            archive[place..place + 4].copy_from_slice(&new);
+        let position = archive.windows(4).position(|window| window == old);
+        if let Some(position) = position {
+            archive[position..position + 4].copy_from_slice(&new);
         }
     }
 }

@@ -20,11 +20,11 @@ use std::time::Duration;
 const ALLOWED: Duration = Duration::from_millis(10);
 
 /// The accumulated delay, in multiples of `ALLOWED`, at which the worker counts as starved.
-const PATIENCE: u32 = 50;
+const STARVED_DELAY: u32 = 50;
 
 /// The delay, in multiples of `ALLOWED`, that is tolerated when a starved worker is tried again. It
 /// is short because the processors may still be busy.
-const PATIENCE_AGAIN: u32 = 5;
+const RETRY_DELAY: u32 = 5;
 
 /// The number of steps that the caller runs itself after an urgent step or a starved worker. They
 /// cover up to a second of heavy load.
@@ -77,8 +77,8 @@ impl Idle {
         }
         let ours = Arc::new(Mutex::new(Some(step)));
         let theirs = Arc::clone(&ours);
-        let done = self.offer(move || claim(&theirs).map(|step| step()));
-        while self.late < PATIENCE && !is_urgent() {
+        let done = self.offer(move || take_step(&theirs).map(|step| step()));
+        while self.late < STARVED_DELAY && !is_urgent() {
             if let Ok(Some(result)) = done.recv_timeout(ALLOWED) {
                 self.late = self.late.saturating_sub(1);
                 return result;
@@ -86,8 +86,8 @@ impl Idle {
             self.late += 1;
         }
         self.own_steps = OWN_STEPS;
-        self.late = self.late.min(PATIENCE - PATIENCE_AGAIN);
-        match claim(&ours) {
+        self.late = self.late.min(STARVED_DELAY - RETRY_DELAY);
+        match take_step(&ours) {
             Some(step) => step(),
             None => done.recv().ok().flatten().expect("a step does not panic"),
         }
@@ -103,7 +103,7 @@ impl Idle {
     }
 }
 
-fn claim<S>(step: &Mutex<Option<S>>) -> Option<S> {
+fn take_step<S>(step: &Mutex<Option<S>>) -> Option<S> {
     step.lock().expect("taking does not panic").take()
 }
 
@@ -147,11 +147,11 @@ mod tests {
         let mut idle = Idle::start("test", Duration::ZERO).unwrap();
         let (release, held) = channel::<()>();
         let blocked = idle.offer(move || held.recv());
-        let asked = std::cell::Cell::new(0);
-        let is_urgent = || asked.replace(asked.get() + 1) > 0;
+        let checks = std::cell::Cell::new(0);
+        let is_urgent = || checks.replace(checks.get() + 1) > 0;
         let caller = thread::current().id();
         assert_eq!(idle.run(is_urgent, || thread::current().id()), caller);
-        assert_eq!(asked.get(), 2);
+        assert_eq!(checks.get(), 2);
         drop(release);
         assert!(blocked.recv().is_ok());
     }

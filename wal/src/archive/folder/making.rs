@@ -24,7 +24,7 @@ const PIECE_BYTES: usize = PIECE_BYTES_MAX;
 const PIECES: usize = 3;
 
 /// A request to the producer thread.
-pub(super) enum Order {
+pub(super) enum ProducerCommand {
     Make(Arc<FolderState>, Name, Maker),
     Abandon(Arc<FolderState>, Name),
 }
@@ -43,7 +43,7 @@ impl Drop for Piece {
 }
 
 /// A file that is being produced.
-struct Making {
+struct FileInProgress {
     state: Arc<FolderState>,
     name: Name,
     maker: Maker,
@@ -53,9 +53,9 @@ struct Making {
     rest: Vec<u8>,
 }
 
-impl Making {
+impl FileInProgress {
     /// Fills the next piece. Returns true if it is the last piece of the file.
-    fn fill(&mut self, piece: &mut Vec<u8>, idle: &mut Idle, others: &Lanes) -> bool {
+    fn fill(&mut self, piece: &mut Vec<u8>, idle: &mut Idle, others: &GroupQueues) -> bool {
         piece.clear();
         piece.append(&mut self.rest);
         while piece.len() < PIECE_BYTES && !self.is_made {
@@ -79,15 +79,15 @@ impl Making {
 
 /// The files to produce, with one FIFO queue per group.
 #[derive(Default)]
-struct Lanes(VecDeque<VecDeque<Making>>);
+struct GroupQueues(VecDeque<VecDeque<FileInProgress>>);
 
-impl Lanes {
-    fn take(&mut self, order: Order, disk: &Sender<Job>) {
-        match order {
-            Order::Make(state, name, maker) => {
+impl GroupQueues {
+    fn take(&mut self, producer_command: ProducerCommand, disk: &Sender<Job>) {
+        match producer_command {
+            ProducerCommand::Make(state, name, maker) => {
                 let mut lanes = self.0.iter_mut();
                 let lane = lanes.find(|lane| lane[0].is_of(&state, name.group));
-                let making = Making {
+                let making = FileInProgress {
                     state,
                     name,
                     maker,
@@ -100,7 +100,7 @@ impl Lanes {
                     None => self.0.push_back(VecDeque::from([making])),
                 }
             }
-            Order::Abandon(state, name) => {
+            ProducerCommand::Abandon(state, name) => {
                 for lane in &mut self.0 {
                     lane.retain(|one| one.name != name || !Arc::ptr_eq(&one.state, &state));
                 }
@@ -125,13 +125,13 @@ impl Lanes {
         };
         let making = &mut lane[0];
         let is_last = making.fill(&mut bytes, idle, self);
-        let place = Place {
+        let position = Place {
             is_first: !making.has_begun,
             is_last,
         };
         making.has_begun = true;
         let back = back.clone();
-        let command = Command::Made(making.name, Piece { bytes, back }, place);
+        let command = Command::Made(making.name, Piece { bytes, back }, position);
         let state = Arc::clone(&making.state);
         // The send cannot fail, because the I/O thread outlives this thread.
         let _ = disk.send(Job { state, command });
@@ -145,24 +145,24 @@ impl Lanes {
 }
 
 /// Runs the producer thread until the channel of requests closes.
-pub(super) fn work(orders: &Receiver<Order>, disk: &Sender<Job>, idle: &mut Idle) {
+pub(super) fn work(commands: &Receiver<ProducerCommand>, disk: &Sender<Job>, idle: &mut Idle) {
     let (back, free) = channel();
     for _ in 0..PIECES {
         // The send cannot fail, because this function holds the receiver.
         let _ = back.send(Vec::with_capacity(PIECE_BYTES));
     }
-    let mut lanes = Lanes::default();
+    let mut lanes = GroupQueues::default();
     loop {
         if lanes.0.is_empty() {
-            match orders.recv() {
-                Ok(order) => lanes.take(order, disk),
+            match commands.recv() {
+                Ok(command) => lanes.take(command, disk),
                 Err(_) => return,
             }
         }
         let Ok(bytes) = free.recv() else { return };
         loop {
-            match orders.try_recv() {
-                Ok(order) => lanes.take(order, disk),
+            match commands.try_recv() {
+                Ok(command) => lanes.take(command, disk),
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => return,
             }

@@ -85,8 +85,8 @@ impl Traffic {
         for (at, (client, ledger)) in std::mem::take(&mut self.clients).into_iter().enumerate() {
             let (region, first_id) = (&bank.regions[at], (2 + 2 * at as u128) * FIRST_ID);
             // The customers pay each other in a circle, so none runs out of money.
-            let at_home = self.pay(client, move |count| {
-                let customer = |place| CUSTOMERS.start() + 2 + place % BUSY_CUSTOMERS;
+            let local = self.pay(client, move |count| {
+                let customer = |index| CUSTOMERS.start() + 2 + index % BUSY_CUSTOMERS;
                 let payment = Transfer::new(first_id + count, ledger, 2);
                 let amount = 100 + count / BUSY_CUSTOMERS * 137 % 900;
                 vec![
@@ -100,11 +100,11 @@ impl Traffic {
                 .iter()
                 .filter(|other| other.cluster != region.cluster);
             let chains = Vec::from_iter(others.map(|other| transfers(0, region, other)));
-            let mut abroad = Arc::default();
+            let mut remote = Arc::default();
             if !chains.is_empty() {
                 let client =
                     LedgerClient::connect_to_gateways(region.cluster, &region.gateways, None);
-                abroad = self.pay(client.map_err(failed)?, move |count| {
+                remote = self.pay(client.map_err(failed)?, move |count| {
                     let mut chain = chains[count as usize % chains.len()].clone();
                     chain
                         .iter_mut()
@@ -112,7 +112,7 @@ impl Traffic {
                     chain
                 })?;
             }
-            self.tallies.push([at_home, abroad]);
+            self.tallies.push([local, remote]);
         }
         Ok(())
     }

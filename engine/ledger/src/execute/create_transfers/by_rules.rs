@@ -8,7 +8,7 @@ use rules::rights::Right;
 use rules::trail::Subject;
 
 use crate::execute::create_transfers::ahead::{AHEAD, Ahead};
-use crate::execute::create_transfers::{PLACES, TransferCreation};
+use crate::execute::create_transfers::{RING_SLOTS, TransferCreation};
 use crate::execute::enforcement::own_facts;
 use crate::execute::new_transfer::{self, Movement};
 use crate::execute::resolution;
@@ -186,12 +186,12 @@ impl TransferCreation<'_> {
 
     /// Prefetches the sums of the events of the next step, and the hints of the step after that.
     #[inline(never)]
-    pub(super) fn prefetch_sums(&self, place: usize) {
+    pub(super) fn prefetch_sums(&self, index: usize) {
         let books = &*self.books;
         let Some(edition) = &books.rules.in_force else {
             return;
         };
-        let ledger = self.events[place].ledger.get();
+        let ledger = self.events[index].ledger.get();
         for rule in &edition.with_totals {
             let (when, serial) = (&edition.policy().rules[*rule].when, edition.serials[*rule]);
             let table = books
@@ -208,9 +208,9 @@ impl TransferCreation<'_> {
             }
             let (per, events) = (table.sum.per, self.events.len());
             let accounts = |step: usize| {
-                let first = place + step * SUMS_AHEAD;
+                let first = index + step * SUMS_AHEAD;
                 let ahead =
-                    (first..events.min(first + SUMS_AHEAD)).map(|at| &self.ahead[at % PLACES]);
+                    (first..events.min(first + SUMS_AHEAD)).map(|at| &self.ahead[at % RING_SLOTS]);
                 ahead.filter_map(move |one| {
                     if per.is_of_credit() {
                         one.credit

@@ -8,7 +8,7 @@ use rows::widest;
 use zerocopy::IntoBytes;
 
 use super::ahead::{AHEAD, Ahead};
-use super::{PLACES, TransferCreation, step};
+use super::{RING_SLOTS, TransferCreation, step};
 use crate::memory::account_state::AccountState;
 use crate::memory::pages::Pages;
 use crate::memory::prefetch::prefetch;
@@ -42,7 +42,7 @@ impl TransferCreation<'_> {
         {
             return 0;
         }
-        let ahead = &self.ahead[first % PLACES..];
+        let ahead = &self.ahead[first % RING_SLOTS..];
         let (mut count, mut previous) = (0, 0);
         for (event, ahead) in events.iter().zip(ahead) {
             let id = event.id.get();
@@ -59,7 +59,7 @@ impl TransferCreation<'_> {
             (count, previous) = (count + 1, id);
         }
         let next =
-            &self.ahead[(first + AHEAD) % PLACES..][..step(self.events, first + AHEAD).len()];
+            &self.ahead[(first + AHEAD) % RING_SLOTS..][..step(self.events, first + AHEAD).len()];
         let (later, prefetch_row) = (
             step(self.events, first + 4 * AHEAD),
             books.transfers.rows().prefetcher(AHEAD),
@@ -87,8 +87,8 @@ impl TransferCreation<'_> {
             .push_plain(&events[..count], times, &lines[..count]);
         let created = CreateTransferStatus::Created.number();
         let mut results = [CreateResult::new(0, created); AHEAD];
-        for (place, result) in results.iter_mut().enumerate() {
-            result.timestamp = times.at(place).into();
+        for (index, result) in results.iter_mut().enumerate() {
+            result.timestamp = times.at(index).into();
         }
         reply.extend_from_slice(results[..count].as_bytes());
         count

@@ -6,7 +6,7 @@
 use rules::facts::Facts;
 
 use crate::execute::batch::Creation;
-use crate::execute::create_transfers::{PLACES, TransferCreation};
+use crate::execute::create_transfers::{RING_SLOTS, TransferCreation};
 use crate::execute::new_transfer::Movement;
 use crate::execute::resolution::Resolution;
 use crate::records::row::TransferRow;
@@ -33,12 +33,12 @@ impl TransferCreation<'_> {
     /// timestamps from `times`. This cannot fail. `counted` has those that are in totals already.
     pub(crate) fn store_all(&mut self, times: Timestamps, counted: &[(Facts, Counted)]) {
         let (events, mut counted) = (self.events, counted.iter().peekable());
-        for (place, event) in events.iter().enumerate() {
-            self.look_ahead(place);
-            let (ahead, amount) = (self.ahead[place % PLACES], event.amount.get());
+        for (index, event) in events.iter().enumerate() {
+            self.look_ahead(index);
+            let (ahead, amount) = (self.ahead[index % RING_SLOTS], event.amount.get());
             let timestamp = match event.flags().has(TransferFlags::IMPORTED) {
                 true => event.timestamp.get(),
-                false => times.at(place),
+                false => times.at(index),
             };
             if event.flags().has(TransferFlags::RESOLVING) {
                 let pendings = &self.books.pendings;

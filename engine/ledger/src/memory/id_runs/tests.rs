@@ -1,6 +1,6 @@
 //! Tests of the sorted id runs, with a map standing in for the hash index of out-of-order ids.
 
-use super::{IdRuns, PATIENCE, Recorded};
+use super::{IdRuns, Recorded, STRAYS_MAX};
 use std::collections::BTreeMap;
 
 /// Records the ids, checks lookups of each id and of its two neighbours, and then rolls all ids
@@ -122,7 +122,7 @@ fn scattered_ids_are_soon_searched_in_no_run_and_rising_ones_get_one_again() {
         assert_eq!(runs.find(id, |_| panic!("a row is read")), None);
     }
     let strays = live(&mut runs, 1..100_000, 100_000);
-    assert!((1..=2 * PATIENCE).contains(&strays), "{strays}");
+    assert!((1..=2 * STRAYS_MAX).contains(&strays), "{strays}");
 }
 
 #[test]

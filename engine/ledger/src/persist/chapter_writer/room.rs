@@ -45,15 +45,15 @@ impl Room {
         let (ids, fields) = (&mut self.ids[..], &mut self.fields[..]);
         common_values::keys(is_packed, events, |key| deal(fields, shape, key, first));
         let (mut least, mut largest) = (u128::MAX, 0);
-        for (place, event) in (first..).zip(events) {
+        for (position, event) in (first..).zip(events) {
             keys(
                 event,
                 #[inline(always)]
-                |key| deal(fields, shape, key, place),
+                |key| deal(fields, shape, key, position),
             );
             if event.has_id() {
                 let id = event.fields().id.get();
-                deal(ids, shape, Key::new(Field::Id, id), place);
+                deal(ids, shape, Key::new(Field::Id, id), position);
                 (least, largest) = (least.min(id), largest.max(id));
             }
         }
@@ -70,6 +70,6 @@ impl Room {
 }
 
 #[inline(always)]
-fn deal(slices: &mut [Vec<u64>], shape: Shape, key: Key, place: usize) {
-    slices[shape.slice_of(key.hash())].push(joined(key.hash(), place as u32));
+fn deal(slices: &mut [Vec<u64>], shape: Shape, key: Key, position: usize) {
+    slices[shape.slice_of(key.hash())].push(joined(key.hash(), position as u32));
 }

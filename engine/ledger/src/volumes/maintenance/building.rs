@@ -449,9 +449,9 @@ impl Tasks {
     ) -> Result<Vec<Vec<u8>>, Lack> {
         const RUN: usize = PEER_READ_BYTES / PAGE_BYTES;
         let (layout, check) = (summary.layout(table), Check::Table(summary.seal.get()));
-        let ((mut piece, slot), mut runs) = (layout.place(keys.0), Vec::new());
+        let ((mut piece, slot), mut runs) = (layout.locate(keys.0), Vec::new());
         let mut page = (slot / SLOTS / RUN * RUN) as u64;
-        while layout.entries > 0 && piece <= layout.place(keys.1).0 {
+        while layout.entries > 0 && piece <= layout.locate(keys.1).0 {
             let pages = self
                 .load_pages(volume.piece_file(table, piece), &check, page)
                 .await?;

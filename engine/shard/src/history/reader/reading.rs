@@ -28,7 +28,7 @@ pub(super) enum Source {
     Store(u64),
 }
 
-pub(super) struct Reading {
+pub(super) struct ArchivedRead {
     pub(super) connection: ConnectionId,
     pub(super) head: RequestHead,
     pub(super) slot: u32,
@@ -49,7 +49,7 @@ pub(super) struct Reading {
     pub(super) has_failed: bool,
 }
 
-impl Reading {
+impl ArchivedRead {
     pub(super) fn is_full(&self) -> bool {
         let is_cut = self.offset > 0 && !self.is_fresh();
         is_cut || self.out.len() + size_of::<PieceHead>() >= limits::HISTORY_REPLY_BYTES

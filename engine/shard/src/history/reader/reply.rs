@@ -3,18 +3,18 @@
 use raft::ids::Time;
 use zerocopy::IntoBytes;
 
-use super::reading::Reading;
+use super::reading::ArchivedRead;
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Stamps;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::history::answer::{AnswerHead, Cursor};
 use crate::turn::reply::{Position, Status};
 
-impl Histories {
-    pub(super) fn answer_history<I: Interfaces>(
+impl ArchivedLogs {
+    pub(super) fn answer_read<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        reading: &mut Reading,
+        reading: &mut ArchivedRead,
         now: Time,
     ) {
         let replica = &context.groups[reading.slot];
@@ -36,10 +36,10 @@ impl Histories {
         replies.send(&mut context.io.transport);
     }
 
-    pub(super) fn refuse_history<I: Interfaces>(
+    pub(super) fn refuse_read<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        reading: &Reading,
+        reading: &ArchivedRead,
     ) {
         let leader = context.groups[reading.slot].raft.leader();
         self.reads.counts.history_refused += 1;

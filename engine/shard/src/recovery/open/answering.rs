@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn who_asks_is_answered_and_what_peers_say_waits_for_the_shard() {
-        let question = |topic| {
+        let query = |topic| {
             let (id, argument) = (9, 0);
             let head = InspectHead {
                 id,
@@ -292,8 +292,8 @@ mod tests {
             Event::Opened(PEER, peer),
             Event::Opened(CLIENT, Remote::Client),
             Event::Received(PEER, frame(Kind::ENVELOPE, b"beat")),
-            question(Topic::Status),
-            question(Topic::Layout),
+            query(Topic::Status),
+            query(Topic::Layout),
             Event::Received(CLIENT, frame(Kind::REQUEST, &request.encode())),
             Event::Received(CLIENT, frame(Kind::REQUEST, b"nonsense")),
             Event::Closed(CLIENT),
@@ -316,16 +316,16 @@ mod tests {
             matches!(kept[..], [Event::Opened(PEER, _), Event::Received(PEER, _)]),
             "{kept:?}"
         );
-        let said = |nth: usize| -> Value {
+        let reply = |nth: usize| -> Value {
             let (to, report) = &transport.sent[nth];
             assert_eq!((*to, report.kind), (CLIENT, Kind::REPORT));
             serde_json::from_slice(&report.bulk[0]).expect("a document")
         };
-        let status = said(0);
+        let status = reply(0);
         assert_eq!(status["storage"], "starting");
         assert_eq!(status["peers"][0]["connected"], true);
         assert_eq!(status["troubles"][0]["what"], "starting");
-        assert_eq!(said(1)["groups_total"], 3);
+        assert_eq!(reply(1)["groups_total"], 3);
         let refused = ReplyHead::decode(&transport.sent[2].1.head).expect("a reply");
         assert_eq!((refused.id, refused.status), (8, Status::Unavailable));
         assert_eq!(

@@ -111,8 +111,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             recovering
         };
         let marked = opening.is_marked.then_some(&wal);
-        let mark = marked.and_then(|wal| wal.marked(replicas.len(), group.0));
-        recovering.compare(mark.as_ref(), lacks_end);
+        let watermark = marked.and_then(|wal| wal.marked(replicas.len(), group.0));
+        recovering.compare(watermark.as_ref(), lacks_end);
         give_up(&mut wal, group, recovering.overtaken());
         recovering.is_told(setup.is_rejoining, false);
         let receipts = std::mem::take(&mut recovering.receipts);

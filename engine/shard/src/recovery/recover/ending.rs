@@ -21,11 +21,11 @@ impl<M: StateMachine> Recovering<M> {
     /// determine what was lost. The watermark covers every vote and acknowledgement that this
     /// replica sent, so it settles what the damaged log leaves open. `lacks_end` says that the end
     /// of the log is lost.
-    pub fn compare(&mut self, mark: Option<&GroupMark>, lacks_end: bool) {
+    pub fn compare(&mut self, watermark: Option<&GroupMark>, lacks_end: bool) {
         if is_planted(Mutant::EndNotMissed) {
             return;
         }
-        let Some(mark) = mark else {
+        let Some(watermark) = watermark else {
             if lacks_end {
                 self.damage = Damage::Votes;
             } else if let Some(end) = self.recorded_end.filter(|_| self.damage != Damage::Votes) {
@@ -42,9 +42,9 @@ impl<M: StateMachine> Recovering<M> {
             }
             return;
         };
-        let vote = (mark.vote > 0).then_some(NodeId(mark.vote));
+        let vote = (watermark.vote > 0).then_some(NodeId(watermark.vote));
         let state = HardState {
-            term: Term(mark.term),
+            term: Term(watermark.term),
             vote,
         };
         if state.term >= self.hard_state.state.term && state != self.hard_state.state {
@@ -54,14 +54,14 @@ impl<M: StateMachine> Recovering<M> {
         // The log's base may be newer than the watermark's, if the replica has since taken a
         // snapshot itself.
         let base = self.hard_state.base.map_or(0, |base| base.last.index.0);
-        if mark.base > base {
+        if watermark.base > base {
             // The hard state that recorded a snapshot from a peer is missing from the log.
             self.damage = Damage::Votes;
             return;
         }
         let stood = EntryId {
-            term: Term(mark.last_term),
-            index: Index(mark.last_index),
+            term: Term(watermark.last_term),
+            index: Index(watermark.last_index),
         };
         if self.is_ambiguous && stood.term > self.log.last_id().term {
             // Entries of a later leader are lost, and they may have superseded any entry that is
@@ -70,12 +70,13 @@ impl<M: StateMachine> Recovering<M> {
             self.losses.lose(next);
             self.cut(next);
         }
-        let marked = match mark.loss {
+        let marked = match watermark.loss {
             GroupLoss::Nothing => Damage::None,
             GroupLoss::EntriesUptoLast | GroupLoss::Entries => Damage::Entries,
             GroupLoss::Votes => Damage::Votes,
         };
-        if mark.loss == GroupLoss::Entries || worse(self.hard_state.damage, marked) == Damage::Votes
+        if watermark.loss == GroupLoss::Entries
+            || worse(self.hard_state.damage, marked) == Damage::Votes
         {
             // An earlier loss of unknown extent has not been repaired by a leader yet.
             self.damage = worse(self.damage, marked);

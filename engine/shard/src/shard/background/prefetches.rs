@@ -7,7 +7,7 @@ use raft::state_machine::StateMachine;
 use wal::device::Device;
 
 use crate::clock::Clock;
-use crate::context::{Context, Interfaces, Wants};
+use crate::context::{Context, Interfaces, NextRun};
 use crate::io::Io;
 use crate::shard::background::Background;
 use crate::shard::reads::queues::Reads;
@@ -17,22 +17,22 @@ use crate::turn::prefetch;
 impl Background {
     /// Runs the prefetch stage of the groups that have proposed all their other writes.
     #[inline]
-    pub(crate) fn recall(
+    pub(crate) fn prefetch(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         io: &Io<impl Device, impl Transport>,
         has_room: bool,
         clock: &impl Clock,
-    ) -> Wants {
+    ) -> NextRun {
         let (setup, turn) = (&shared.setup, &mut shared.turn);
-        let mut wants = Wants::Wait(None);
-        if turn.recalling.is_empty() || !has_room || self.history.is_cut_off(io, setup) {
+        let mut wants = NextRun::Wait(None);
+        if turn.prefetching.is_empty() || !has_room || self.archived_log.is_cut_off(io, setup) {
             return wants;
         }
-        for slot in std::mem::take(&mut turn.recalling) {
+        for slot in std::mem::take(&mut turn.prefetching) {
             let replica = &mut shared.groups[slot];
             if !replica.waiting.is_empty() {
-                turn.recalling.insert(slot);
+                turn.prefetching.insert(slot);
                 continue;
             }
             let (now, time) = (clock.now(), replica.entry_time(clock.now(), clock.wall()));
@@ -40,9 +40,9 @@ impl Background {
             if needs.pages {
                 self.snapshots.old.due.insert(slot);
             }
-            if needs.turn && !replica.recalls.is_empty() {
-                turn.recalling.insert(slot);
-                wants = Wants::Again;
+            if needs.turn && !replica.prefetches.is_empty() {
+                turn.prefetching.insert(slot);
+                wants = NextRun::Again;
             }
         }
         wants
@@ -54,15 +54,15 @@ impl Background {
         context: &mut Context<'_, impl Interfaces>,
         reads: &mut Reads,
         now: Time,
-    ) -> Wants {
-        let recalling = context.turn.recalling.len();
-        if !(self.snapshots.old).advance(context, &mut self.history.offloading, now) {
-            return Wants::Wait(None);
+    ) -> NextRun {
+        let prefetching = context.turn.prefetching.len();
+        if !(self.snapshots.old).advance(context, &mut self.archived_log.offloading, now) {
+            return NextRun::Wait(None);
         }
         let has_reads = reads.unblock(&context.groups.replicas);
-        match has_reads || context.turn.recalling.len() > recalling {
-            true => Wants::Again,
-            false => Wants::Wait(None),
+        match has_reads || context.turn.prefetching.len() > prefetching {
+            true => NextRun::Again,
+            false => NextRun::Wait(None),
         }
     }
 }

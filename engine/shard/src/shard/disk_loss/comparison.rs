@@ -77,7 +77,7 @@ pub(crate) struct Comparisons {
     cursor: u32,
     /// The id that all comparison requests share, because a reply may take longer than the interval
     /// between requests.
-    question: Option<u64>,
+    request_id: Option<u64>,
     pub(crate) set_aside: Option<SetAside>,
     /// The last entry of each replica at the time when the core's data was last copied.
     copied: Vec<EntryId>,
@@ -88,7 +88,7 @@ pub(crate) struct Comparisons {
 impl Comparisons {
     /// Records that this node's operator accepts the loss of the replica's group.
     pub(crate) fn accept_loss(&mut self, slot: u32, now: Time) {
-        self.open.entry(slot).or_default().acceptance = Some(Acceptance::ordered(now));
+        self.open.entry(slot).or_default().acceptance = Some(Acceptance::local(now));
     }
 
     /// Begins the comparison that a replica from a copied data folder needs before it may vote.
@@ -149,10 +149,10 @@ impl Comparisons {
                 self.open.insert(slot, one);
             }
         }
-        self.ask_for_standings(&mut shared.cluster, io.transport, Bytes::from(standings));
+        self.request_standings(&mut shared.cluster, io.transport, Bytes::from(standings));
     }
 
-    fn ask_for_standings(
+    fn request_standings(
         &mut self,
         cluster: &mut Cluster,
         transport: &mut dyn Transport,
@@ -162,22 +162,22 @@ impl Comparisons {
             return;
         }
         let next_id = || cluster.peer_fetch.next_id();
-        let id = *self.question.get_or_insert_with(next_id);
-        let question = Outgoing {
+        let id = *self.request_id.get_or_insert_with(next_id);
+        let request = Outgoing {
             bulk_crc: crc32fast::hash(&own),
             bulk: vec![own],
-            ..frames::ask(STANDINGS, id, 0)
+            ..frames::request(STANDINGS, id, 0)
         };
         let peers = cluster.peers.iter().filter(|peer| can_compare(peer));
         for connection in peers.filter_map(|peer| peer.connection) {
             // A request that cannot be sent is repeated with the next heartbeat.
-            let _ = transport.send(connection, question.clone());
+            let _ = transport.send(connection, request.clone());
         }
     }
 
     /// Replies to a peer's log summaries with this core's summaries for the same groups. Returns
     /// false if the request is malformed.
-    pub(crate) fn tell_standings(
+    pub(crate) fn reply_with_standings(
         &mut self,
         shared: &SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
@@ -186,13 +186,14 @@ impl Comparisons {
         bulk: &[u8],
         now: Time,
     ) -> bool {
-        let (Some(asked), Some(peer)) = (Standing::parse_all(bulk), shared.cluster.peers.get(node))
+        let (Some(requested), Some(peer)) =
+            (Standing::parse_all(bulk), shared.cluster.peers.get(node))
         else {
             return false;
         };
         let (connection, process) = (peer.connection, (node, peer.incarnation));
         let mut answer = Vec::new();
-        for theirs in asked {
+        for theirs in requested {
             let Some(&slot) = shared.groups.slots.get(&theirs.group) else {
                 continue;
             };
@@ -224,7 +225,7 @@ impl Comparisons {
         head: &PartHead,
         bulk: &[u8],
     ) -> bool {
-        if self.question != Some(head.id) {
+        if self.request_id != Some(head.id) {
             return false;
         }
         let standings = Standing::parse_all(bulk).filter(|_| head.status == PartStatus::Ok);
@@ -340,7 +341,7 @@ fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -
         term,
         index: raft.durable(),
     });
-    let accepts_loss = acceptance.is_some_and(Acceptance::is_ordered);
+    let accepts_loss = acceptance.is_some_and(Acceptance::is_local);
     let is_halted = acceptance.is_some_and(|one| one.is_halted);
     let flags = [
         (standing::ACCEPTS_LOSS, accepts_loss),

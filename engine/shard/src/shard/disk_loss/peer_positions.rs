@@ -49,7 +49,7 @@ use crate::snapshot::old_history::{self, OldHistories};
 use crate::turn::{Turn, decide};
 
 /// The interval at which a node sends its log position to its peers, in nanoseconds.
-const TOLD_EVERY_NS: u64 = 250_000_000;
+const REPORT_INTERVAL_NS: u64 = 250_000_000;
 
 /// The flag, sent in the `group` field, that says that the sender's log is a copy which may be
 /// outdated.
@@ -68,7 +68,7 @@ struct PeerPosition {
     node: NodeId,
     /// The log position that the node last reported. This node's own record has a position only if
     /// its disk is newer than the cluster.
-    said: Option<PeerMark>,
+    reported: Option<PeerMark>,
     /// True once the peer has replied with the position that it remembers of this node's log.
     has_answered: bool,
     /// True if the peer's reply stated that its own log is not a possibly outdated copy.
@@ -82,27 +82,27 @@ struct PeerPosition {
     lacks_history: bool,
     /// True if the last report that this node sent to the peer stated that this node lacks old
     /// history.
-    told_lacking: bool,
+    sent_lacking: bool,
     /// The id that all requests to this peer share, or 0 before the first one. They share it
     /// because a reply may take longer than the interval between requests.
-    asked: u64,
+    request_id: u64,
     /// The position of this node's log that was last sent to the peer.
-    told: u64,
+    sent_position: u64,
 }
 
 impl PeerPosition {
     const fn of(node: NodeId) -> Self {
         Self {
             node,
-            said: None,
+            reported: None,
             has_answered: false,
             is_original: false,
             abstains: false,
             doubts: false,
             lacks_history: false,
-            told_lacking: false,
-            asked: 0,
-            told: 0,
+            sent_lacking: false,
+            request_id: 0,
+            sent_position: 0,
         }
     }
 }
@@ -122,23 +122,23 @@ pub(crate) struct PeerPositions {
 }
 
 impl PeerPositions {
-    /// Creates the record for the nodes of the cluster. `said` has the positions that they reported
+    /// Creates the record for the nodes of the cluster. `reported` has the positions that they reported
     /// before the restart.
     pub(crate) fn new(
         trust: Trust,
         found: FoundLog,
         nodes: &[NodeId],
-        said: impl Iterator<Item = PeerMark>,
+        reported: impl Iterator<Item = PeerMark>,
     ) -> Self {
         let mut peers: Vec<PeerPosition> = nodes.iter().copied().map(PeerPosition::of).collect();
-        for mark in said {
-            let Ok(node) = u32::try_from(mark.node).map(NodeId) else {
+        for watermark in reported {
+            let Ok(node) = u32::try_from(watermark.node).map(NodeId) else {
                 continue;
             };
             match peers.iter_mut().find(|one| one.node == node) {
-                Some(peer) => peer.said = peer.said.or(Some(mark)),
+                Some(peer) => peer.reported = peer.reported.or(Some(watermark)),
                 None => peers.push(PeerPosition {
-                    said: Some(mark),
+                    reported: Some(watermark),
                     ..PeerPosition::of(node)
                 }),
             }
@@ -226,22 +226,22 @@ impl PeerPositions {
         head: &FetchHead,
     ) -> Option<Outgoing> {
         let is_copy = self.trust == Trust::Copied && !self.is_sure;
-        let is_young = self.note_youth(shared, wal);
-        let (place, peer) = self.at(node)?;
-        let said = PeerMark {
+        let is_young = self.note_newer_disk(shared, wal);
+        let (index, peer) = self.at(node)?;
+        let reported = PeerMark {
             node: u64::from(node.0),
             birth: head.offset,
             lsn: head.number,
         };
 
-        let before = peer.said;
+        let before = peer.reported;
         peer.doubts = head.group & IS_SURE == 0;
         peer.lacks_history = head.group & LACKS_HISTORY > 0;
         // A peer that may have lost records must not overwrite the position that it reported
         // earlier.
         if before.is_none() || !peer.doubts {
-            peer.said = Some(said);
-            wal.mark_peer(place, &said);
+            peer.reported = Some(reported);
+            wal.set_peer_watermark(index, &reported);
         }
 
         let answer = PartHead {
@@ -257,7 +257,7 @@ impl PeerPositions {
     /// Returns whether this node's disk is newer than the cluster, and records that in the
     /// watermarks. That is the case if the node lost its votes before its log was ever known to be
     /// complete.
-    pub(crate) fn note_youth(
+    pub(crate) fn note_newer_disk(
         &mut self,
         shared: &SharedState<impl StateMachine>,
         wal: &mut dyn DynWal,
@@ -267,23 +267,23 @@ impl PeerPositions {
         let is_young = !found.was_settled
             && !self.is_sure
             && replicas.any(|one| one.raft.damage() == Damage::Votes);
-        let Some((place, own)) = self.at(node) else {
+        let Some((index, own)) = self.at(node) else {
             return false;
         };
-        if is_young && own.said.is_none() {
+        if is_young && own.reported.is_none() {
             let (node, birth, lsn) = (node.0.into(), found.birth, found.upto);
-            wal.mark_peer(place, own.said.insert(PeerMark { node, birth, lsn }));
+            wal.set_peer_watermark(index, own.reported.insert(PeerMark { node, birth, lsn }));
         }
-        own.said.is_some()
+        own.reported.is_some()
     }
 
     /// Rewrites the watermarks of the peers that are not in the layout, because their indexes in
     /// the watermarks may have changed with the restart.
-    pub(super) fn mark_later_peers(&self, setup: &Setup, wal: &mut dyn DynWal) {
+    pub(super) fn record_later_peers(&self, setup: &Setup, wal: &mut dyn DynWal) {
         let peers = self.peers.iter().enumerate();
-        for (place, peer) in peers.skip(setup.nodes.len()) {
-            if let Some(said) = &peer.said {
-                wal.mark_peer(place, said);
+        for (index, peer) in peers.skip(setup.nodes.len()) {
+            if let Some(reported) = &peer.reported {
+                wal.set_peer_watermark(index, reported);
             }
         }
     }
@@ -300,7 +300,7 @@ impl PeerPositions {
     ) -> bool {
         let found = self.found;
         let mut all = self.peers.iter_mut();
-        let Some(peer) = all.find(|one| one.asked == head.id && head.id > 0) else {
+        let Some(peer) = all.find(|one| one.request_id == head.id && head.id > 0) else {
             return false;
         };
         if self.is_sure {
@@ -319,7 +319,7 @@ impl PeerPositions {
         } else {
             self.confirm_replicas(shared, comparisons, now);
         }
-        self.note_youth(shared, wal);
+        self.note_newer_disk(shared, wal);
         true
     }
 
@@ -369,32 +369,32 @@ impl PeerPositions {
         if now < self.next_at {
             return;
         }
-        self.next_at = now.plus(TOLD_EVERY_NS);
+        self.next_at = now.plus(REPORT_INTERVAL_NS);
         if !self.is_sure {
             // Wait one interval before claiming a complete log, so that the watermarks that record
             // it are durable.
             self.is_sure = self.is_adopted;
             self.is_adopted = self.settle_replicas(&mut shared.groups, &mut shared.turn, now);
             if self.is_adopted {
-                io.wal.adopt_marks();
+                io.wal.adopt_watermarks();
             }
         }
         let was_lacking = old.is_lacking;
         let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);
         old.is_lacking = shared.groups.replicas.iter().any(lacks);
-        self.tell_lacking(shared, io, old, levels);
+        self.report_lacking(shared, io, old, levels);
         for at in 0..self.peers.len() {
             let peer = self.peers[at];
-            let is_news = peer.told < io.wal.durable().0;
+            let is_news = peer.sent_position < io.wal.durable().0;
             if peer.node != shared.setup.node && (is_news || !self.is_sure) {
-                self.tell(shared, io, old, levels, peer.node);
+                self.send_report(shared, io, old, levels, peer.node);
             }
         }
     }
 
     /// Sends a report to the peers that do not know yet whether this node lacks old history. A leader
     /// must learn that before the node's snapshot is acknowledged.
-    pub(crate) fn tell_lacking(
+    pub(crate) fn report_lacking(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
@@ -403,15 +403,15 @@ impl PeerPositions {
     ) {
         for at in 0..self.peers.len() {
             let peer = self.peers[at];
-            if peer.node != shared.setup.node && peer.told_lacking != old.is_lacking {
-                self.tell(shared, io, old, levels, peer.node);
+            if peer.node != shared.setup.node && peer.sent_lacking != old.is_lacking {
+                self.send_report(shared, io, old, levels, peer.node);
             }
         }
     }
 
     /// Sends this log's position to one peer. `levels` has the flags that announce this node's format
     /// levels.
-    pub(crate) fn tell(
+    pub(crate) fn send_report(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
@@ -426,10 +426,10 @@ impl PeerPositions {
         let Some((_, peer)) = self.at(node) else {
             return;
         };
-        if peer.asked == 0 {
-            peer.asked = fresh;
+        if peer.request_id == 0 {
+            peer.request_id = fresh;
         }
-        let id = peer.asked;
+        let id = peer.request_id;
         let (is_sure, found) = (self.is_sure, self.found);
         let is_copy = self.trust == Trust::Copied && !is_sure;
         // A node that is not sure of its log yet reports the position that it found at startup.
@@ -449,11 +449,11 @@ impl PeerPositions {
             bytes: 0,
             kind: POSITION,
         };
-        let question = Outgoing::bare(Kind::FETCH, &head.encode());
-        if io.transport.send(connection, question).is_ok()
+        let request = Outgoing::bare(Kind::FETCH, &head.encode());
+        if io.transport.send(connection, request).is_ok()
             && let Some((_, peer)) = self.at(node)
         {
-            (peer.told, peer.told_lacking) = (upto, is_lacking);
+            (peer.sent_position, peer.sent_lacking) = (upto, is_lacking);
         }
     }
 }

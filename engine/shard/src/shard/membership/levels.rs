@@ -39,11 +39,11 @@ impl Members {
     /// Returns the flags with which a position report announces this node's highest level, the
     /// level that it allows without an upgrade command, and whether it is a founder.
     pub(crate) fn own_levels(&self) -> u64 {
-        let (allowed, is_founder) = (self.level_unasked, self.is_founder);
+        let (allowed, is_founder) = (self.automatic_level, self.is_founder);
         u32::from_le_bytes([READS_PACKED, LEVEL, allowed, is_founder.into()]).into()
     }
 
-    pub(crate) fn peer_told_levels(
+    pub(crate) fn receive_levels(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
@@ -51,14 +51,14 @@ impl Members {
         node: NodeId,
         flags: u64,
     ) {
-        let told = match flags.to_le_bytes() {
+        let reported = match flags.to_le_bytes() {
             [flags, 0, ..] if flags & READS_PACKED > 0 => (1, 1, false),
             [_, level, allowed, founder, ..] => (level, allowed, founder & 1 > 0),
         };
         if let Some(peer) = shared.cluster.peers.get_mut(node)
-            && (peer.level, peer.level_unasked, peer.is_founder) != told
+            && (peer.level, peer.automatic_level, peer.is_founder) != reported
         {
-            (peer.level, peer.level_unasked, peer.is_founder) = told;
+            (peer.level, peer.automatic_level, peer.is_founder) = reported;
             self.look_at_levels(shared, positions, io);
         }
     }
@@ -73,15 +73,15 @@ impl Members {
     ) {
         let is_certain = |raft: &Raft| !raft.is_unconfirmed() && raft.damage() != Damage::Votes;
         // A node is a founder once it is certain that its disk has not replaced another one.
-        let is_founder = !positions.note_youth(shared, io.wal)
+        let is_founder = !positions.note_newer_disk(shared, io.wal)
             && (shared.groups.replicas.iter()).all(|one| is_certain(&one.raft));
         self.is_founder = is_founder;
         let peers = &shared.cluster.peers;
         let has_founder = is_founder || peers.iter().any(|peer| peer.is_founder);
-        let allowed = peers.iter().map(|peer| peer.level_unasked);
-        let allowed = allowed.fold(self.level_unasked, u8::min);
-        let is_old = |peer: &Peer| peer.level > 0 && peer.level_unasked == 0;
-        let may_be_new = self.level_unasked > 0
+        let allowed = peers.iter().map(|peer| peer.automatic_level);
+        let allowed = allowed.fold(self.automatic_level, u8::min);
+        let is_old = |peer: &Peer| peer.level > 0 && peer.automatic_level == 0;
+        let may_be_new = self.automatic_level > 0
             && !peers.iter().any(is_old)
             && (has_founder || peers.iter().any(|peer| !peer.is_up()));
         let mut highest = 0;

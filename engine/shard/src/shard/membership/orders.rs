@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::entry::LEVEL;
 use crate::group::replica::Replica;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::io::DynWal;
 pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::Placement;
@@ -167,11 +167,11 @@ impl Members {
     }
 
     /// Carries out an [`ORDER`] request, and returns its reply, or `None` if its body is malformed.
-    pub(crate) fn ordered(
+    pub(crate) fn handle_change(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         positions: &PeerPositions,
-        history: &Histories,
+        archived_log: &ArchivedLogs,
         wal: &dyn DynWal,
         body: &[u8],
         now: Time,
@@ -185,7 +185,7 @@ impl Members {
             refused = groups.find_map(|it| self.propose_target(shared, it, &target, now).err());
         }
         let mut progress = Progress {
-            lacks_history: history.has_gaps(&shared.groups, wal),
+            lacks_history: archived_log.has_gaps(&shared.groups, wal),
             nodes: nodes(shared),
             founding: self.founding.clone(),
             program_level: LEVEL,

@@ -21,7 +21,7 @@ pub const CLAIM_NS: u64 = 2_000_000_000;
 /// The body of the answer if another gateway has the lease. Otherwise it is empty.
 pub const TAKEN: &[u8] = &[1];
 /// The maximum number of leases on a core. Further ones are granted, but not remembered.
-const CLAIMS_MAX: usize = 4096;
+const LEASES_MAX: usize = 4096;
 
 /// The action that a gateway requests for the lease on the client and number in a request's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Action {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+struct ReadLease {
     number: u64,
     gateway: ConnectionId,
     until: Time,
@@ -61,7 +61,7 @@ struct Claim {
 #[derive(Debug, Default)]
 pub struct Claims {
     /// The lease on the newest request of each pair of a client's id and identity.
-    all: BTreeMap<(u128, u32), Claim>,
+    all: BTreeMap<(u128, u32), ReadLease>,
 }
 
 impl Claims {
@@ -79,28 +79,28 @@ impl Claims {
     ) -> Result<&'static [u8], Status> {
         let (action, origin) = Action::parse(body).ok_or(Status::Malformed)?;
         let (key, number) = ((head.client, origin), head.number);
-        let known = self.all.get(&key).filter(|claim| now < claim.until);
+        let known = self.all.get(&key).filter(|lease| now < lease.until);
         match (action, known.copied()) {
             (Action::Take, _) if !leads => return Err(Status::NotLeader),
-            (_, Some(claim)) if claim.number > number => return Ok(TAKEN),
-            (Action::Take | Action::Release, Some(claim))
-                if claim.number == number && claim.gateway != gateway =>
+            (_, Some(lease)) if lease.number > number => return Ok(TAKEN),
+            (Action::Take | Action::Release, Some(lease))
+                if lease.number == number && lease.gateway != gateway =>
             {
                 return Ok(TAKEN);
             }
             (Action::Release, _) => _ = self.all.remove(&key),
             (Action::Take | Action::Renew, _) => {
-                if self.all.len() >= CLAIMS_MAX {
-                    self.all.retain(|_, claim| now < claim.until);
+                if self.all.len() >= LEASES_MAX {
+                    self.all.retain(|_, lease| now < lease.until);
                 }
-                if self.all.len() < CLAIMS_MAX || self.all.contains_key(&key) {
+                if self.all.len() < LEASES_MAX || self.all.contains_key(&key) {
                     let until = now.plus(CLAIM_NS);
-                    let claim = Claim {
+                    let lease = ReadLease {
                         number,
                         gateway,
                         until,
                     };
-                    self.all.insert(key, claim);
+                    self.all.insert(key, lease);
                 }
             }
         }
@@ -109,22 +109,22 @@ impl Claims {
 
     /// Ends the leases of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
-        self.all.retain(|_, claim| claim.gateway != connection);
+        self.all.retain(|_, lease| lease.gateway != connection);
     }
 }
 
 #[test]
 fn claims_are_bounded_and_lapsed_ones_make_room() {
-    let mut claims = Claims::default();
+    let mut leases = Claims::default();
     let mut take = |gateway, client, now| {
         let head = RequestHead {
             client,
             ..RequestHead::default()
         };
         let request = (&head, &Action::Take.body(1)[..]);
-        claims.request(ConnectionId(gateway), request, true, Time(now)) == Ok(&[])
+        leases.request(ConnectionId(gateway), request, true, Time(now)) == Ok(&[])
     };
-    let beyond = CLAIMS_MAX as u128;
+    let beyond = LEASES_MAX as u128;
     assert!((0..=beyond).all(|client| take(1, client, 0)));
     assert!(!take(2, 0, 0) && take(2, beyond, 0));
     assert!(take(1, beyond, CLAIM_NS) && !take(2, beyond, CLAIM_NS));

@@ -111,10 +111,10 @@ impl Reads {
         transport: &mut impl Transport,
         now: Time,
     ) {
-        let patience = shared.setup.patience();
+        let timeout = shared.setup.patience();
         if !shared.turn.replies.held.is_empty() {
             let (replies, placements) = (&mut shared.turn.replies, &shared.cluster.placements);
-            held_replies::release(replies, &shared.groups, placements, patience, now);
+            held_replies::release(replies, &shared.groups, placements, timeout, now);
         }
         if shared.turn.fresh_reads.is_empty() {
             return;
@@ -123,11 +123,11 @@ impl Reads {
         all.retain(|&slot, fresh| {
             if fresh.is_due(now) {
                 let id = shared.cluster.peer_fetch.next_id();
-                fresh.begin(id, 1 + ask_voters(shared, transport, slot, id), now);
+                fresh.begin(id, 1 + query_voters(shared, transport, slot, id), now);
                 fresh.answered(id, || shared.groups[slot].raft.read_answer());
             }
             let replica = &shared.groups[slot];
-            let (ready, mut failed) = fresh.settle(replica, patience / 2, now);
+            let (ready, mut failed) = fresh.settle(replica, timeout / 2, now);
             for read in ready {
                 self.queue(shared, transport, slot, read, now);
             }
@@ -144,7 +144,7 @@ impl Reads {
 
 /// Requests the last log index from the other live voters of a group. Returns the number of
 /// requests that were sent.
-fn ask_voters(
+fn query_voters(
     shared: &SharedState<impl StateMachine>,
     transport: &mut dyn Transport,
     slot: u32,
@@ -153,16 +153,16 @@ fn ask_voters(
     let replica = &shared.groups[slot];
     let peers = shared.cluster.peers.iter();
     let voters = peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
-    let mut asked = 0;
+    let mut sent = 0;
     for connection in voters.filter_map(|peer| peer.connection) {
-        let question = frames::ask(LOG_END, id, replica.group.0);
-        asked += usize::from(transport.send(connection, question).is_ok());
+        let request = frames::request(LOG_END, id, replica.group.0);
+        sent += usize::from(transport.send(connection, request).is_ok());
     }
-    asked
+    sent
 }
 
 /// Replies to a peer's quorum read with the group's last log index and membership on this node.
-pub(crate) fn tell_log_end(
+pub(crate) fn reply_with_log_end(
     shared: &SharedState<impl StateMachine>,
     transport: &mut dyn Transport,
     connection: ConnectionId,
@@ -170,13 +170,13 @@ pub(crate) fn tell_log_end(
 ) {
     let replica = shared.groups.replica(GroupId(head.number));
     let answer = replica.and_then(|replica| replica.raft.read_answer());
-    let told = answer.map(|answer| {
+    let content = answer.map(|answer| {
         let mut members = Vec::new();
         answer.membership.encode(&mut members);
         (answer.last.0, members)
     });
     // If the reply cannot be sent, the peer's quorum read continues without it.
-    let _ = transport.send(connection, frames::answer(head, shared.setup.node, told));
+    let _ = transport.send(connection, frames::answer(head, shared.setup.node, content));
 }
 
 /// Records a voter's reply to a quorum read. Returns false if no quorum read has the reply's

@@ -12,7 +12,7 @@
 use raft::ids::Time;
 
 use crate::clock::Clock;
-use crate::context::Wants;
+use crate::context::NextRun;
 use crate::limits;
 
 /// The work, in rows, after which the clock is read again.
@@ -39,7 +39,7 @@ pub(super) struct Share {
     written: u64,
     writing_until: Time,
     /// The time at which the reads requested that the next turn follow at once.
-    asked_at: Option<Time>,
+    requested_at: Option<Time>,
     crowded_until: Time,
     /// The time before which the reads get no slice.
     resting_until: Time,
@@ -58,7 +58,7 @@ impl Share {
         if std::mem::replace(&mut self.written, written) != written {
             self.writing_until = now.plus(WRITING_NS);
         }
-        let lost = self.asked_at.take().map_or(0, |at| began.since(at));
+        let lost = self.requested_at.take().map_or(0, |at| began.since(at));
         if lost >= LOST_NS {
             self.crowded_until = now.plus(lost.saturating_mul(CROWDED_FACTOR).min(CROWDED_NS_MAX));
         }
@@ -84,16 +84,16 @@ impl Share {
     }
 
     /// Returns when the reads get their next turn, if they have work left.
-    pub(super) fn next_turn(&mut self, now: Time, is_slice_used_up: bool) -> Wants {
+    pub(super) fn next_turn(&mut self, now: Time, is_slice_used_up: bool) -> NextRun {
         if now < self.crowded_until {
             let next = now.plus(limits::READ_SHARE * limits::READ_SLICE_NS);
             if is_slice_used_up && now < self.writing_until {
                 self.resting_until = next;
             }
-            return Wants::Wait(Some(next));
+            return NextRun::Wait(Some(next));
         }
-        self.asked_at = Some(now);
-        Wants::Again
+        self.requested_at = Some(now);
+        NextRun::Again
     }
 }
 
@@ -180,11 +180,11 @@ mod tests {
             turn(&mut share, 0, now, 0, 1_000);
             share.next_turn(Time(now), true)
         };
-        assert_eq!([next(0), next(LOST_NS / 2)], [Wants::Again; 2]);
+        assert_eq!([next(0), next(LOST_NS / 2)], [NextRun::Again; 2]);
         for now in [3 * LOST_NS, 100 * LOST_NS] {
-            assert_eq!(next(now), Wants::Wait(Some(Time(now + 150_000))));
+            assert_eq!(next(now), NextRun::Wait(Some(Time(now + 150_000))));
         }
-        assert_eq!(next(2_000 * LOST_NS), Wants::Again);
+        assert_eq!(next(2_000 * LOST_NS), NextRun::Again);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use raft::old_history::Wait;
 use raft::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
 
 use crate::clock::Clock;
-use crate::context::Wants;
+use crate::context::NextRun;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
 use crate::operations::SESSION_OF;
@@ -151,13 +151,13 @@ impl Queue {
 
 /// The timers that all queues of one kind share.
 #[derive(Clone, Copy, Default)]
-struct Kind {
+struct KindTimers {
     /// The time until which memory counts as short, because a read found none.
     short_until: Time,
     paused_until: Time,
 }
 
-impl Kind {
+impl KindTimers {
     fn ran_short(&mut self, now: Time) {
         self.short_until = now.plus(limits::READ_DEAF_NS / 4);
     }
@@ -178,7 +178,7 @@ pub(crate) struct Serving<'a, M> {
 #[derive(Default)]
 pub(crate) struct Reads {
     queues: BTreeMap<QueueId, Queue>,
-    kinds: [Kind; KINDS],
+    kinds: [KindTimers; KINDS],
     senders: Senders,
     /// The number of unanswered reads under each id.
     open: BTreeMap<ReadId, u32>,
@@ -189,7 +189,7 @@ pub(crate) struct Reads {
     stuck: usize,
     wake_at: Option<Time>,
     share: Share,
-    pub(super) claims: Claims,
+    pub(super) leases: Claims,
 }
 
 impl Reads {
@@ -272,7 +272,7 @@ impl Reads {
 
     /// Ends the reads and the read leases of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
-        self.claims.closed(connection);
+        self.leases.closed(connection);
         for kind in 0..KINDS {
             let Some(mut queue) = self.queues.remove(&(connection, kind)) else {
                 continue;
@@ -358,10 +358,10 @@ impl Reads {
         began: Time,
         written: u64,
         clock: &impl Clock,
-    ) -> Wants {
+    ) -> NextRun {
         let (now, answered) = (clock.now(), serving.replies.counts.answered);
         if let Some(end) = self.share.rest(now) {
-            return Wants::Wait(Some(end));
+            return NextRun::Wait(Some(end));
         }
         if self.wake_at.take_if(|at| *at <= now).is_some() {
             self.stuck = 0;
@@ -389,7 +389,7 @@ impl Reads {
         let has_work = self.stuck < self.queues.len();
         match has_work || awaits_report {
             true => self.share.next_turn(clock.now(), has_work),
-            false => Wants::Wait(self.wake_at),
+            false => NextRun::Wait(self.wake_at),
         }
     }
 

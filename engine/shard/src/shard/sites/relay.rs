@@ -35,7 +35,7 @@ pub(crate) fn pack_relayed(
         relayed.extend(way.map(|(relay, first)| ((relay, *slot, first), message.clone(), *to)));
         way.is_none()
     });
-    relayed.sort_by_key(|(order, ..)| *order);
+    relayed.sort_by_key(|(key, ..)| *key);
     for equal in relayed.chunk_by(|one, next| (one.0, &one.1) == (next.0, &next.1)) {
         let ((relay, slot, _), message, _) = &equal[0];
         let label = Label {

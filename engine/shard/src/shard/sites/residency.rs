@@ -58,7 +58,7 @@ impl Sites {
     }
 
     /// Records the site that a peer has reported. Returns false if the frame is malformed.
-    pub(crate) fn heard_site(
+    pub(crate) fn receive_site(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         node: NodeId,
@@ -129,13 +129,13 @@ impl Sites {
         if !shared.cluster.placements.own.site.is_empty()
             || replicas.any(|one| one.machine.residency().is_some())
         {
-            self.tell_site(&shared.cluster, transport);
+            self.send_site(&shared.cluster, transport);
         }
         self.resume_permitted(shared, now);
         self.leave_forbidden_groups(shared, now);
     }
 
-    fn tell_site(&mut self, cluster: &Cluster, transport: &mut dyn Transport) {
+    fn send_site(&mut self, cluster: &Cluster, transport: &mut dyn Transport) {
         // Older versions expect no bulk in a request.
         let peers = cluster.peers.iter();
         for peer in peers.filter(|peer| Features::of(peer.level).rules) {
@@ -146,7 +146,7 @@ impl Sites {
                 let frame = Outgoing {
                     bulk_crc: crc32fast::hash(&site),
                     bulk: Vec::from_iter((!site.is_empty()).then_some(site)),
-                    ..frames::ask(SITE, 0, 0)
+                    ..frames::request(SITE, 0, 0)
                 };
                 if transport.send(connection, frame).is_ok() {
                     self.informed.insert(peer.node);
@@ -294,11 +294,11 @@ pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
     }
     let replicas = shared.groups.replicas.iter();
     let rules = replicas.filter_map(|one| one.machine.residency());
-    let heard = shared.cluster.peers.iter().filter(|peer| peer.is_up());
+    let reachable = shared.cluster.peers.iter().filter(|peer| peer.is_up());
     rules
         .map(|rules| rules.sites_max())
         .max()
         .is_some_and(|demanded| {
-            known.count_sites(own, heard.map(|peer| peer.node).chain([own])) < demanded.into()
+            known.count_sites(own, reachable.map(|peer| peer.node).chain([own])) < demanded.into()
         })
 }

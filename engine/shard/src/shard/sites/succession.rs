@@ -54,16 +54,16 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slo
     let (ranks, mut followers): (Vec<u32>, Vec<NodeId>) =
         preferred.filter(|(_, node)| *node != leader).unzip();
     followers.sort_by_key(|node| (!is_fit(*node), is_beside_leader(*node)));
-    if let Some(place) = followers.iter().position(|node| *node == own) {
+    if let Some(position) = followers.iter().position(|node| *node == own) {
         // Rank 0 would campaign while the others still give the leader its grace.
         let has_grace = shared.cluster.liveness.grace(leader).as_leader > 0
             && peers
                 .get(leader)
                 .is_some_and(|peer| peer.connection.is_some());
         let rank = if has_grace {
-            place as u32 + 1
+            position as u32 + 1
         } else {
-            ranks[place]
+            ranks[position]
         };
         shared.groups.replicas[slot].raft.set_rank(rank);
     }

@@ -32,7 +32,10 @@ pub(crate) fn check_storage(
     is_full: bool,
     now: Time,
 ) {
-    let room = match (background.history.is_cut_off(io, &shared.setup), is_full) {
+    let room = match (
+        background.archived_log.is_cut_off(io, &shared.setup),
+        is_full,
+    ) {
         (true, _) => SpaceLeft::HeldUp,
         (false, true) => SpaceLeft::Full,
         (false, false) => SpaceLeft::Enough,
@@ -54,7 +57,7 @@ pub(crate) fn check_storage(
         shared.turn.notices.tell(notice);
     }
     if now.since(shared.metrics.condition.store.looked_at) >= limits::TEND_NS
-        && let Some(store) = background.history.offloading.store()
+        && let Some(store) = background.archived_log.offloading.store()
     {
         let error_at = store.trouble().map_or(0, |(second, _)| second);
         let health = &mut shared.metrics.condition.store;
@@ -80,7 +83,7 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
         };
         let has_work = replica.raft.last_index() > replica.applied
             || !replica.waiting.is_empty()
-            || !replica.recalls.is_empty();
+            || !replica.prefetches.is_empty();
         (replica.stall).check(replica.applied, has_work, can_write, now);
     }
 }

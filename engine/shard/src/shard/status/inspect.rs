@@ -135,8 +135,8 @@ fn counters<M>(shard: &ShardView<'_, M>) -> Counters {
         replies: shard.turn.replies.counts,
         maintenance: shard.metrics.maintenance,
         renamed: (&shard.metrics.maintenance).into(),
-        sealing: shard.history.sealing.counts,
-        histories: shard.history.reads.counts,
+        sealing: shard.archived_log.sealing.counts,
+        histories: shard.archived_log.reads.counts,
         fsyncs_issued: log.writes,
         fsyncs: log.syncs,
         log_bytes: log.written_bytes,
@@ -228,17 +228,17 @@ pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
 /// Returns the layout of a running shard, which also knows the nodes' host names.
 fn named_layout<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
     let (setup, cluster) = (shard.setup, shard.cluster);
-    let places = setup.nodes.iter().map(|node| cluster.directory.text(*node));
-    layout_with(setup, &cluster.addresses, places.collect())
+    let hosts = setup.nodes.iter().map(|node| cluster.directory.text(*node));
+    layout_with(setup, &cluster.addresses, hosts.collect())
 }
 
-fn layout_with(setup: &Setup, addresses: &[SocketAddr], places: Vec<&str>) -> Vec<u8> {
+fn layout_with(setup: &Setup, addresses: &[SocketAddr], hosts: Vec<&str>) -> Vec<u8> {
     let layout = Layout {
         schema_version: 1,
         node: setup.node.0,
         nodes: setup.nodes.iter().map(|node| node.0).collect(),
         addresses: addresses.iter().map(ToString::to_string).collect(),
-        places,
+        places: hosts,
         core: setup.core,
         cores: setup.cores,
         groups_total: setup.groups,
@@ -256,12 +256,12 @@ struct Digest {
 /// Returns the digest of one group as JSON, or the first page of all digests if `group` is
 /// `u64::MAX`.
 fn digests<M: StateMachine>(shard: &ShardView<'_, M>, group: u64) -> Vec<u8> {
-    let asked = |replica: &&Replica<M>| group == u64::MAX || replica.group.0 == group;
+    let is_requested = |replica: &&Replica<M>| group == u64::MAX || replica.group.0 == group;
     let digests: Vec<Digest> = shard
         .groups
         .replicas
         .iter()
-        .filter(asked)
+        .filter(is_requested)
         .take(PAGE)
         .map(|replica| Digest {
             group: replica.group.0,

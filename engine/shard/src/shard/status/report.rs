@@ -38,7 +38,7 @@ impl<M: StateMachine> ShardView<'_, M> {
         let shortage = self.snapshots.maintenance.shortages.lasting;
         report.files_fail = self.metrics.space.has_failed && shortage.is_none();
         report.fetching = self.snapshots.fetches.len() as u64;
-        if let Some(store) = self.history.offloading.store() {
+        if let Some(store) = self.archived_log.offloading.store() {
             let did = store.counts();
             report.store = [
                 did.requests,
@@ -110,10 +110,10 @@ impl<M: StateMachine> ShardView<'_, M> {
     fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {
         let (raft, own) = (&replica.raft, self.setup.node);
         let is_damaged = raft.damage() != Damage::None;
-        let heard = |node: NodeId| self.cluster.peers.get(node).filter(|peer| peer.is_up());
+        let live_peer = |node: NodeId| self.cluster.peers.get(node).filter(|peer| peer.is_up());
         let writes = |node| match node == own {
             true => !is_damaged && self.metrics.condition.room == SpaceLeft::Enough,
-            false => heard(node).is_some_and(|peer| !peer.is_full),
+            false => live_peer(node).is_some_and(|peer| !peer.is_full),
         };
         let (members, quorum) = (raft.membership().members(), raft.membership().quorum());
         let voters = members
@@ -121,12 +121,12 @@ impl<M: StateMachine> ShardView<'_, M> {
             .filter(|member| member.votes_incoming() && writes(member.node));
         let leader = raft
             .leader()
-            .filter(|node| *node == own || heard(*node).is_some());
+            .filter(|node| *node == own || live_peer(*node).is_some());
         let mut tables = [None; TABLES_MAX];
-        let mut places = tables.iter_mut();
+        let mut entries = tables.iter_mut();
         replica.machine.tables(&mut |table| {
-            if let Some(place) = places.next() {
-                *place = Some(table);
+            if let Some(entry) = entries.next() {
+                *entry = Some(table);
             }
         });
         // Under load the commit index is always ahead of the applied index, so compare with the

@@ -17,7 +17,7 @@ use crate::turn::Turn;
 
 /// A size in bytes that no valid membership change reaches. Each node of a target has an address,
 /// and far fewer bytes of anything else.
-const ORDER_BYTES_MAX: usize = 2 * MEMBERS_MAX * 2 * ADDRESS_BYTES_MAX;
+const CHANGE_BYTES_MAX: usize = 2 * MEMBERS_MAX * 2 * ADDRESS_BYTES_MAX;
 
 /// A request for a report.
 pub(crate) enum ReportRequest {
@@ -40,10 +40,10 @@ impl ReportQueue {
     }
 
     /// Queues a request. Returns false if its connection has too many waiting.
-    fn push(&mut self, connection: ConnectionId, asked: ReportRequest) -> bool {
+    fn push(&mut self, connection: ConnectionId, request: ReportRequest) -> bool {
         let waiting = self.waiting.entry(connection).or_default();
         let has_room = waiting.len() < limits::CONNECTION_REPORTS_MAX;
-        waiting.extend(has_room.then_some(asked));
+        waiting.extend(has_room.then_some(request));
         has_room
     }
 
@@ -57,16 +57,16 @@ impl ReportQueue {
         let connection = *later.or_else(|| self.waiting.first_key_value())?.0;
         self.next = connection.0.wrapping_add(1);
         let waiting = self.waiting.get_mut(&connection)?;
-        let asked = waiting.pop_front()?;
+        let request = waiting.pop_front()?;
         if waiting.is_empty() {
             self.waiting.remove(&connection);
         }
-        Some((connection, asked))
+        Some((connection, request))
     }
 
     /// Queues an inspection. Closes a connection on which too many requests wait. Returns false if
     /// the frame is malformed.
-    pub(crate) fn asked_to_inspect(
+    pub(crate) fn queue_inspection(
         &mut self,
         turn: &mut Turn,
         transport: &mut dyn Transport,
@@ -84,7 +84,7 @@ impl ReportQueue {
     }
 
     /// Queues or refuses a request for a report. Only a membership change has a meaningful body.
-    pub(crate) fn asked_for_report(
+    pub(crate) fn queue_request(
         &mut self,
         turn: &mut Turn,
         connection: ConnectionId,
@@ -92,7 +92,7 @@ impl ReportQueue {
         body: &[u8],
     ) {
         let body = if head.operation == ORDER { body } else { &[] };
-        if body.len() > ORDER_BYTES_MAX {
+        if body.len() > CHANGE_BYTES_MAX {
             (turn.replies).refuse(connection, head, Status::Malformed, None);
         } else if !self.push(connection, ReportRequest::Request(*head, body.to_vec())) {
             (turn.replies).refuse(connection, head, Status::Busy, None);

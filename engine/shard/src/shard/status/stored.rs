@@ -31,7 +31,7 @@ pub(super) struct Store {
 
 /// Returns the status of the object store, or `None` if no store is configured.
 pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> {
-    let store_client = shard.history.offloading.store()?;
+    let store_client = shard.archived_log.offloading.store()?;
     let (at, error) = store_client.trouble().unzip();
     let (since, refusal) = store_client.refusal().unzip();
     Some(Store {
@@ -40,7 +40,7 @@ pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> 
         last_error_at: at,
         refusing_since: since,
         refusal: refusal.map(|refusal| refusal.to_string()),
-        identity: (shard.history.offloading.standing.identity.as_deref()).map(str::to_owned),
+        identity: (shard.archived_log.offloading.standing.identity.as_deref()).map(str::to_owned),
     })
 }
 

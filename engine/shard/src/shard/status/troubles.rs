@@ -29,7 +29,7 @@ const AWAIT_CLOCKS: &str = "check the nodes' clocks with timedatectl, and set th
 const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate cluster limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     `quorate status` names the node to start with --accept-loss";
-const CHOOSE_HISTORY: &str = "to keep the group's timeline, stop this node, move its folder aside, and replace its disk. To keep this replica's timeline, \
+const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, move its folder aside, and replace its disk. To keep this replica's timeline, \
     do that with the other nodes, and start this one with --accept-loss";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
@@ -131,7 +131,7 @@ fn of_store<M: StateMachine>(
     shard: &ShardView<'_, M>,
     since: &impl Fn(Time) -> Option<u64>,
 ) -> Option<Trouble> {
-    let offloading = &shard.history.offloading;
+    let offloading = &shard.archived_log.offloading;
     let (store, fault) = (offloading.store()?, offloading.standing.fault.clone());
     // The store may refuse one group while it accepts the files of others.
     let refusal = store.refusal();
@@ -158,7 +158,7 @@ fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
     };
     let lacking = known.stricter_peer(DISK | OBJECTS).map(|peer| {
         let mut text = Incident::NotEncrypted { peer }.to_string();
-        if known.withholds_uploads() && shard.history.offloading.has_store() {
+        if known.withholds_uploads() && shard.archived_log.offloading.has_store() {
             text += "; it uploads nothing, so its groups refuse writes once its log is full";
         }
         warning(kinds::KEYS_MISSING, text, GIVE_KEYS)
@@ -244,7 +244,7 @@ fn of_progress<M: StateMachine>(
             kinds::REPLICA_DIVERGED,
             text,
             since(at),
-            CHOOSE_HISTORY,
+            CHOOSE_TIMELINE,
         ));
     }
     let mut peers = shard.cluster.peers.iter();

@@ -33,8 +33,8 @@ pub(crate) fn answer(
         .flat_map(|one| [one.group.0, one.entry_time(now, wall)])
         .flat_map(u64::to_le_bytes)
         .collect();
-    let asked = &replicas[slot as usize];
-    let position = Position::applied(asked);
+    let addressed = &replicas[slot as usize];
+    let position = Position::applied(addressed);
     let stamps = Stamps::without_entry(now, now);
     (turn.replies).answer(connection, head, position, body, stamps);
     turn.replies.count_last();

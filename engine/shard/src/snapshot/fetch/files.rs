@@ -1,11 +1,11 @@
 //! Requests the manifest and the files of a snapshot from a peer, and writes them to the local
 //! disk.
 
-use super::inward::{Inward, Piece};
-use super::{Fetch, FetchStage, FetchStep, Gathering};
-use crate::context::{Context, Interfaces, Wants};
+use super::inward::{IncomingFile, Piece};
+use super::{Fetch, FetchStage, FetchStep, FetchedSnapshot};
+use crate::context::{Context, Interfaces, NextRun};
 use crate::group::manifest::Manifest;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::limits;
 use crate::peers::request_kinds::{NEWEST, kind_number};
 use crate::snapshot::Snapshots;
@@ -17,7 +17,7 @@ use raft::state_machine::StateMachine;
 use wal::archive::{Contents, FileKind, Name, Place};
 
 impl Snapshots {
-    pub(super) fn ask_manifest<I: Interfaces>(
+    pub(super) fn request_manifest<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         fetch: &mut Fetch,
@@ -25,16 +25,16 @@ impl Snapshots {
     ) {
         let FetchStage::Manifest {
             number,
-            asked,
+            request_id,
             bytes,
         } = &mut fetch.stage
         else {
             return;
         };
-        if asked.is_none() {
+        if request_id.is_none() {
             let kind = kind_number(FileKind::Manifest);
             let (offset, most) = (bytes.len() as u64, limits::FETCH_PIECE_BYTES);
-            *asked = context.ask(fetch.from, fetch.slot, kind, *number, offset, most);
+            *request_id = context.request_part(fetch.from, fetch.slot, kind, *number, offset, most);
         }
     }
 
@@ -67,10 +67,10 @@ impl Snapshots {
         match &mut fetch.stage {
             FetchStage::Manifest {
                 number,
-                asked,
+                request_id,
                 bytes,
-            } if *asked == Some(head.id) => {
-                *asked = None;
+            } if *request_id == Some(head.id) => {
+                *request_id = None;
                 let so_far = bytes.len() + bulk.len();
                 let fits = so_far as u64 <= head.total
                     && head.total <= limits::MANIFEST_BYTES_MAX as u64 + 16
@@ -79,8 +79,8 @@ impl Snapshots {
                     // Wait for the timeout, after which the manifest is requested from the next
                     // peer.
                     fetch.stage = FetchStage::fresh();
-                    if let FetchStage::Manifest { asked, .. } = &mut fetch.stage {
-                        *asked = Some(0);
+                    if let FetchStage::Manifest { request_id, .. } = &mut fetch.stage {
+                        *request_id = Some(0);
                     }
                     return true;
                 }
@@ -97,13 +97,17 @@ impl Snapshots {
                 let Some(inward) = &mut gathering.inward else {
                     return false;
                 };
-                let Some(at) = inward.asked.iter().position(|piece| piece.id == head.id) else {
+                let Some(at) = inward
+                    .requested
+                    .iter()
+                    .position(|piece| piece.id == head.id)
+                else {
                     return false;
                 };
                 match head.status {
-                    PartStatus::Ok if bulk.len() == inward.asked[at].bytes => {
+                    PartStatus::Ok if bulk.len() == inward.requested[at].bytes => {
                         context.metrics.maintenance.fetched_bytes += bulk.len() as u64;
-                        inward.asked[at].got = Some(bulk.clone());
+                        inward.requested[at].got = Some(bulk.clone());
                         fetch.progress_at = now;
                         fetch.tries = 0;
                     }
@@ -139,7 +143,7 @@ impl Snapshots {
             fetch.stage = FetchStage::fresh();
             return;
         };
-        let gathering = Gathering::new(manifest, bytes, digest, &replica.files);
+        let gathering = FetchedSnapshot::new(manifest, bytes, digest, &replica.files);
         let all: u64 = gathering.manifest.files().map(|one| one.1.length).sum();
         let missing: u64 = gathering.missing.iter().map(|one| one.1.length).sum();
         context.metrics.maintenance.spared_bytes += all - missing;
@@ -174,14 +178,16 @@ impl Snapshots {
         }
         if gathering.inward.is_none() {
             match gathering.missing.front() {
-                Some(&(name, file)) => gathering.inward = Some(Inward::new(name, file)),
+                Some(&(name, file)) => gathering.inward = Some(IncomingFile::new(name, file)),
                 None => return self.write_manifest(context, fetch, now),
             }
         }
         let inward = gathering.inward.as_mut().expect("just made");
         let mut later = None;
-        while inward.asked.len() < limits::FETCH_WINDOW && inward.asked_upto < inward.file.length {
-            let left = inward.file.length - inward.asked_upto;
+        while inward.requested.len() < limits::FETCH_WINDOW
+            && inward.requested_upto < inward.file.length
+        {
+            let left = inward.file.length - inward.requested_upto;
             let bytes = left.min(limits::FETCH_PIECE_BYTES as u64);
             if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes, now) {
                 later = Some(at);
@@ -189,15 +195,17 @@ impl Snapshots {
             }
             let bytes = usize::try_from(bytes).expect("a piece is small");
             let (kind, number) = (kind_number(inward.name.kind), inward.name.number);
-            let Some(id) = context.ask(from, slot, kind, number, inward.asked_upto, bytes) else {
+            let Some(id) =
+                context.request_part(from, slot, kind, number, inward.requested_upto, bytes)
+            else {
                 break;
             };
-            inward.asked.push_back(Piece {
+            inward.requested.push_back(Piece {
                 id,
                 bytes,
                 got: None,
             });
-            inward.asked_upto += bytes as u64;
+            inward.requested_upto += bytes as u64;
         }
         if !inward.take() {
             context.metrics.maintenance.corrupt_files += 1;
@@ -210,7 +218,7 @@ impl Snapshots {
             return FetchStep::Fails;
         }
         inward.write(&mut *context.io.archive, now);
-        FetchStep::Goes(Wants::Wait(later))
+        FetchStep::Continues(NextRun::Wait(later))
     }
 
     fn write_manifest<I: Interfaces>(
@@ -244,34 +252,39 @@ impl Snapshots {
             if let FetchStage::Files(gathering) = stage {
                 fetch.stage = FetchStage::Restoring(gathering, 0);
             }
-            return FetchStep::Goes(Wants::Again);
+            return FetchStep::Continues(NextRun::Again);
         }
         let name = gathering.manifest.name();
         let pieces = gathering.bytes.chunks(wal::archive::PIECE_BYTES_MAX);
         let count = pieces.len();
         for (nth, piece) in pieces.enumerate() {
-            let place = Place {
+            let position = Place {
                 is_first: nth == 0,
                 is_last: nth + 1 == count,
             };
-            let written = context.io.archive.write(now.0, name, piece.to_vec(), place);
+            let written = context
+                .io
+                .archive
+                .write(now.0, name, piece.to_vec(), position);
             if written.is_err() {
                 context.io.archive.abandon(now.0, name);
-                return FetchStep::Goes(Wants::Wait(Some(now.plus(limits::MAINTENANCE_RETRY_NS))));
+                return FetchStep::Continues(NextRun::Wait(Some(
+                    now.plus(limits::MAINTENANCE_RETRY_NS),
+                )));
             }
         }
         let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
         if let FetchStage::Files(gathering) = stage {
             fetch.stage = FetchStage::Writing(gathering);
         }
-        FetchStep::Goes(Wants::Wait(None))
+        FetchStep::Continues(NextRun::Wait(None))
     }
 
     /// Advances the group's fetch after one of its files has become durable.
     pub(crate) fn fetched<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         name: Name,
         contents: Contents,
         now: Time,
@@ -281,7 +294,7 @@ impl Snapshots {
         let found = list.iter_mut().find(|fetch| Some(fetch.slot) == slot);
         if let Some(fetch) = found {
             fetch.progress_at = now;
-            self.have_file(context, history, fetch, name, contents, now);
+            self.have_file(context, archived_log, fetch, name, contents, now);
         }
         self.fetches.list = list;
     }
@@ -289,7 +302,7 @@ impl Snapshots {
     fn have_file<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         fetch: &mut Fetch,
         name: Name,
         contents: Contents,
@@ -298,7 +311,7 @@ impl Snapshots {
         let files = &mut context.groups[fetch.slot].files;
         match &mut fetch.stage {
             FetchStage::Files(gathering) => {
-                let is_it = |inward: &mut Inward| inward.name == name && inward.is_whole;
+                let is_it = |inward: &mut IncomingFile| inward.name == name && inward.is_whole;
                 let Some(inward) = gathering.inward.take_if(is_it) else {
                     return;
                 };
@@ -315,7 +328,7 @@ impl Snapshots {
             FetchStage::Writing(gathering) if gathering.manifest.name() == name => {
                 let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
                 if let FetchStage::Writing(gathering) = stage {
-                    self.begin_restore(context, history, fetch, gathering, now);
+                    self.begin_restore(context, archived_log, fetch, gathering, now);
                 }
             }
             _ => {}

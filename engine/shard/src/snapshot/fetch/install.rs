@@ -1,13 +1,13 @@
 //! Installs a fetched snapshot in the state machine, in the log and in Raft.
 
-use super::{Fetch, FetchStage, FetchStep, Gathering};
-use crate::context::{Context, Interfaces, Slice, Wants};
+use super::{Fetch, FetchStage, FetchStep, FetchedSnapshot};
+use crate::context::{Context, Interfaces, NextRun, Slice};
 use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::hard_state::Base;
 use crate::group::manifest::Manifest;
 use crate::group::window::Window;
-use crate::history::Histories;
+use crate::history::ArchivedLogs;
 use crate::limits;
 use crate::snapshot::Snapshots;
 use crate::snapshot::restoring;
@@ -22,9 +22,9 @@ impl Snapshots {
     pub(super) fn begin_restore<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        history: &mut Histories,
+        archived_log: &mut ArchivedLogs,
         fetch: &mut Fetch,
-        gathering: Box<Gathering>,
+        gathering: Box<FetchedSnapshot>,
         now: Time,
     ) {
         let slot = fetch.slot;
@@ -34,7 +34,9 @@ impl Snapshots {
         }
         self.maintenance
             .stop(slot, replica, &mut *context.io.archive, now);
-        history.sealing.stop(slot, &mut *context.io.archive, now);
+        archived_log
+            .sealing
+            .stop(slot, &mut *context.io.archive, now);
         replica.is_void = true;
         self.old.is_lacking |= gathering.manifest.chapters.listed().0 > 0;
         replica.restores += 1;
@@ -57,7 +59,7 @@ impl Snapshots {
         let bytes = snapshot.as_ref().as_ref();
         while *done < bytes.len() {
             if slice.bytes == 0 || now() >= slice.until {
-                return FetchStep::Goes(Wants::Again);
+                return FetchStep::Continues(NextRun::Again);
             }
             let end = bytes.len().min(*done + limits::SNAPSHOT_PIECE_BYTES);
             if replica.machine.restore_piece(&bytes[*done..end]).is_err() {
@@ -84,7 +86,7 @@ impl Snapshots {
             // The leader may have offered a newer snapshot in the meantime.
             let applied = context.groups[fetch.slot].applied;
             return match fetch.want.index > applied {
-                true => FetchStep::Goes(Wants::Again),
+                true => FetchStep::Continues(NextRun::Again),
                 false => FetchStep::Ends,
             };
         }
@@ -95,7 +97,7 @@ impl Snapshots {
         });
         context.turn.write_queue.note(fetch.slot);
         fetch.stage = FetchStage::Recording(gathering);
-        FetchStep::Goes(Wants::Wait(None))
+        FetchStep::Continues(NextRun::Wait(None))
     }
 
     /// Handles a chapter that could not be attached during a restore. The restore is repeated
@@ -184,7 +186,7 @@ impl Snapshots {
         if replica.raft.role() == Role::Leader && replica.raft.commit() < last.index {
             // A leader's log already contains the snapshot's entries. Wait until its first own
             // entry has committed them.
-            return FetchStep::Goes(Wants::Wait(None));
+            return FetchStep::Continues(NextRun::Wait(None));
         }
         let manifest = gathering.manifest.clone();
         let membership = manifest.membership.clone();
@@ -232,8 +234,8 @@ impl Snapshots {
             context.io.archive.retire(now.0, name);
         }
         replica.files.chapters.clone_from(&manifest.chapters);
-        let is_asked = replica.commit > replica.applied || !replica.confirmed.is_empty();
-        if is_asked && !replica.is_ready {
+        let has_work = replica.commit > replica.applied || !replica.confirmed.is_empty();
+        if has_work && !replica.is_ready {
             replica.is_ready = true;
             context.turn.ready.push(slot);
         }

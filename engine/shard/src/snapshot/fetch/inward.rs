@@ -17,12 +17,12 @@ pub(crate) struct Piece {
 
 /// A file that is being received. Its pieces are requested in order and are passed to the archive
 /// in order.
-pub(crate) struct Inward {
+pub(crate) struct IncomingFile {
     pub(crate) name: Name,
     pub(crate) file: FileId,
-    pub(crate) asked: VecDeque<Piece>,
+    pub(crate) requested: VecDeque<Piece>,
     /// The offset up to which the file has been requested or received.
-    pub(crate) asked_upto: u64,
+    pub(crate) requested_upto: u64,
     /// The number of bytes that have been received in order.
     pub(super) here: u64,
     hasher: Xxh3,
@@ -33,13 +33,13 @@ pub(crate) struct Inward {
     pub(crate) is_whole: bool,
 }
 
-impl Inward {
+impl IncomingFile {
     pub(crate) fn new(name: Name, file: FileId) -> Self {
         Self {
             name,
             file,
-            asked: VecDeque::new(),
-            asked_upto: 0,
+            requested: VecDeque::new(),
+            requested_upto: 0,
             here: 0,
             hasher: Xxh3::new(),
             held: VecDeque::new(),
@@ -51,7 +51,7 @@ impl Inward {
     /// Hashes and queues the pieces that have arrived in order. Returns false if the file is
     /// complete and its hash is wrong.
     pub(crate) fn take(&mut self) -> bool {
-        while let Some(piece) = self.asked.pop_front_if(|piece| piece.got.is_some()) {
+        while let Some(piece) = self.requested.pop_front_if(|piece| piece.got.is_some()) {
             let got = piece.got.expect("just seen");
             self.here += got.len() as u64;
             self.hasher.update(&got);
@@ -68,11 +68,11 @@ impl Inward {
         }
         while let Some(piece) = self.held.pop_front() {
             let is_last = self.held.is_empty() && self.here == self.file.length;
-            let place = Place {
+            let position = Place {
                 is_first: !self.has_begun,
                 is_last,
             };
-            if let Err(piece) = archive.write(now.0, self.name, piece, place) {
+            if let Err(piece) = archive.write(now.0, self.name, piece, position) {
                 self.held.push_front(piece);
                 return;
             }

@@ -57,12 +57,12 @@ impl InProgress {
         &self,
         archive: &mut dyn Archive,
         piece: Vec<u8>,
-        place: Place,
+        position: Place,
         now: Time,
     ) -> Result<(), Vec<u8>> {
         match self.what {
-            Content::Snapshot { .. } => archive.write_at_leisure(now.0, self.name, piece, place),
-            _ => archive.write(now.0, self.name, piece, place),
+            Content::Snapshot { .. } => archive.write_at_leisure(now.0, self.name, piece, position),
+            _ => archive.write(now.0, self.name, piece, position),
         }
     }
 

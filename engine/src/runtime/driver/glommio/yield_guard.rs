@@ -32,9 +32,9 @@ impl YieldGuard {
 
     /// Returns after the executor has polled its rings and all tasks that became ready could run.
     pub(super) async fn next(&self) {
-        let asked_in = self.round.get();
+        let requested_in = self.round.get();
         poll_fn(|context| {
-            if self.round.get() != asked_in {
+            if self.round.get() != requested_in {
                 return Poll::Ready(());
             }
             let mut waiting = self.waiting.borrow_mut();

@@ -87,12 +87,12 @@ fn id_of(event: &Event) -> u128 {
 #[test]
 fn an_interrupted_reader_gets_every_event_once_and_each_account_before_its_transfers() {
     for seed in 0..40 {
-        let (mut dice, mut bank, mut seen) = (Dice::new(seed), Bank::new(), BTreeSet::new());
+        let (mut random, mut bank, mut seen) = (Dice::new(seed), Bank::new(), BTreeSet::new());
         let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("it is the start");
         for round in (0..30).rev() {
-            let (group, is_account) = (dice.below(GROUPS) as usize, dice.below(2) == 0);
-            (0..dice.below(70)).for_each(|_| bank.add(group, is_account));
-            if dice.below(2) == 0 || round == 0 {
+            let (group, is_account) = (random.below(GROUPS) as usize, random.below(2) == 0);
+            (0..random.below(70)).for_each(|_| bank.add(group, is_account));
+            if random.below(2) == 0 || round == 0 {
                 let stored = stream
                     .position()
                     .to_string()
@@ -100,7 +100,11 @@ fn an_interrupted_reader_gets_every_event_once_and_each_account_before_its_trans
                     .expect("it was printed");
                 stream = Stream::new(GROUPS, stored, 1).expect("it has these groups");
             }
-            for _ in 0..if round == 0 { u64::MAX } else { dice.below(50) } {
+            for _ in 0..if round == 0 {
+                u64::MAX
+            } else {
+                random.below(50)
+            } {
                 let Some((_, event)) = stream.read(&mut bank).expect("nothing is lost") else {
                     break;
                 };

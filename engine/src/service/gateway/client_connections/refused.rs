@@ -30,7 +30,7 @@ pub(super) fn of_stranger(stranger: Stranger) -> String {
 impl ClientConnections {
     /// Logs why a client was refused. Lines of the same `kind` share one rate limit.
     pub(crate) fn remark(&self, id: ClientConnectionId, kind: &'static str, what: &str) {
-        let connection = self.places[id.place as usize].as_ref();
+        let connection = self.slots[id.place as usize].as_ref();
         let connection = connection.filter(|connection| connection.id.turn == id.turn);
         let address = connection.and_then(|connection| connection.wire.socket().peer_addr().ok());
         let text = match address {

@@ -9,7 +9,7 @@ impl ClientConnections {
     /// of a connection is under way.
     pub(crate) fn sweep_secured(&mut self, is_served: impl Fn(ClientConnectionId) -> bool) {
         let mut over = Vec::new();
-        for connection in self.places.iter_mut().flatten() {
+        for connection in self.slots.iter_mut().flatten() {
             let (id, wire) = (connection.id, &mut connection.wire);
             let awaits_replies = || connection.unsent.bytes > 0 || is_served(id);
             let is_done = wire.is_half_closed() && !(awaits_replies() && wire.is_heard());

@@ -35,11 +35,11 @@ struct Way {
 
 /// The affinity of each client to this gateway.
 #[derive(Debug, Default)]
-pub(super) struct Ways {
+pub(super) struct Affinities {
     of: FxHashMap<u128, Way>,
 }
 
-impl Ways {
+impl Affinities {
     /// Records a request from a client that knows the leader, and returns whether this gateway
     /// should serve it.
     pub(super) fn comes_alone(&mut self, client: u128, number: u32, now: Time) -> bool {
@@ -97,45 +97,45 @@ impl Ways {
 mod tests {
     use super::*;
 
-    const MOMENT: u64 = 1_000_000;
+    const MILLISECOND: u64 = 1_000_000;
 
     #[test]
     fn who_had_to_ask_twice_is_served_at_once_from_then_on() {
-        let mut ways = Ways::default();
+        let mut affinities = Affinities::default();
         let at = Time(1).plus(limits::SECOND_TIME_NS);
-        assert!(!ways.comes_alone(7, 1, Time(1)));
-        assert!(!ways.comes_alone(7, 1, Time(2)), "a copy under way");
-        assert!(ways.comes_alone(7, 1, at));
+        assert!(!affinities.comes_alone(7, 1, Time(1)));
+        assert!(!affinities.comes_alone(7, 1, Time(2)), "a copy under way");
+        assert!(affinities.comes_alone(7, 1, at));
         for number in 2..1000 {
-            assert!(ways.comes_alone(7, number, at));
-            ways.carried_out(7, true);
+            assert!(affinities.comes_alone(7, number, at));
+            affinities.carried_out(7, true);
         }
-        assert!(!ways.comes_alone(8, 1, at), "another client");
+        assert!(!affinities.comes_alone(8, 1, at), "another client");
     }
 
     #[test]
     fn who_did_not_know_the_leader_never_has_to_ask_twice() {
-        let mut ways = Ways::default();
-        ways.was_lost(7, 0, Time(1));
+        let mut affinities = Affinities::default();
+        affinities.was_lost(7, 0, Time(1));
         for number in 1..100 {
             // Reads do not show which gateway was first.
-            assert!(ways.comes_alone(7, number, Time(1).plus(MOMENT)));
+            assert!(affinities.comes_alone(7, number, Time(1).plus(MILLISECOND)));
         }
     }
 
     #[test]
     fn who_is_served_by_the_leader_is_soon_left_to_it() {
-        let mut ways = Ways::default();
-        ways.was_lost(7, 0, Time(1));
+        let mut affinities = Affinities::default();
+        affinities.was_lost(7, 0, Time(1));
         let writes = (1..100).take_while(|&number| {
-            let taken_up = ways.comes_alone(7, number, Time(1));
-            ways.carried_out(7, false);
+            let taken_up = affinities.comes_alone(7, number, Time(1));
+            affinities.carried_out(7, false);
             taken_up
         });
         assert_eq!(writes.count(), usize::from(PERHAPS));
-        ways.was_lost(8, 0, Time(1));
+        affinities.was_lost(8, 0, Time(1));
         let every_other = (1..50).map(|number| 2 * number);
-        let reads = every_other.take_while(|&number| ways.comes_alone(8, number, Time(1)));
+        let reads = every_other.take_while(|&number| affinities.comes_alone(8, number, Time(1)));
         assert!(reads.count() < usize::from(PERHAPS));
     }
 }

@@ -11,7 +11,7 @@ use shard::shard::reads::CLAIM;
 use transaction::address;
 use transaction::mutants::{Mutant, is_planted};
 
-use crate::service::gateway::coordinator::client_request::Step;
+use crate::service::gateway::coordinator::client_request::RequestStep;
 use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::plan::Phase;
 use crate::service::gateway::coordinator::sub_requests::{
@@ -58,7 +58,7 @@ impl Coordinator {
     ) {
         let (is_remote, sub_requests) = (from != 0, &mut self.sub_requests);
         if !is_remote && head.group == CORE {
-            return sub_requests.routing.roster.told(&body);
+            return sub_requests.routing.roster.update_members(&body);
         }
         if !is_remote && head.group == CLAIM {
             // Nothing waits for the answer to a renewal or a release.
@@ -82,7 +82,7 @@ impl Coordinator {
         };
         match &mut sub_requests.routing.remote {
             _ if !is_remote => sub_requests.routing.note_leader(head),
-            Some(remote) if head.status == Status::Ok => remote.is_heard(from),
+            Some(remote) if head.status == Status::Ok => remote.record_answer(from),
             _ => {}
         }
         // Accept a region's answer only for its own groups, because it could guess the ids of other
@@ -129,7 +129,7 @@ impl Coordinator {
             let leaders = &self.sub_requests.routing.leaders;
             let leader = leaders.get(&sub_request.group).filter(|_| head.leader != 0);
             let is_from_leader =
-                matches!(sub_request.state, SubRequestState::Asked(at, _) if Some(&at) == leader);
+                matches!(sub_request.state, SubRequestState::Sent(at, _) if Some(&at) == leader);
             let may_refuse =
                 matches!(request.phase, Phase::Founding) || request.may_refuse_chains();
             let is_final = is_from_leader && may_refuse;
@@ -176,10 +176,10 @@ impl Coordinator {
                 self.sub_requests.remove(part_id);
                 return self.keep_answer(id, part, Bytes::new(), now, out);
             }
-            Phase::Cross(_) => Step::Evict(Reason::NoSession),
-            _ => Step::Evict(reason),
+            Phase::Cross(_) => RequestStep::Evict(Reason::NoSession),
+            _ => RequestStep::Evict(reason),
         };
-        if matches!(step, Step::Enter(..)) {
+        if matches!(step, RequestStep::Enter(..)) {
             self.sub_requests.remove_all(&request.sub_requests);
         }
         self.take_step(id, step, now, out);

@@ -24,20 +24,20 @@ impl Coordinator {
     /// local read goes to the local node.
     pub(crate) fn call(
         &mut self,
-        ask: Ask,
+        planned: Ask,
         consistency: Consistency,
         now: Time,
         out: &mut Vec<Effect>,
     ) -> u64 {
-        let ask = plan::Ask {
-            group: ask.group,
-            operation: ask.operation,
-            body: ask.body.into(),
+        let planned = plan::PlannedRequest {
+            group: planned.group,
+            operation: planned.operation,
+            body: planned.body.into(),
         };
         let sub_request = SubRequest {
             in_flight: CALL,
             consistency,
-            ..SubRequest::new(ask, now)
+            ..SubRequest::new(planned, now)
         };
         let id = self.sub_requests.next_id();
         self.sub_requests.begin(id, sub_request, 0, now, out);

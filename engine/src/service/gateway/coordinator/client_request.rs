@@ -1,7 +1,7 @@
 //! The state of one client request in flight, from its session check to its reply.
 //!
 //! - A request passes through phases, and a phase ends when all its sub-requests are answered.
-//! - A request only decides its next [`Step`], which the coordinator carries out.
+//! - A request only decides its next [`RequestStep`], which the coordinator carries out.
 //! - Each group stores its reply to a write, so every retry gets the same bytes.
 
 use std::net::Ipv4Addr;
@@ -20,17 +20,17 @@ use raft::levels::Features;
 use shard::sessions::{self, Outcome};
 
 use crate::service::gateway::coordinator::ClientConnectionId;
-use crate::service::gateway::coordinator::affinity::Ways;
-use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
+use crate::service::gateway::coordinator::affinity::Affinities;
+use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 use crate::service::gateway::shapes::shape_of;
 
 /// What happens next to a client request.
-pub(super) enum Step {
+pub(super) enum RequestStep {
     /// It enters this phase, and sends these sub-requests.
-    Enter(Phase, Vec<Ask>),
+    Enter(Phase, Vec<PlannedRequest>),
     Reply(Bytes),
     /// It ends with the eviction of its session.
     Evict(Reason),
@@ -38,7 +38,7 @@ pub(super) enum Step {
     Drop,
 }
 
-impl Step {
+impl RequestStep {
     /// Replies with the joined answers. If they cannot be joined, they belong to a different request, so the
     /// client has used this request number twice.
     pub(super) fn reply(joined: Option<Bytes>) -> Self {
@@ -78,7 +78,7 @@ pub(super) struct ClientRequest {
     /// first rejection, and counts the rejected parts.
     pub(super) refused: Option<(Reason, usize)>,
     /// The time of the last answer to a sub-request.
-    pub(super) heard_at: Time,
+    pub(super) received_at: Time,
     /// The highest log index among the answers so far. For a registration, it is the new session's
     /// number.
     pub(super) index: u64,
@@ -111,7 +111,7 @@ impl ClientRequest {
             answers: Vec::new(),
             left: 0,
             refused: None,
-            heard_at: Time(0),
+            received_at: Time(0),
             index: 0,
             time: 0,
         }
@@ -171,7 +171,7 @@ impl ClientRequest {
     pub(super) fn ledgers<'a>(&self, routing: &'a Routing) -> Ledgers<'a> {
         Ledgers {
             groups: routing.layout.groups,
-            abroad: routing.remote.as_ref(),
+            remote: routing.remote.as_ref(),
             has_intents: self.has_intents(),
             checks_ids: self.checks_ids(routing.layout.groups),
             chains: self.chains(routing),
@@ -179,10 +179,11 @@ impl ClientRequest {
     }
 
     /// Splits the request into sub-requests.
-    pub(super) fn split(&self, routing: &Routing) -> Step {
+    pub(super) fn split(&self, routing: &Routing) -> RequestStep {
         let (operation, ledgers) = (self.request.operation, self.ledgers(routing));
-        let (phase, asks) = plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
-        Step::Enter(phase, asks)
+        let (phase, planned) =
+            plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
+        RequestStep::Enter(phase, planned)
     }
 
     /// Checks the session's verdict in the answer to one sub-request. Returns the answer without the
@@ -192,8 +193,8 @@ impl ClientRequest {
         part: usize,
         head: &ReplyHead,
         body: Bytes,
-        ways: &mut Ways,
-    ) -> Result<Bytes, Step> {
+        affinities: &mut Affinities,
+    ) -> Result<Bytes, RequestStep> {
         if !self.phase.judges() {
             // A repeated request gets the same reply from a thread that must first check the session.
             if !matches!(self.phase, Phase::Session) {
@@ -202,16 +203,16 @@ impl ClientRequest {
             return Ok(body);
         }
         let Some((results, verdict, outcome)) = sessions::verdict(&body) else {
-            return Err(Step::Evict(Reason::InvalidBody));
+            return Err(RequestStep::Evict(Reason::InvalidBody));
         };
         match outcome {
             Outcome::Done => {}
-            Outcome::NoSession => return Err(Step::Evict(Reason::NoSession)),
-            Outcome::Superseded => return Err(Step::Evict(Reason::SessionTooLow)),
-            Outcome::Past => return Err(Step::Drop),
+            Outcome::NoSession => return Err(RequestStep::Evict(Reason::NoSession)),
+            Outcome::Superseded => return Err(RequestStep::Evict(Reason::SessionTooLow)),
+            Outcome::Past => return Err(RequestStep::Drop),
         }
         if self.phase.is_write() {
-            ways.carried_out(self.request.client, verdict.index.get() == head.index);
+            affinities.carried_out(self.request.client, verdict.index.get() == head.index);
         }
         self.time = self.time.max(verdict.time.get());
         self.index = match self.phase {
@@ -228,13 +229,13 @@ impl ClientRequest {
 
     /// Replies to a create request. If a group below level 2 has reported a full table, the gateway
     /// evicts the session, because TigerBeetle clients abort on unknown statuses.
-    pub(super) fn created(&self, joined: Option<Bytes>, routing: &Routing) -> Step {
+    pub(super) fn created(&self, joined: Option<Bytes>, routing: &Routing) -> RequestStep {
         let knows_all_statuses = routing.own.is_none() || self.is_of_ledger_client();
         match joined {
             Some(body) if !knows_all_statuses && route::is_full(&body) => {
-                Step::Evict(Reason::InvalidBody)
+                RequestStep::Evict(Reason::InvalidBody)
             }
-            joined => Step::reply(joined),
+            joined => RequestStep::reply(joined),
         }
     }
 }

@@ -11,9 +11,9 @@ use rustc_hash::FxHashMap;
 use shard::sessions;
 
 use crate::service::gateway::coordinator::Effect;
-use crate::service::gateway::coordinator::affinity::Ways;
+use crate::service::gateway::coordinator::affinity::Affinities;
 use crate::service::gateway::coordinator::client_request::ClientRequest;
-use crate::service::gateway::coordinator::plan::{self, Ask};
+use crate::service::gateway::coordinator::plan::{self, PlannedRequest};
 use crate::service::gateway::coordinator::presence::Presence;
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::sub_requests::SubRequests;
@@ -39,7 +39,7 @@ pub(super) struct Known {
 #[derive(Debug, Default)]
 pub(super) struct ClientSessions {
     pub(super) known: FxHashMap<u128, Known>,
-    pub(super) ways: Ways,
+    pub(super) affinities: Affinities,
     pub(super) presence: Presence,
     pub(super) registrations: Arc<Registrations>,
     /// The clients whose session ended before any part of their request was executed.
@@ -63,10 +63,13 @@ impl ClientSessions {
         // knowing it yet. A registration is always served, because registering twice is harmless
         // and shows nothing about the gateways that the client uses.
         if envelope.view != routing.view || request.operation == REGISTER {
-            self.ways.was_lost(request.client, request.number, now);
+            self.affinities
+                .was_lost(request.client, request.number, now);
             return false;
         }
-        !self.ways.comes_alone(request.client, request.number, now)
+        !self
+            .affinities
+            .comes_alone(request.client, request.number, now)
     }
 
     /// Returns the session of a request, unless group 0 has to confirm it first.
@@ -155,16 +158,16 @@ impl ClientSessions {
         let leads = sub_requests.routing.leaders.get(&0).copied() == sub_requests.routing.own;
         for due in self
             .presence
-            .due(|client| leads || self.ways.is_alone(client))
+            .due(|client| leads || self.affinities.is_alone(client))
         {
             let (operation, body) = plan::keep_alive(due.group, due.connection.origin);
-            let ask = Ask {
+            let planned = PlannedRequest {
                 group: due.group,
                 operation,
                 body,
             };
-            let asker = (due.client, sessions::number(due.session, 0));
-            sub_requests.send_unawaited(ask, asker, false, now, out);
+            let sender = (due.client, sessions::number(due.session, 0));
+            sub_requests.send_unawaited(planned, sender, false, now, out);
         }
     }
 }

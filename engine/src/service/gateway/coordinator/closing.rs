@@ -20,8 +20,8 @@ use net::tigerbeetle::operation::{GET_CHANGE_EVENTS, QUERY_ACCOUNTS, QUERY_TRANS
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
-use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
-use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
+use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
+use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 
 /// The maximum number of rounds in which the groups are requested to close their time.
 const ROUNDS_MAX: u32 = 5;
@@ -35,7 +35,7 @@ pub(super) struct Closing {
     /// The timestamp up to which each group has closed its time, indexed by group.
     closed: Vec<u64>,
     /// The groups that were queried in the current round.
-    asked: Vec<u64>,
+    queried: Vec<u64>,
     /// The number of rounds that have ended.
     rounds: u32,
     /// The latest answer of the first round, which all groups should reach.
@@ -48,7 +48,7 @@ impl Closing {
     /// Records the answers of a round. Returns the time at which the query ends, or `None` if the
     /// groups in `asked` need another round.
     fn answered(&mut self, answers: &[Bytes]) -> Option<u64> {
-        for (group, answer) in self.asked.iter().zip(answers) {
+        for (group, answer) in self.queried.iter().zip(answers) {
             self.closed[*group as usize] = U64::read_from_bytes(answer).map_or(0, U64::get);
         }
         self.rounds += 1;
@@ -61,7 +61,7 @@ impl Closing {
             return Some(earliest);
         }
         let behind = (0..).zip(&self.closed).filter(|(_, at)| **at < self.goal);
-        self.asked = behind.map(|(group, _)| group).collect();
+        self.queried = behind.map(|(group, _)| group).collect();
         // A group's time passes a tenth slower while it is ahead of the clocks.
         self.pause_ns = if self.rounds > 1 { lag + lag / 8 } else { 0 };
         None
@@ -105,8 +105,8 @@ fn is_timeline(operation: u8, body: &[u8]) -> bool {
     }
 }
 
-/// Returns a copy of the body in which no filter's time range extends beyond `moment`.
-pub(super) fn until(operation: u8, body: &Bytes, moment: u64) -> Bytes {
+/// Returns a copy of the body in which no filter's time range extends beyond `end_time`.
+pub(super) fn until(operation: u8, body: &Bytes, end_time: u64) -> Bytes {
     let end = filters_end(operation, body);
     let mut body = body.to_vec();
     for filter in body[..end].chunks_exact_mut(filter_bytes(operation)) {
@@ -117,62 +117,66 @@ pub(super) fn until(operation: u8, body: &Bytes, moment: u64) -> Bytes {
             let (filter, _) = QueryFilter::mut_from_prefix(filter).expect("64 bytes");
             &mut filter.timestamp_max
         };
-        if end.get() == 0 || (moment..=i64::MAX as u64).contains(&end.get()) {
-            *end = moment.into();
+        if end.get() == 0 || (end_time..=i64::MAX as u64).contains(&end.get()) {
+            *end = end_time.into();
         }
     }
     body.into()
 }
 
-fn asks(groups: &[u64], seen: u64) -> Vec<Ask> {
-    let ask = |&group: &u64| Ask {
+fn close_requests(groups: &[u64], seen: u64) -> Vec<PlannedRequest> {
+    let plan_for = |&group: &u64| PlannedRequest {
         group,
         operation: CLOSE_TIME,
         body: Bytes::copy_from_slice(&seen.to_le_bytes()),
     };
-    groups.iter().map(ask).collect()
+    groups.iter().map(plan_for).collect()
 }
 
 /// Returns the first round of sub-requests that close time, or `None` if the query does not need
 /// them.
-pub(super) fn begin(operation: u8, body: &[u8], groups: u64) -> Option<(Phase, Vec<Ask>)> {
+pub(super) fn begin(
+    operation: u8,
+    body: &[u8],
+    groups: u64,
+) -> Option<(Phase, Vec<PlannedRequest>)> {
     if groups == 1 || !is_timeline(operation, body) {
         return None;
     }
-    let asked: Vec<u64> = (0..groups).collect();
-    let asks = asks(&asked, 0);
+    let queried: Vec<u64> = (0..groups).collect();
+    let planned = close_requests(&queried, 0);
     let closing = Closing {
-        closed: vec![0; asked.len()],
-        asked,
+        closed: vec![0; queried.len()],
+        queried,
         rounds: 0,
         goal: 0,
         pause_ns: 0,
     };
-    Some((Phase::Close(closing), asks))
+    Some((Phase::Close(closing), planned))
 }
 
 impl ClientRequest {
     /// Handles the groups' closed times. It queries the groups that are behind again, or starts the
     /// reads.
-    pub(super) fn closed(&mut self, answers: &[Bytes], groups: u64) -> Step {
+    pub(super) fn closed(&mut self, answers: &[Bytes], groups: u64) -> RequestStep {
         let Phase::Close(mut closing) = std::mem::replace(&mut self.phase, Phase::Whole) else {
             unreachable!("only this phase closes time");
         };
         if let Some(earliest) = closing.answered(answers) {
             return self.read_until(earliest, groups);
         }
-        let asks = asks(&closing.asked, closing.goal);
-        Step::Enter(Phase::Close(closing), asks)
+        let planned = close_requests(&closing.queried, closing.goal);
+        RequestStep::Enter(Phase::Close(closing), planned)
     }
 
     /// Starts the request's reads, limited to timestamps up to `end`. An `end` of 0 means no limit.
-    pub(super) fn read_until(&self, end: u64, groups: u64) -> Step {
+    pub(super) fn read_until(&self, end: u64, groups: u64) -> RequestStep {
         let body = match end {
             0 => self.body.clone(),
             _ => until(self.request.operation, &self.body, end),
         };
-        let (phase, asks) = plan::filters(self.request.operation, self.shape(), &body, groups);
-        Step::Enter(phase, asks)
+        let (phase, planned) = plan::filters(self.request.operation, self.shape(), &body, groups);
+        RequestStep::Enter(phase, planned)
     }
 }
 
@@ -227,7 +231,7 @@ mod tests {
                 let answer = |time: &u64| Bytes::copy_from_slice(&time.to_le_bytes());
                 end = closing.answered(&times.iter().map(answer).collect::<Vec<_>>());
             }
-            end.ok_or((closing.asked, closing.pause_ns))
+            end.ok_or((closing.queried, closing.pause_ns))
         };
         assert_eq!(rounds(&[&[900, 90]]), Err((vec![1], 0)));
         assert_eq!(rounds(&[&[900, 90], &[901]]), Ok(900));

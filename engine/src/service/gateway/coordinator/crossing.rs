@@ -15,13 +15,13 @@ use transaction::carrier::{Carrier, Chain};
 use transaction::sequence::{Member, Sequence};
 use transaction::{ChainCoordinator, address, numbers};
 
-use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
+use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
-use crate::service::gateway::coordinator::plan::{Ask, Phase};
+use crate::service::gateway::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::route::crossing::Crossing;
 use crate::service::gateway::route::{self, Spread};
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The state of a request's transactions, with the answers to the rest of the request.
 pub(super) struct Crossings {
@@ -62,8 +62,8 @@ impl ClientRequest {
         answers: Vec<Bytes>,
         routing: &Routing,
         notes: &mut Notes,
-        news: &mut Vec<Ask>,
-    ) -> Step {
+        news: &mut Vec<PlannedRequest>,
+    ) -> RequestStep {
         let mut crossings = match std::mem::replace(&mut self.phase, Phase::Whole) {
             Phase::Spread(spread) if spread.crossings.is_empty() => {
                 self.note_mistake(spread.refusals(), routing, notes);
@@ -87,14 +87,14 @@ impl ClientRequest {
         };
         let (round, notifications) = crossings.coordinator.next_round();
         let remote = routing.remote.as_ref();
-        let put = |ask: transaction::Ask| Ask {
-            group: remote.map_or(ask.group, |remote| remote.seen_from_here(ask.group)),
-            operation: ask.operation,
-            body: ask.body.into(),
+        let put = |planned: transaction::Ask| PlannedRequest {
+            group: remote.map_or(planned.group, |remote| remote.seen_from_here(planned.group)),
+            operation: planned.operation,
+            body: planned.body.into(),
         };
         news.extend(notifications.into_iter().map(put));
         if !round.is_empty() {
-            return Step::Enter(
+            return RequestStep::Enter(
                 Phase::Cross(crossings),
                 round.into_iter().map(put).collect(),
             );
@@ -158,17 +158,17 @@ fn coordinator_of(
     spread: &Spread,
     routing: &Routing,
 ) -> ChainCoordinator {
-    let (layout, abroad) = (&routing.layout, routing.remote.as_ref());
+    let (layout, remote) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
-    let (cluster, across) = (layout.cluster, abroad.map(Abroad::across));
+    let (cluster, across) = (layout.cluster, remote.map(RemoteRegions::across));
     let chain = |crossing: &Crossing| {
         let (mut events, first) = (crossing.events.clone(), crossing.first as u16);
         let leaves = events
             .iter()
             .any(|(group, _)| address::cluster(*group) != 0);
-        if let Some(abroad) = abroad.filter(|_| leaves) {
+        if let Some(remote) = remote.filter(|_| leaves) {
             let groups = events.iter_mut().map(|(group, _)| group);
-            groups.for_each(|group| *group = abroad.seen_from_elsewhere(*group));
+            groups.for_each(|group| *group = remote.seen_from_elsewhere(*group));
         }
         let number = match in_flight.has_intents() {
             true => {
@@ -198,8 +198,8 @@ fn coordinator_of(
         member
     };
     let members = chains.zip(&spread.imports).map(member).collect();
-    let deciders = abroad.map(Abroad::deciders).unwrap_or_default();
-    let routes = abroad.map(Abroad::routes).unwrap_or_default();
+    let deciders = remote.map(RemoteRegions::deciders).unwrap_or_default();
+    let routes = remote.map(RemoteRegions::routes).unwrap_or_default();
     let sequence = Sequence::new(members, in_flight.time, &deciders).by_routes(&routes);
     ChainCoordinator::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
         true => sequence.unique_among(layout.groups, routing.own.is_none()),

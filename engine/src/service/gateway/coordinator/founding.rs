@@ -16,8 +16,8 @@ use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use zerocopy::FromBytes;
 
-use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
-use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
+use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
+use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::route::{self, Ledgers};
 
@@ -32,7 +32,7 @@ fn accounts_of_request(body: &[u8]) -> &[Account] {
 
 impl ClientRequest {
     /// Returns the step that finds out whether the request must wait for the founding, if it needs one.
-    pub(super) fn check_founding(&mut self, routing: &Routing) -> Option<Step> {
+    pub(super) fn check_founding(&mut self, routing: &Routing) -> Option<RequestStep> {
         let (operation, groups) = (self.request.operation, routing.layout.groups);
         if (self.level).is_none_or(|level| raft::levels::Features::of(level).transactions)
             || ![CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&operation)
@@ -41,8 +41,8 @@ impl ClientRequest {
             return None;
         }
         let ledgers = Ledgers {
-            abroad: routing.remote.as_ref(),
-            ..Ledgers::at_home(groups)
+            remote: routing.remote.as_ref(),
+            ..Ledgers::local(groups)
         };
         if route::may_cross(&self.body, ledgers) {
             return Some(await_level());
@@ -53,7 +53,7 @@ impl ClientRequest {
         };
         let ids = Bytes::from_iter(new.iter().flat_map(|one| one.id.get().to_le_bytes()));
         let look_up = || {
-            Step::Enter(
+            RequestStep::Enter(
                 Phase::AccountIds,
                 plan::of_all(groups, LOOKUP_ACCOUNTS, &ids),
             )
@@ -62,7 +62,7 @@ impl ClientRequest {
     }
 
     /// Continues with the accounts that the groups have under the ids of the request's new ones.
-    pub(super) fn accounts_found(&self, answers: &[Bytes], routing: &Routing) -> Step {
+    pub(super) fn accounts_found(&self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         let new = accounts_of_request(&self.body);
         let mut all = answers.iter().flat_map(|found| accounts(found)).chain(new);
         let mut first_groups = BTreeMap::new();
@@ -77,11 +77,11 @@ impl ClientRequest {
     }
 }
 
-fn await_level() -> Step {
-    let ask = Ask {
+fn await_level() -> RequestStep {
+    let planned = PlannedRequest {
         group: 0,
         operation: CLOSE_TIME,
         body: Bytes::from_static(&[0; 8]),
     };
-    Step::Enter(Phase::Founding, vec![ask])
+    RequestStep::Enter(Phase::Founding, vec![planned])
 }

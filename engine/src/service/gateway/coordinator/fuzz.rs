@@ -35,11 +35,11 @@ pub fn check(bytes: &[u8]) -> bool {
     };
     let ledgers = Ledgers {
         has_intents: choice & 8 != 0,
-        ..Ledgers::at_home(groups)
+        ..Ledgers::local(groups)
     };
-    let (phase, asks) = plan::parts(operation, shape, &body, ledgers, 1);
-    assert!(asks.iter().all(|ask| ask.group < groups));
-    let answers = vec![body.clone(); asks.len()];
+    let (phase, planned) = plan::parts(operation, shape, &body, ledgers, 1);
+    assert!(planned.iter().all(|ask| ask.group < groups));
+    let answers = vec![body.clone(); planned.len()];
     let events = |body| {
         Batches::parse(body, shape.event_bytes)
             .expect("a list")
@@ -70,10 +70,10 @@ pub fn check(bytes: &[u8]) -> bool {
 
 #[test]
 fn requests_of_all_operations_with_any_events_are_planned_or_refused() {
-    let (mut dice, mut accepted) = (1_u64, 0);
+    let (mut random, mut accepted) = (1_u64, 0);
     let mut roll = || {
-        dice = xxhash_rust::xxh3::xxh3_64(&dice.to_le_bytes());
-        dice as u8
+        random = xxhash_rust::xxh3::xxh3_64(&random.to_le_bytes());
+        random as u8
     };
     for number in (0..=u8::MAX).cycle().take(100_000) {
         let (bytes, count) = (

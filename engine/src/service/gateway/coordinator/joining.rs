@@ -104,7 +104,7 @@ impl SubRequests {
         for id in std::mem::take(&mut self.joining.unsent) {
             let Some(
                 one @ SubRequest {
-                    state: SubRequestState::Asked(place, _),
+                    state: SubRequestState::Sent(node_index, _),
                     ..
                 },
             ) = self.all.get(&id)
@@ -113,7 +113,7 @@ impl SubRequests {
             };
             let (caller, bytes) = (requests.caller_of(one.in_flight), one.body.len());
             let messages = kinds
-                .entry((one.operation != RESERVE, *place, one.group))
+                .entry((one.operation != RESERVE, *node_index, one.group))
                 .or_default();
             let fits =
                 |message: &&mut Draft| message.0 == caller && message.2 + bytes <= JOINED_BYTES_MAX;
@@ -125,18 +125,24 @@ impl SubRequests {
                 None => messages.push((caller, vec![id], bytes)),
             }
         }
-        for ((_, place, _), messages) in kinds {
+        for ((_, node_index, _), messages) in kinds {
             for (caller, ids, _) in messages {
-                let effect = self.join(&ids, caller, place, now);
+                let effect = self.join(&ids, caller, node_index, now);
                 out.push(effect);
             }
         }
     }
 
-    fn join(&mut self, ids: &[u64], caller: Option<Caller>, place: usize, now: Time) -> Effect {
+    fn join(
+        &mut self,
+        ids: &[u64],
+        caller: Option<Caller>,
+        node_index: usize,
+        now: Time,
+    ) -> Effect {
         let first = &self.all[&ids[0]];
         if let [id] = ids {
-            return self.routing.effect(*id, first, place, now);
+            return self.routing.effect(*id, first, node_index, now);
         }
         let all = || ids.iter().map(|id| (*id, &self.all[id]));
         let body = Vec::from_iter(all().map(|(_, one)| &one.body[..])).concat();
@@ -152,7 +158,7 @@ impl SubRequests {
             },
         );
         Effect::Ask {
-            place,
+            place: node_index,
             core: self.routing.core_of(first.group),
             head: first.head(self.last_id, now),
             crc: net::checksum::crc(&body),

@@ -19,7 +19,7 @@ use transaction::address;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
-use crate::service::gateway::coordinator::plan::{Ask, of_all};
+use crate::service::gateway::coordinator::plan::{PlannedRequest, of_all};
 use crate::service::gateway::route::{self, Ledgers, Spread};
 
 /// The lookups of one request.
@@ -35,7 +35,10 @@ pub(super) struct Lookups {
 
 impl Lookups {
     /// Returns the lookups of a request with their reads; `None` if it needs none.
-    pub(super) fn of(batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Option<(Self, Vec<Ask>)> {
+    pub(super) fn of(
+        batches: &Batches<'_>,
+        ledgers: Ledgers<'_>,
+    ) -> Option<(Self, Vec<PlannedRequest>)> {
         let look_up = |operation, ids: Vec<u128>| match ids.is_empty() {
             true => Vec::new(),
             false => {
@@ -45,29 +48,29 @@ impl Lookups {
         };
         // With a single group, a post or a void can only go to that group, so its pending transfer
         // needs no lookup.
-        let mut asks = match ledgers.groups {
+        let mut planned = match ledgers.groups {
             1 => Vec::new(),
             _ => look_up(operation::LOOKUP_TRANSFERS, route::unknown_ledgers(batches)),
         };
-        let transfer_answers = asks.len();
+        let transfer_answers = planned.len();
         if transfer_answers > 0 && ledgers.has_intents {
             // A client that may pay but not read finds its pending transfer only among the used ids.
             let ids = without_ledger(batches).flat_map(|(_, event)| [event.id, event.pending_id]);
             for ids in Vec::from_iter(ids.map(U128::get)).chunks(EVENTS_MAX) {
-                asks.extend(look_up(operation::FIND_USED_IDS, ids.to_vec()));
+                planned.extend(look_up(operation::FIND_USED_IDS, ids.to_vec()));
             }
         }
         let lookups = Self {
             transfer_answers,
-            id_answers: asks.len() - transfer_answers,
+            id_answers: planned.len() - transfer_answers,
             unmapped: route::unmapped_events(batches, ledgers),
         };
         let debited = lookups
             .unmapped
             .iter()
             .map(|(_, event)| event.debit_account_id.get());
-        asks.extend(look_up(operation::LOOKUP_ACCOUNTS, debited.collect()));
-        (!asks.is_empty()).then_some((lookups, asks))
+        planned.extend(look_up(operation::LOOKUP_ACCOUNTS, debited.collect()));
+        (!planned.is_empty()).then_some((lookups, planned))
     }
 
     /// Splits the request by what was found; `None` if an answer is malformed.
@@ -101,15 +104,15 @@ impl Lookups {
         let unmapped = self.unmapped.iter();
         let nowhere =
             unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
-        let mut placed = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
+        let mut assigned = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
         let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
         let ledger_of = |pending| pendings.get(&pending).copied();
         if self.id_answers > 0 {
             let stored = |pending| ledger_of(pending).map(|one| ledgers.group_of(one));
-            placed.extend(place(&batches, ledgers, &used, stored));
+            assigned.extend(assign_groups(&batches, ledgers, &used, stored));
         }
         Some(route::transfers_among(
-            body, &batches, ledgers, &placed, ledger_of,
+            body, &batches, ledgers, &assigned, ledger_of,
         ))
     }
 }
@@ -129,7 +132,7 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
 ///
 /// All events with one id go to one group. The request's own ledgers count before what is stored,
 /// because a retry finds the rows of the first attempt and must still be split in the same way.
-fn place(
+fn assign_groups(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
     used: &FxHashMap<u128, u64>,

@@ -40,7 +40,7 @@ impl Notes {
         let is_of_chain = matches!(note, Note::ChainRefused(_) | Note::ChainTooEarly);
         if routing.own.is_some() {
             self.0.push((connection, note));
-        } else if is_of_chain && self.0.iter().all(|(_, told)| *told != note) {
+        } else if is_of_chain && self.0.iter().all(|(_, logged)| *logged != note) {
             // A ledger client has no node log, so it writes each reason once to the application's
             // log.
             log::warn!(target: "quorate", "{}", note.text(routing.layout.cluster));
@@ -74,8 +74,8 @@ impl Note {
     pub(crate) fn text(&self, cluster: u64) -> String {
         let (oldest, newest) = (Release::OLDEST, Release::MAX);
         match *self {
-            Self::WrongCluster(asked) => format!(
-                "it asks for cluster {asked}, and this is cluster {cluster}; start it with that number"
+            Self::WrongCluster(requested) => format!(
+                "it asks for cluster {requested}, and this is cluster {cluster}; start it with that number"
             ),
             Self::NotAClient => "it is not a client: it sends replica messages".to_owned(),
             Self::ChainTooEarly => {

@@ -12,9 +12,9 @@ use raft::levels::ORIGINS_LEVEL;
 use shard::sessions;
 use transaction::votes;
 
-use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
+use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::client_sessions::Known;
-use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
+use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::gateway::coordinator::sub_requests::{SubRequest, Target};
 use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::route;
@@ -22,10 +22,10 @@ use crate::service::gateway::route;
 impl Coordinator {
     /// Returns a request's first step: it registers a session, checks the session with group 0, or goes
     /// ahead if the session is cached.
-    pub(super) fn first_step(&mut self, id: u64, now: Time) -> Step {
+    pub(super) fn first_step(&mut self, id: u64, now: Time) -> RequestStep {
         let (new, routing) = (self.requests.get_mut(id), &self.sub_requests.routing);
         if new.request.operation == REGISTER {
-            return Step::Enter(Phase::Register, vec![plan::register(new.new_origin())]);
+            return RequestStep::Enter(Phase::Register, vec![plan::register(new.new_origin())]);
         }
         if new.is_without_session() {
             new.level = Some(ORIGINS_LEVEL.into());
@@ -34,28 +34,36 @@ impl Coordinator {
         let groups = routing.layout.groups;
         match self.sessions.cached(&new.request, groups, now) {
             Some(known) => self.step_in_session(id, known, now),
-            None => Step::Enter(Phase::Session, vec![plan::session_of(new.request.client)]),
+            None => RequestStep::Enter(Phase::Session, vec![plan::session_of(new.request.client)]),
         }
     }
 
     /// Returns the next step of a request whose session is valid.
-    fn step_in_session(&mut self, id: u64, known: Known, now: Time) -> Step {
+    fn step_in_session(&mut self, id: u64, known: Known, now: Time) -> RequestStep {
         let (request, routing) = (self.requests.get_mut(id), &self.sub_requests.routing);
         (request.origin, request.level) = (known.origin, known.level);
         (request.check_founding(routing))
-            .or_else(|| self.claims.take(id, request, routing, now))
+            .or_else(|| self.read_leases.take(id, request, routing, now))
             .unwrap_or_else(|| request.split(routing))
     }
 
-    pub(super) fn take_step(&mut self, id: u64, step: Step, now: Time, out: &mut Vec<Effect>) {
+    pub(super) fn take_step(
+        &mut self,
+        id: u64,
+        step: RequestStep,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
         match step {
-            Step::Enter(phase, asks) => self.enter(id, phase, asks, now, out),
-            Step::Reply(body) => {
+            RequestStep::Enter(phase, planned_requests) => {
+                self.enter(id, phase, planned_requests, now, out)
+            }
+            RequestStep::Reply(body) => {
                 let Some(ended) = self.close(id) else { return };
                 self.counters.replies.add(1);
                 out.push(self.replies.reply(&ended, body, &self.sub_requests.routing));
             }
-            Step::Evict(reason) => {
+            RequestStep::Evict(reason) => {
                 let Some(ended) = self.close(id) else { return };
                 let client = ended.request.client;
                 if self.sub_requests.routing.own.is_none() && !ended.phase.is_write() {
@@ -63,29 +71,37 @@ impl Coordinator {
                 }
                 self.evict(ended.connection, client, ended.release, reason, out);
             }
-            Step::Drop => {
+            RequestStep::Drop => {
                 self.counters.ignored.add(1);
                 self.close(id);
             }
         }
     }
 
-    fn enter(&mut self, id: u64, phase: Phase, asks: Vec<Ask>, now: Time, out: &mut Vec<Effect>) {
+    fn enter(
+        &mut self,
+        id: u64,
+        phase: Phase,
+        planned_requests: Vec<PlannedRequest>,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
         let (request, sub_requests) = (self.requests.get_mut(id), &mut self.sub_requests);
         // A query must see everything up to the time that it has closed.
         request.may_be_stale &= !matches!(phase, Phase::Close(_));
         let may_be_stale = request.may_be_stale && sub_requests.routing.own.is_some();
         let target = match (&phase, self.stale_reads.bound_ms) {
-            (Phase::Claim, _) => Target::Claims,
+            (Phase::ReadLease, _) => Target::ReadLeases,
             (Phase::Session | Phase::Read(_), Some(ms)) if may_be_stale => Target::Stale(ms),
             _ => Target::Leader,
         };
         let (pause_ns, shows_session) = (phase.pause_ns(), phase.shows_session());
         let may_join = request.is_without_session() && matches!(phase, Phase::Cross(_));
         let (is_read, mut reads) = (matches!(phase, Phase::Read(_)), VecDeque::new());
-        let ids = (sub_requests.last_id + 1..).take(asks.len());
+        let ids = (sub_requests.last_id + 1..).take(planned_requests.len());
         (request.phase, request.sub_requests) = (phase, ids.collect());
-        (request.left, request.answers) = (asks.len(), vec![None; asks.len()]);
+        (request.left, request.answers) =
+            (planned_requests.len(), vec![None; planned_requests.len()]);
         let (client, groups) = (request.request.client, sub_requests.routing.layout.groups);
         let number = match request.request.operation {
             REGISTER => 0,
@@ -93,12 +109,12 @@ impl Coordinator {
         };
         let only_ledger = request.only_ledger().filter(|_| is_read);
         let only_group = only_ledger.map(|ledger| route::group_of(ledger, groups));
-        for (part, ask) in asks.into_iter().enumerate() {
+        for (part, planned) in planned_requests.into_iter().enumerate() {
             if shows_session {
-                self.sessions.presence.writes(client, ask.group);
+                self.sessions.presence.writes(client, planned.group);
             }
             let part_id = sub_requests.next_id();
-            if only_group.is_some_and(|group| group != ask.group) {
+            if only_group.is_some_and(|group| group != planned.group) {
                 (request.answers[part], request.left) = (Some(Bytes::new()), request.left - 1);
                 continue;
             }
@@ -106,11 +122,11 @@ impl Coordinator {
                 in_flight: id,
                 part,
                 target,
-                asker: (client, number),
+                sender: (client, number),
                 may_join: may_join
-                    && [RESERVE, RESOLVE].contains(&ask.operation)
-                    && !votes::awaits_votes(ask.operation, &ask.body),
-                ..SubRequest::new(ask, now)
+                    && [RESERVE, RESOLVE].contains(&planned.operation)
+                    && !votes::awaits_votes(planned.operation, &planned.body),
+                ..SubRequest::new(planned, now)
             };
             match is_read {
                 true => reads.push_back((part_id, sub_request)),
@@ -120,8 +136,8 @@ impl Coordinator {
         if request.left == 0 {
             self.phase_done(id, now, out);
         } else if is_read && !self.reads.begin(id, request, reads, sub_requests, now, out) {
-            self.take_step(id, Step::Drop, now, out);
-            self.claims.release(id, client, &mut self.sub_requests);
+            self.take_step(id, RequestStep::Drop, now, out);
+            self.read_leases.release(id, client, &mut self.sub_requests);
         }
     }
 
@@ -139,7 +155,7 @@ impl Coordinator {
         let Some(request) = self.requests.all.get_mut(&id) else {
             return;
         };
-        match request.judge(part, head, body, &mut self.sessions.ways) {
+        match request.judge(part, head, body, &mut self.sessions.affinities) {
             Ok(answer) => self.keep_answer(id, part, answer, now, out),
             Err(step) => self.take_step(id, step, now, out),
         }
@@ -157,7 +173,7 @@ impl Coordinator {
         let (request, bytes) = (self.requests.get_mut(id), answer.len());
         request.answers[part] = Some(answer);
         request.left -= 1;
-        request.heard_at = now;
+        request.received_at = now;
         match request.left {
             0 => self.phase_done(id, now, out),
             _ => (self.reads).part_done(id, request, bytes, &mut self.sub_requests, now, out),
@@ -172,7 +188,7 @@ impl Coordinator {
             // the only eviction reason that tells it so.
             let is_whole = parts == answers.len();
             let reason = if is_whole { reason } else { Reason::NoSession };
-            return self.take_step(id, Step::Evict(reason), now, out);
+            return self.take_step(id, RequestStep::Evict(reason), now, out);
         }
         let mut news = Vec::new();
         let step = match &request.phase {
@@ -180,18 +196,18 @@ impl Coordinator {
                 Ok(known) => self.step_in_session(id, known, now),
                 // The session may be too new for the local node, so only the leader can deny it.
                 Err(_) if std::mem::take(&mut request.may_be_stale) => self.first_step(id, now),
-                Err(reason) => Step::Evict(reason),
+                Err(reason) => RequestStep::Evict(reason),
             },
             Phase::Register => {
                 self.sessions.registered(request, routing, now);
-                Step::Reply(plan::registered(request.release))
+                RequestStep::Reply(plan::registered(request.release))
             }
             Phase::Lookups(lookups) => {
                 let spread = lookups.spread(&request.body, request.ledgers(routing), &answers);
-                spread.map_or(Step::Evict(Reason::InvalidBody), |spread| {
-                    let (phase, asks) =
+                spread.map_or(RequestStep::Evict(Reason::InvalidBody), |spread| {
+                    let (phase, planned_requests) =
                         plan::spread(request.request.operation, spread, request.origin);
-                    Step::Enter(phase, asks)
+                    RequestStep::Enter(phase, planned_requests)
                 })
             }
             Phase::Whole => request.created(Some(answers[0].clone()), routing),
@@ -203,14 +219,16 @@ impl Coordinator {
                 self.sessions.known.remove(&request.request.client);
                 self.first_step(id, now)
             }
-            Phase::Claim => self.claims.answered(request, &answers[0], routing),
+            Phase::ReadLease => self.read_leases.answered(request, &answers[0], routing),
             Phase::Close(_) => request.closed(&answers, routing.layout.groups),
-            Phase::Read(reading) => {
-                Step::reply(reading.join(&request.body, &answers, request.wants_duplicates()))
-            }
+            Phase::Read(reading) => RequestStep::reply(reading.join(
+                &request.body,
+                &answers,
+                request.wants_duplicates(),
+            )),
         };
         // Notifications for other regions precede the next round of a transaction, but follow the reply.
-        if matches!(step, Step::Enter(..)) {
+        if matches!(step, RequestStep::Enter(..)) {
             self.sub_requests
                 .notify(std::mem::take(&mut news), may_join, now, out);
         }
@@ -221,7 +239,7 @@ impl Coordinator {
     /// Ends a client request, answered or not, with its sub-requests.
     pub(super) fn close(&mut self, id: u64) -> Option<ClientRequest> {
         let ended = self.requests.remove(id, &self.counters)?;
-        self.claims.note_end(id, &ended);
+        self.read_leases.note_end(id, &ended);
         (self.reads).end(id, &ended.sub_requests, &mut self.sub_requests);
         self.sub_requests.remove_all(&ended.sub_requests);
         Some(ended)

@@ -41,11 +41,11 @@ pub(super) enum Phase {
     /// The cross-group chains are being executed, after the rest of the write.
     Cross(Box<Crossings>),
     /// The gateway has requested the read lease from the leader of group 0.
-    Claim,
+    ReadLease,
     /// Groups advance their time before they are read.
     Close(Closing),
     /// The groups are answering a lookup or a query.
-    Read(Reading),
+    Read(ReadPlan),
 }
 
 impl Phase {
@@ -78,7 +78,7 @@ impl Phase {
 
 /// A sub-request that has been planned but not sent yet.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct PlannedRequest {
     pub(super) group: u64,
     pub(super) operation: u8,
     pub(super) body: Bytes,
@@ -86,23 +86,23 @@ pub(super) struct Ask {
 
 /// The information needed to merge the groups' answers to a read.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct ReadPlan {
     operation: u8,
     shape: Shape,
     /// For each batch of the request, its filter and the number of answers that belong to it.
     filters: Vec<(Filter, usize)>,
 }
 
-pub(super) fn register(origin: Origin) -> Ask {
-    Ask {
+pub(super) fn register(origin: Origin) -> PlannedRequest {
+    PlannedRequest {
         group: 0,
         operation: sessions::REGISTER,
         body: Bytes::copy_from_slice(&origin.to_le_bytes()),
     }
 }
 
-pub(super) fn session_of(client: u128) -> Ask {
-    Ask {
+pub(super) fn session_of(client: u128) -> PlannedRequest {
+    PlannedRequest {
         group: 0,
         operation: sessions::SESSION_OF,
         body: Bytes::copy_from_slice(&client.to_le_bytes()),
@@ -188,22 +188,22 @@ pub(super) fn parts(
     body: &Bytes,
     ledgers: Ledgers<'_>,
     origin: Origin,
-) -> (Phase, Vec<Ask>) {
+) -> (Phase, Vec<PlannedRequest>) {
     let groups = ledgers.groups;
     let is_one_group =
-        groups == 1 && ledgers.abroad.is_none() && ledgers.chains != Chains::AllTransactions;
+        groups == 1 && ledgers.remote.is_none() && ledgers.chains != Chains::AllTransactions;
     let batches = || Batches::parse(body, shape.event_bytes).expect("it was not objected to");
     match operation {
         _ if is_one_group && once::once(operation).is_some() => {
-            let ask = Ask {
+            let planned = PlannedRequest {
                 group: 0,
                 operation: once(operation),
                 body: body.clone(),
             };
-            (Phase::Whole, vec![ask])
+            (Phase::Whole, vec![planned])
         }
         operation::CREATE_TRANSFERS => match Lookups::of(&batches(), ledgers) {
-            Some((lookups, asks)) => (Phase::Lookups(lookups), asks),
+            Some((lookups, planned_requests)) => (Phase::Lookups(lookups), planned_requests),
             None => {
                 let transfers = route::transfers_among(body, &batches(), ledgers, &[], |_| None);
                 spread(operation, transfers, origin)
@@ -214,17 +214,17 @@ pub(super) fn parts(
                 return spread(operation, events, origin);
             }
             let ids = body.slice(..batches().elements().len());
-            let asks = if ids.is_empty() {
+            let planned_requests = if ids.is_empty() {
                 Vec::new()
             } else {
                 of_all(groups, operation, &ids)
             };
-            let reading = Reading {
+            let reading = ReadPlan {
                 operation,
                 shape,
                 filters: Vec::new(),
             };
-            (Phase::Read(reading), asks)
+            (Phase::Read(reading), planned_requests)
         }
         _ => closing::begin(operation, body, groups)
             .unwrap_or_else(|| filters(operation, shape, body, groups)),
@@ -233,75 +233,84 @@ pub(super) fn parts(
 
 /// Plans the sub-requests of a query. A filter goes to the group of its ledger, or to all groups if
 /// it names no ledger.
-pub(super) fn filters(operation: u8, shape: Shape, body: &Bytes, groups: u64) -> (Phase, Vec<Ask>) {
+pub(super) fn filters(
+    operation: u8,
+    shape: Shape,
+    body: &Bytes,
+    groups: u64,
+) -> (Phase, Vec<PlannedRequest>) {
     let elements = if shape.batched {
         let batches = Batches::parse(body, shape.event_bytes);
         batches.expect("it was not objected to").elements().len()
     } else {
         body.len()
     };
-    let (mut asks, mut filters) = (Vec::new(), Vec::new());
+    let (mut planned_requests, mut filters) = (Vec::new(), Vec::new());
     for start in (0..elements).step_by(shape.event_bytes) {
         let body = body.slice(start..start + shape.event_bytes);
         let mut filter = filter(operation, &body);
         filter.limit = filter.limit.min(shape.results_max());
-        let before = asks.len();
+        let before = planned_requests.len();
         match filter.ledger {
             _ if filter.limit == 0 => {}
-            0 => asks.extend(of_all(groups, operation, &body)),
-            ledger => asks.push(Ask {
+            0 => planned_requests.extend(of_all(groups, operation, &body)),
+            ledger => planned_requests.push(PlannedRequest {
                 group: route::group_of(ledger, groups),
                 operation,
                 body,
             }),
         }
-        filters.push((filter, asks.len() - before));
+        filters.push((filter, planned_requests.len() - before));
     }
-    let reading = Reading {
+    let reading = ReadPlan {
         operation,
         shape,
         filters,
     };
-    (Phase::Read(reading), asks)
+    (Phase::Read(reading), planned_requests)
 }
 
-pub(super) fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<Ask> {
-    let ask = |group| Ask {
+pub(super) fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<PlannedRequest> {
+    let planned = |group| PlannedRequest {
         group,
         operation,
         body: body.clone(),
     };
-    (0..groups).map(ask).collect()
+    (0..groups).map(planned).collect()
 }
 
 /// Builds the sub-requests of a write that was split over groups. Group 0 stores the session's
 /// client identity, and the other groups get it appended to the body.
-pub(super) fn spread(operation: u8, spread: Spread, origin: Origin) -> (Phase, Vec<Ask>) {
-    let ask = |part: &route::Part| match part.group {
-        0 => Ask {
+pub(super) fn spread(
+    operation: u8,
+    spread: Spread,
+    origin: Origin,
+) -> (Phase, Vec<PlannedRequest>) {
+    let planned = |part: &route::Part| match part.group {
+        0 => PlannedRequest {
             group: 0,
             operation: once(operation),
             body: part.body.clone(),
         },
-        group => Ask {
+        group => PlannedRequest {
             group,
-            operation: told(operation),
+            operation: with_origin(operation),
             body: [&part.body[..], &origin.to_le_bytes()].concat().into(),
         },
     };
-    let asks = spread.parts.iter().map(ask).collect();
-    (Phase::Spread(spread), asks)
+    let planned_requests = spread.parts.iter().map(planned).collect();
+    (Phase::Spread(spread), planned_requests)
 }
 
 fn once(operation: u8) -> u8 {
     once::once(operation).map_or(operation, |once| once.operation)
 }
 
-fn told(operation: u8) -> u8 {
+fn with_origin(operation: u8) -> u8 {
     once::once(operation).map_or(operation, |once| once.told)
 }
 
-impl Reading {
+impl ReadPlan {
     /// Drops the rows that cannot be part of the reply to a query, whatever the missing answers are.
     pub(super) fn trim(&self, mut answers: &mut [Option<Bytes>]) {
         let body = Operation::find(self.operation).map(|row| row.body);
@@ -371,7 +380,7 @@ mod tests {
             };
             let mut body = vec![1; shape.event_bytes];
             batches::close(&mut body, 0, &[1], shape.event_bytes);
-            let ledgers = Ledgers::at_home(groups);
+            let ledgers = Ledgers::local(groups);
             let (phase, _) = parts(row.number, shape, &body.into(), ledgers, 1);
             assert_eq!(phase.is_write(), row.writes, "{}", row.name);
         }

@@ -156,9 +156,9 @@ impl Presence {
 mod tests {
     use super::*;
 
-    fn connection(place: u32) -> ClientConnectionId {
+    fn connection(slot: u32) -> ClientConnectionId {
         ClientConnectionId {
-            place,
+            place: slot,
             turn: 1,
             origin: 1,
         }

@@ -21,8 +21,8 @@ use shard::sessions;
 use shard::shard::reads::CLAIM;
 use shard::shard::reads::claims::{Action, CLAIM_NS, TAKEN};
 
-use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
-use crate::service::gateway::coordinator::plan::{Ask, Phase};
+use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
+use crate::service::gateway::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::gateway::coordinator::reads::Reads;
 use crate::service::gateway::coordinator::requests::Requests;
 use crate::service::gateway::coordinator::routing::Routing;
@@ -35,7 +35,7 @@ const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late")
 
 /// A read lease that this gateway has, or has requested.
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+struct ReadLease {
     /// The id of the client request.
     request: u64,
     /// The client identity under which the read lease was taken.
@@ -49,9 +49,9 @@ struct Claim {
 
 /// The newest read lease of each client, until it has lapsed.
 #[derive(Debug, Default)]
-pub(super) struct ReadClaims(FxHashMap<u128, Claim>);
+pub(super) struct ReadLeases(FxHashMap<u128, ReadLease>);
 
-impl ReadClaims {
+impl ReadLeases {
     /// Returns the step that takes the read lease for a request whose session is valid, or `None` if it needs
     /// none.
     pub(super) fn take(
@@ -60,7 +60,7 @@ impl ReadClaims {
         in_flight: &ClientRequest,
         routing: &Routing,
         now: Time,
-    ) -> Option<Step> {
+    ) -> Option<RequestStep> {
         let (request, connection) = (in_flight.request, in_flight.connection);
         let writes = once::once(request.operation).is_some();
         if writes
@@ -77,20 +77,20 @@ impl ReadClaims {
             number: sessions::number(in_flight.session(), request.number),
             ..RequestHead::default()
         };
-        let claim = Claim {
+        let lease = ReadLease {
             request: id,
             origin: connection.origin,
             ended_on: None,
             head,
             renew_at: now,
         };
-        self.0.insert(request.client, claim);
-        let ask = Ask {
+        self.0.insert(request.client, lease);
+        let planned = PlannedRequest {
             group: 0,
             operation: request.operation,
             body: Action::Take.body(connection.origin).into(),
         };
-        Some(Step::Enter(Phase::Claim, vec![ask]))
+        Some(RequestStep::Enter(Phase::ReadLease, vec![planned]))
     }
 
     /// Lets a read begin, or drops it if the answer says that another gateway has its read lease.
@@ -99,12 +99,12 @@ impl ReadClaims {
         read: &ClientRequest,
         answer: &[u8],
         routing: &Routing,
-    ) -> Step {
+    ) -> RequestStep {
         if answer != TAKEN {
             return read.split(routing);
         }
         self.0.remove(&read.request.client);
-        Step::Drop
+        RequestStep::Drop
     }
 
     /// Renews the read leases that are due, and forgets those that have lapsed.
@@ -115,17 +115,17 @@ impl ReadClaims {
         sub_requests: &mut SubRequests,
         now: Time,
     ) {
-        self.0.retain(|&client, claim| {
-            let Some(in_flight) = requests.all.get(&claim.request) else {
-                return now < claim.renew_at.plus(CLAIM_NS);
+        self.0.retain(|&client, lease| {
+            let Some(in_flight) = requests.all.get(&lease.request) else {
+                return now < lease.renew_at.plus(CLAIM_NS);
             };
-            if now >= claim.renew_at
-                && !matches!(in_flight.phase, Phase::Claim)
-                && (now.since(in_flight.heard_at) < limits::PATIENCE_NS
+            if now >= lease.renew_at
+                && !matches!(in_flight.phase, Phase::ReadLease)
+                && (now.since(in_flight.received_at) < limits::PATIENCE_NS
                     || reads.is_reading_for(client, sub_requests, now))
             {
-                claim.renew_at = now.plus(limits::PROBE_NS);
-                claim.tell_all(Action::Renew, sub_requests);
+                lease.renew_at = now.plus(limits::PROBE_NS);
+                lease.notify_all(Action::Renew, sub_requests);
             }
             true
         });
@@ -133,38 +133,38 @@ impl ReadClaims {
 
     /// Notes the connection on which a request has ended, since it may have moved to another.
     pub(super) fn note_end(&mut self, id: u64, ended: &ClientRequest) {
-        let claim = self.0.get_mut(&ended.request.client);
-        if let Some(claim) = claim.filter(|claim| claim.request == id) {
-            claim.ended_on = Some(ended.connection);
+        let lease = self.0.get_mut(&ended.request.client);
+        if let Some(lease) = lease.filter(|lease| lease.request == id) {
+            lease.ended_on = Some(ended.connection);
         }
     }
 
     /// Releases the read lease for a client's request, so that any gateway can take it.
     pub(super) fn release(&mut self, id: u64, client: u128, sub_requests: &mut SubRequests) {
-        if let Entry::Occupied(claim) = self.0.entry(client)
-            && claim.get().request == id
+        if let Entry::Occupied(lease) = self.0.entry(client)
+            && lease.get().request == id
         {
-            claim.remove().tell_all(Action::Release, sub_requests);
+            lease.remove().notify_all(Action::Release, sub_requests);
         }
     }
 
     /// Releases the read leases of the requests that have ended on a closed connection.
     pub(super) fn gone(&mut self, connection: ClientConnectionId, sub_requests: &mut SubRequests) {
-        let has_ended = |_: &u128, claim: &mut Claim| claim.ended_on == Some(connection);
-        for (_, claim) in self.0.extract_if(has_ended) {
-            claim.tell_all(Action::Release, sub_requests);
+        let has_ended = |_: &u128, lease: &mut ReadLease| lease.ended_on == Some(connection);
+        for (_, lease) in self.0.extract_if(has_ended) {
+            lease.notify_all(Action::Release, sub_requests);
         }
     }
 }
 
-impl Claim {
-    fn tell_all(&self, action: Action, sub_requests: &mut SubRequests) {
+impl ReadLease {
+    fn notify_all(&self, action: Action, sub_requests: &mut SubRequests) {
         let body = Bytes::from(action.body(self.origin));
         let core = sub_requests.routing.core_of(0);
-        for &place in sub_requests.routing.roster.members() {
+        for &node_index in sub_requests.routing.roster.members() {
             sub_requests.last_id += 1;
             sub_requests.outbox.push(Effect::Ask {
-                place,
+                place: node_index,
                 core,
                 head: RequestHead {
                     id: sub_requests.last_id,

@@ -60,7 +60,7 @@ impl Read {
 /// The times at which a slow sub-request was last probed, and last known to be in progress.
 #[derive(Clone, Copy, Debug, Default)]
 struct Probed {
-    asked_at: Time,
+    probed_at: Time,
     confirmed_at: Time,
 }
 
@@ -245,7 +245,7 @@ impl Reads {
     /// Returns the time at which a sub-request was last sent, if it is in flight and is a read.
     fn read_sent_at(&self, sub_request: &SubRequest) -> Option<Time> {
         match sub_request.state {
-            SubRequestState::Asked(_, at) => {
+            SubRequestState::Sent(_, at) => {
                 self.all.contains_key(&sub_request.in_flight).then_some(at)
             }
             SubRequestState::Waits(_) => None,
@@ -260,7 +260,7 @@ impl Reads {
             return;
         }
         let is_silent = |(&id, sub_request): (&u64, &SubRequest)| {
-            let probed_at = self.probed.get(&id).map(|one| one.asked_at);
+            let probed_at = self.probed.get(&id).map(|one| one.probed_at);
             let since = self
                 .read_sent_at(sub_request)?
                 .max(probed_at.unwrap_or_default());
@@ -268,7 +268,7 @@ impl Reads {
         };
         let silent: Vec<u64> = sub_requests.all.iter().filter_map(is_silent).collect();
         for id in silent {
-            self.probed.entry(id).or_default().asked_at = now;
+            self.probed.entry(id).or_default().probed_at = now;
             send_about(id, PROBE, sub_requests);
         }
     }
@@ -310,8 +310,8 @@ impl Reads {
         now: Time,
     ) -> bool {
         let is_confirmed = |(id, probed): (&u64, &Probed)| {
-            let asker = sub_requests.all.get(id).map(|one| one.asker.0);
-            asker == Some(client) && now < probed.confirmed_at.plus(limits::PATIENCE_NS)
+            let sender = sub_requests.all.get(id).map(|one| one.sender.0);
+            sender == Some(client) && now < probed.confirmed_at.plus(limits::PATIENCE_NS)
         };
         let confirmed = |(_, probed): &(&u64, &Probed)| probed.confirmed_at > Time(0);
         self.probed.iter().filter(confirmed).any(is_confirmed)
@@ -323,7 +323,7 @@ fn send_about(id: u64, group: u64, sub_requests: &mut SubRequests) {
     let Some(sub_request) = sub_requests.all.get(&id) else {
         return;
     };
-    let SubRequestState::Asked(place, at) = sub_request.state else {
+    let SubRequestState::Sent(node_index, at) = sub_request.state else {
         return;
     };
     let bit = if group == PROBE {
@@ -332,7 +332,7 @@ fn send_about(id: u64, group: u64, sub_requests: &mut SubRequests) {
         CANCEL_BIT
     };
     sub_requests.outbox.push(Effect::Ask {
-        place,
+        place: node_index,
         core: sub_requests.routing.core_of(sub_request.group),
         head: reads::about(&sub_request.head(id, at), group, id | bit),
         body: Bytes::new(),

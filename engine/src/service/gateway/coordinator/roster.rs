@@ -42,7 +42,7 @@ pub(crate) type Found = (usize, NodeId, SocketAddr);
 #[derive(Debug)]
 struct Known {
     id: u32,
-    place: usize,
+    index: usize,
     address: SocketAddr,
 }
 
@@ -55,11 +55,11 @@ pub(super) struct Roster {
     /// The number of leading members in `present` that remain after the membership change in
     /// progress.
     wanted: usize,
-    order: u64,
+    change_number: u64,
     /// The index of the gateway's own node.
     own: Option<usize>,
-    asked_at: Option<Time>,
-    asked: usize,
+    queried_at: Option<Time>,
+    queries: usize,
     is_outdated: bool,
     pub(super) found: Vec<Found>,
     /// The index of the node whose connection was lost most recently, and the time of the loss.
@@ -71,18 +71,18 @@ impl Roster {
         let nodes = layout.nodes.iter().enumerate();
         Self {
             known: nodes
-                .map(|(place, node)| Known {
+                .map(|(index, node)| Known {
                     id: node.id,
-                    place,
+                    index,
                     address: node.address,
                 })
                 .collect(),
             present: (0..layout.nodes.len()).collect(),
             wanted: layout.nodes.len(),
-            order: 0,
+            change_number: 0,
             own,
-            asked_at: None,
-            asked: 0,
+            queried_at: None,
+            queries: 0,
             is_outdated: false,
             found: Vec::new(),
             lost: None,
@@ -91,10 +91,10 @@ impl Roster {
 
     /// Returns the index of the node that an answer names as leader, where id 0 means no leader. An
     /// unknown id marks the list as outdated.
-    pub(super) fn place_of_leader(&mut self, id: u32) -> Option<usize> {
+    pub(super) fn index_of_leader(&mut self, id: u32) -> Option<usize> {
         let known = self.known.iter().find(|known| known.id == id);
         self.is_outdated |= known.is_none() && id > 0;
-        known.map(|known| known.place)
+        known.map(|known| known.index)
     }
 
     /// Returns the index of the node to try next for a group whose leader is unknown.
@@ -103,13 +103,13 @@ impl Roster {
         let is_early = |at| nodes > 1 && tries < TRIES_ELSEWHERE && now.since(at) < LOST_NS;
         let avoided = self
             .lost
-            .and_then(|(place, at)| is_early(at).then_some(place));
-        let places = || {
-            let places = placement::ranks_of(group, nodes).map(|rank| self.present[rank]);
-            places.filter(|place| Some(*place) != avoided)
+            .and_then(|(index, at)| is_early(at).then_some(index));
+        let indexes = || {
+            let indexes = placement::ranks_of(group, nodes).map(|rank| self.present[rank]);
+            indexes.filter(|index| Some(*index) != avoided)
         };
-        let place = places().nth(tries as usize % places().count().max(1));
-        place.unwrap_or(self.present[0])
+        let index = indexes().nth(tries as usize % indexes().count().max(1));
+        index.unwrap_or(self.present[0])
     }
 
     /// Returns the indexes of the current members.
@@ -123,8 +123,8 @@ impl Roster {
     }
 
     /// Returns a node's rank, or `None` if TigerBeetle clients cannot address the node.
-    pub(super) fn rank_of(&self, place: usize) -> Option<usize> {
-        self.ranks().iter().position(|ranked| *ranked == place)
+    pub(super) fn rank_of(&self, index: usize) -> Option<usize> {
+        self.ranks().iter().position(|ranked| *ranked == index)
     }
 
     /// Returns a TigerBeetle view number for this term that, modulo the number of ranks, is the
@@ -142,18 +142,18 @@ impl Roster {
     }
 
     /// Returns the request for the list of nodes, if one is due.
-    pub(super) fn question(&mut self, now: Time) -> Option<Effect> {
+    pub(super) fn next_query(&mut self, now: Time) -> Option<Effect> {
         let pause = if self.is_outdated {
             limits::REDIAL_NS
         } else {
             limits::NODES_NS
         };
-        if now.since(*self.asked_at.get_or_insert(now)) < pause {
+        if now.since(*self.queried_at.get_or_insert(now)) < pause {
             return None;
         }
-        (self.asked_at, self.is_outdated) = (Some(now), false);
-        self.asked += 1;
-        let in_turn = self.present[self.asked % self.present.len()];
+        (self.queried_at, self.is_outdated) = (Some(now), false);
+        self.queries += 1;
+        let in_turn = self.present[self.queries % self.present.len()];
         // Prefer the gateway's own node while it is a member, because it knows the addresses that
         // work from this host.
         let own = self.own.filter(|own| self.present.contains(own));
@@ -168,30 +168,33 @@ impl Roster {
 
     /// Updates the list from a core's answer. Older versions refuse the request with an empty body,
     /// which is ignored.
-    pub(super) fn told(&mut self, body: &[u8]) {
-        let told = serde_json::from_slice::<Nodes>(body).ok();
-        let Some(told) = told.filter(|told| told.order >= self.order.max(1)) else {
+    pub(super) fn update_members(&mut self, body: &[u8]) {
+        let reported = serde_json::from_slice::<Nodes>(body).ok();
+        let Some(reported) =
+            reported.filter(|reported| reported.order >= self.change_number.max(1))
+        else {
             return;
         };
         let mut present = Vec::new();
-        for node in &told.nodes {
+        for node in &reported.nodes {
             let address = node
                 .address
                 .filter(|address| !address.ip().is_unspecified());
             present.extend(self.learn(node.id, address));
         }
         if !present.is_empty() {
-            (self.order, self.wanted) = (told.order, told.wanted.clamp(1, present.len()));
+            (self.change_number, self.wanted) =
+                (reported.order, reported.wanted.clamp(1, present.len()));
             self.present = present;
         }
     }
 
     /// Notes a member that a core has listed, and returns its index if it can be reached.
-    fn learn(&mut self, id: u32, told: Option<SocketAddr>) -> Option<usize> {
+    fn learn(&mut self, id: u32, reported: Option<SocketAddr>) -> Option<usize> {
         let known = self.known.iter().find(|known| known.id == id);
-        match (known.map(|known| known.place), told) {
-            (Some(place), _) if self.own.is_none() => Some(place),
-            (place, None) => place,
+        match (known.map(|known| known.index), reported) {
+            (Some(index), _) if self.own.is_none() => Some(index),
+            (index, None) => index,
             (_, Some(address)) => self.locate(id, address),
         }
     }
@@ -199,29 +202,29 @@ impl Roster {
     /// Sets the address of a node, which may be new, and returns the node's index.
     fn locate(&mut self, id: u32, address: SocketAddr) -> Option<usize> {
         let count = self.known.len();
-        let place = match self.known.iter_mut().find(|known| known.id == id) {
-            Some(known) if known.address == address => return Some(known.place),
+        let index = match self.known.iter_mut().find(|known| known.id == id) {
+            Some(known) if known.address == address => return Some(known.index),
             Some(known) => {
                 known.address = address;
-                known.place
+                known.index
             }
             None if count >= limits::NODES_KNOWN_MAX => return None,
             None => {
-                let place = LATER + count;
-                self.known.push(Known { id, place, address });
-                place
+                let index = LATER + count;
+                self.known.push(Known { id, index, address });
+                index
             }
         };
-        self.found.push((place, NodeId(id), address));
-        Some(place)
+        self.found.push((index, NodeId(id), address));
+        Some(index)
     }
 
     /// Notes that a node has answered at an address. A node that was unknown counts as a member
     /// until a core lists the members.
     pub(super) fn node_found(&mut self, node: &NodeAddress) {
         let is_new = self.known.iter().all(|known| known.id != node.id);
-        let place = self.locate(node.id, node.address);
-        self.present.extend(place.filter(|_| is_new));
+        let index = self.locate(node.id, node.address);
+        self.present.extend(index.filter(|_| is_new));
     }
 }
 
@@ -242,18 +245,18 @@ mod tests {
         Roster::new(&Layout::new(1, nodes.collect(), 1, 1), None)
     }
 
-    fn tell(roster: &mut Roster, order: u64, ids: &[u32]) {
+    fn report_members(roster: &mut Roster, change_number: u64, ids: &[u32]) {
         let nodes = ids.iter().map(|&id| Node {
             id,
             place: String::new(),
             address: Some(address(id)),
         });
         let nodes = Nodes {
-            order,
+            order: change_number,
             nodes: nodes.collect(),
             wanted: ids.len(),
         };
-        roster.told(&serde_json::to_vec(&nodes).expect("plain"));
+        roster.update_members(&serde_json::to_vec(&nodes).expect("plain"));
     }
 
     #[test]
@@ -295,7 +298,7 @@ mod tests {
             roster.node_found(&node);
         }
         assert_eq!(roster.present, [0, 1, LATER + 2]);
-        tell(&mut roster, 1, &[1, 2, 3]);
+        report_members(&mut roster, 1, &[1, 2, 3]);
         let moves = [
             (1, NodeId(2), address(8)),
             (LATER + 2, NodeId(3), address(9)),
@@ -307,12 +310,12 @@ mod tests {
     fn a_newcomer_takes_a_rank_and_views_only_grow() {
         let mut roster = founded(5);
         let before = roster.view(10, 4, 0);
-        tell(&mut roster, 2, &[1, 7, 3]);
-        tell(&mut roster, 1, &[1, 2, 3]);
-        let place = roster.place_of_leader(7).expect("it was told");
-        assert_eq!(roster.found, [(place, NodeId(7), address(7))]);
-        let after = roster.view(11, place, before);
+        report_members(&mut roster, 2, &[1, 7, 3]);
+        report_members(&mut roster, 1, &[1, 2, 3]);
+        let index = roster.index_of_leader(7).expect("it was told");
+        assert_eq!(roster.found, [(index, NodeId(7), address(7))]);
+        let after = roster.view(11, index, before);
         assert!(after >= before && after % 3 == 1, "{before}, {after}");
-        assert_eq!(roster.view(11, place, after), after);
+        assert_eq!(roster.view(11, index, after), after);
     }
 }

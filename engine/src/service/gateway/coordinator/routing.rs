@@ -16,7 +16,7 @@ use crate::config::Layout;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::gateway::coordinator::roster::Roster;
 use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequest, Target};
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The node index of a sub-request for a region that the map lacks.
 pub(super) const NO_ROUTE: usize = usize::MAX;
@@ -32,7 +32,7 @@ pub(super) struct Routing {
     pub(super) own: Option<usize>,
     pub(super) roster: Roster,
     /// The routing state for remote regions, if the cluster is one of several.
-    pub(super) remote: Option<Abroad>,
+    pub(super) remote: Option<RemoteRegions>,
     /// Maps each group to the node index of its last known leader.
     pub(super) leaders: FxHashMap<u64, usize>,
     pub(super) view: u32,
@@ -65,7 +65,7 @@ impl Routing {
     }
 
     pub(super) fn note_leader(&mut self, head: &ReplyHead) {
-        let Some(leader) = self.roster.place_of_leader(head.leader) else {
+        let Some(leader) = self.roster.index_of_leader(head.leader) else {
             if head.status == Status::NotLeader {
                 self.leaders.remove(&head.group);
             }
@@ -110,7 +110,7 @@ impl Routing {
     fn candidate(&self, sub_request: &SubRequest, now: Time) -> usize {
         let (group, tries) = (sub_request.group, sub_request.tries);
         let remote = self.remote.as_ref().filter(|_| sub_request.is_remote());
-        match remote.and_then(|remote| remote.place_of(group, tries)) {
+        match remote.and_then(|remote| remote.port_of(group, tries)) {
             Some(port) => port,
             None if sub_request.is_remote() && !is_planted(Mutant::UnroutedGoesHome) => NO_ROUTE,
             None => self.roster.candidate(group, tries, now),
@@ -134,7 +134,7 @@ impl Routing {
         now: Time,
     ) -> Effect {
         let mut head = sub_request.head(id, now);
-        if sub_request.target == Target::Claims {
+        if sub_request.target == Target::ReadLeases {
             head.group = CLAIM;
         } else if let Some(bound_ms) = sub_request.stale_ms() {
             head.group = Demand::Fresh(Freshness::WithinMs(bound_ms)).encode(head.group);

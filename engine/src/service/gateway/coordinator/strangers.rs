@@ -8,7 +8,7 @@ use raft::ids::Time;
 use transaction::address;
 
 use super::Coordinator;
-use super::plan::Ask;
+use super::plan::PlannedRequest;
 use super::sub_requests::SubRequest;
 use crate::config::Layout;
 use crate::service::gateway::counters::Counters;
@@ -19,16 +19,16 @@ fn a_region_answers_for_its_own_groups_only() {
         "cluster = 8\ncores = 1\ngroups = 1\nnode = [{ id = 1, address = \"127.0.0.1:4008\" }]";
     let layout = Layout::parse(layout).expect("a layout");
     let mut coordinator = Coordinator::new(layout, 0, Arc::<Counters>::default());
-    let (home, abroad) = (0, address::of(49, 0));
-    for (id, group) in [(1, home), (2, abroad)] {
-        let ask = Ask {
+    let (local, remote) = (0, address::of(49, 0));
+    for (id, group) in [(1, local), (2, remote)] {
+        let planned = PlannedRequest {
             group,
             operation: 0,
             body: Bytes::new(),
         };
         let sub_request = SubRequest {
             in_flight: 7,
-            ..SubRequest::new(ask, Time(0))
+            ..SubRequest::new(planned, Time(0))
         };
         coordinator.sub_requests.all.insert(id, sub_request);
     }

@@ -19,11 +19,11 @@ use zerocopy::IntoBytes;
 
 use crate::service::gateway::coordinator::Effect;
 use crate::service::gateway::coordinator::joining::Joining;
-use crate::service::gateway::coordinator::plan::{self, Ask};
+use crate::service::gateway::coordinator::plan::{self, PlannedRequest};
 use crate::service::gateway::coordinator::routing::{NO_ROUTE, Routing};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The client request id of a sub-request whose answer no client waits for, such as a keep-alive.
 pub(super) const UNAWAITED: u64 = u64::MAX;
@@ -43,7 +43,7 @@ pub(super) struct SubRequest {
     pub(super) target: Target,
     /// The client id and the request number for the request header, by which a group recognises a
     /// retry.
-    pub(super) asker: (u128, u64),
+    pub(super) sender: (u128, u64),
     pub(super) body: Bytes,
     pub(super) crc: u32,
     pub(super) tries: u32,
@@ -57,22 +57,22 @@ pub(super) struct SubRequest {
 
 impl SubRequest {
     /// Returns a linearizable sub-request that belongs to no client, and has not been sent.
-    pub(super) fn new(ask: Ask, now: Time) -> Self {
+    pub(super) fn new(planned: PlannedRequest, now: Time) -> Self {
         Self {
             in_flight: 0,
             part: 0,
-            group: ask.group,
-            operation: ask.operation,
+            group: planned.group,
+            operation: planned.operation,
             consistency: Consistency::Linearizable,
             target: Target::Leader,
-            asker: (0, 0),
-            crc: net::checksum::crc(&ask.body),
+            sender: (0, 0),
+            crc: net::checksum::crc(&planned.body),
             may_join: false,
-            body: ask.body,
+            body: planned.body,
             tries: 0,
             refusals: 0,
             began_at: now,
-            state: SubRequestState::Asked(0, now),
+            state: SubRequestState::Sent(0, now),
         }
     }
 
@@ -91,7 +91,7 @@ impl SubRequest {
 
     /// Returns the header with which the sub-request is sent under this id at this time.
     pub(super) fn head(&self, id: u64, at: Time) -> RequestHead {
-        let (client, number) = self.asker;
+        let (client, number) = self.sender;
         RequestHead {
             id,
             group: address::group(self.group),
@@ -109,7 +109,7 @@ impl SubRequest {
 pub(super) enum Target {
     Leader,
     /// The table of read leases at the group's leader; see [`super::read_leases`].
-    Claims,
+    ReadLeases,
     /// At the first try, the local node's replica, if it is at most this many milliseconds behind.
     Stale(u32),
 }
@@ -118,7 +118,7 @@ pub(super) enum Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubRequestState {
     /// The sub-request was sent to the node with this index, at this time.
-    Asked(usize, Time),
+    Sent(usize, Time),
     /// The sub-request will be sent at this time.
     Waits(Time),
 }
@@ -187,17 +187,17 @@ impl SubRequests {
     /// Sends a sub-request whose answer no client request waits for.
     pub(super) fn send_unawaited(
         &mut self,
-        ask: Ask,
-        asker: (u128, u64),
+        planned: PlannedRequest,
+        sender: (u128, u64),
         may_join: bool,
         now: Time,
         out: &mut Vec<Effect>,
     ) {
         let sub_request = SubRequest {
             in_flight: UNAWAITED,
-            asker,
+            sender,
             may_join,
-            ..SubRequest::new(ask, now)
+            ..SubRequest::new(planned, now)
         };
         let id = self.next_id();
         self.begin(id, sub_request, 0, now, out);
@@ -206,13 +206,13 @@ impl SubRequests {
     /// Sends notifications to groups of other regions, whose answers are not awaited.
     pub(super) fn notify(
         &mut self,
-        news: Vec<Ask>,
+        news: Vec<PlannedRequest>,
         may_join: bool,
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        for ask in news {
-            self.send_unawaited(ask, (0, 0), may_join, now, out);
+        for planned in news {
+            self.send_unawaited(planned, (0, 0), may_join, now, out);
         }
     }
 
@@ -229,7 +229,7 @@ impl SubRequests {
             }
             self.counters.parts.add(1);
         }
-        sub_request.state = SubRequestState::Asked(node, now);
+        sub_request.state = SubRequestState::Sent(node, now);
         sub_request.tries += 1;
     }
 
@@ -254,7 +254,7 @@ impl SubRequests {
             (self.polled_at, self.is_polling) = (Some(now), true);
             let sub_request = SubRequest {
                 consistency: Consistency::Local,
-                state: SubRequestState::Asked(own, now),
+                state: SubRequestState::Sent(own, now),
                 ..SubRequest::new(plan::session_of(0), now)
             };
             let id = self.next_id();
@@ -286,7 +286,7 @@ impl SubRequests {
         let Some(sub_request) = self.all.get(&id) else {
             return;
         };
-        let SubRequestState::Asked(node, _) = sub_request.state else {
+        let SubRequestState::Sent(node, _) = sub_request.state else {
             return;
         };
         let remote = self.routing.remote.as_mut();
@@ -302,7 +302,7 @@ impl SubRequests {
 
     /// Sends a sub-request again at the next tick, unless it is waiting for its next try anyway.
     pub(super) fn retry_now(&mut self, id: u64, now: Time) {
-        if matches!(self.all[&id].state, SubRequestState::Asked(..)) {
+        if matches!(self.all[&id].state, SubRequestState::Sent(..)) {
             self.wait_until(id, now);
         }
     }
@@ -317,7 +317,7 @@ impl SubRequests {
         self.routing.leaders.retain(|_, leader| *leader != node);
         self.routing.roster.lost = Some((node, now));
         let is_lost = |one: &SubRequest| {
-            matches!(one.state, SubRequestState::Asked(at, _) if at == node)
+            matches!(one.state, SubRequestState::Sent(at, _) if at == node)
                 && self.routing.core_of(one.group) == core
         };
         let lost = self.all.iter().filter(|(_, one)| is_lost(one));
@@ -330,7 +330,7 @@ impl SubRequests {
             self.unreachable(member, now);
         }
         if let Some(sub_request) = self.all.get(&id)
-            && let SubRequestState::Asked(node, _) = sub_request.state
+            && let SubRequestState::Sent(node, _) = sub_request.state
         {
             let group = sub_request.group;
             if self.routing.leaders.get(&group) == Some(&node) {
@@ -353,7 +353,7 @@ impl SubRequests {
     /// Returns the sub-requests whose last try has timed out. The timeout starts anew at `confirmed_at`.
     pub(super) fn late(&self, confirmed_at: impl Fn(u64) -> Time, now: Time) -> Vec<u64> {
         let is_late = |id: u64, sub_request: &SubRequest| match sub_request.state {
-            SubRequestState::Asked(_, at) => {
+            SubRequestState::Sent(_, at) => {
                 let remote = self.routing.remote.as_ref();
                 let ports = remote.map_or(0, |remote| remote.port_count(sub_request.group));
                 let timeout = match (sub_request.tries as usize) < ports {
@@ -371,10 +371,14 @@ impl SubRequests {
 
     /// Returns the sub-requests to regions that have not answered for too long, or that the map lacks.
     pub(super) fn silent(&self, now: Time) -> Vec<u64> {
-        let timeout_ns = self.routing.remote.as_ref().map_or(0, Abroad::patience_ns);
+        let timeout_ns = self
+            .routing
+            .remote
+            .as_ref()
+            .map_or(0, RemoteRegions::timeout_ns);
         let is_silent = |one: &SubRequest| {
             now.since(one.began_at) > timeout_ns
-                || matches!(one.state, SubRequestState::Asked(NO_ROUTE, _))
+                || matches!(one.state, SubRequestState::Sent(NO_ROUTE, _))
         };
         let all = self.all.iter();
         let silent = all.filter(|(_, one)| one.is_remote() && is_silent(one));
@@ -393,11 +397,11 @@ impl SubRequests {
             posts: TELL.into(),
             ..Resolve::default()
         };
-        let ask = Ask {
+        let planned = PlannedRequest {
             group,
             operation: operation::RESOLVE,
             body: Bytes::copy_from_slice(probe.as_bytes()),
         };
-        self.send_unawaited(ask, (0, 0), false, now, out);
+        self.send_unawaited(planned, (0, 0), false, now, out);
     }
 }

@@ -3,7 +3,7 @@
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 
-use crate::service::gateway::route::{CHAIN_ACROSS_GROUPS, is_abroad};
+use crate::service::gateway::route::{CHAIN_ACROSS_GROUPS, is_remote};
 
 /// A chain of linked transfers that spans several groups.
 #[derive(Clone, Debug)]
@@ -15,28 +15,28 @@ pub struct Crossing {
 }
 
 /// A chain's events, each with its group, or the statuses with which the events are refused.
-pub(super) type Placed = Result<Vec<(u64, Transfer)>, Vec<u32>>;
+pub(super) type RoutedChain = Result<Vec<(u64, Transfer)>, Vec<u32>>;
 
 /// Pairs each event with its group, unless the chain cannot run as a transaction.
 ///
 /// Only intents in the local region allow other flags than `linked`. A chain that is not closed
 /// fails anyway, but one group would still judge its earlier events, and so does a local
 /// transaction.
-pub(super) fn chain(events: &[Transfer], groups: &[u64], has_intents: bool) -> Placed {
+pub(super) fn chain(events: &[Transfer], groups: &[u64], has_intents: bool) -> RoutedChain {
     use CreateTransferStatus as S;
     let refuse = |at, status: S| Err(refused(events.len(), Some(at), status.number()));
-    let (last, leaves) = (events.len() - 1, groups.iter().any(|one| is_abroad(*one)));
+    let (last, leaves) = (events.len() - 1, groups.iter().any(|one| is_remote(*one)));
     if events[last].flags().has(TransferFlags::LINKED) && (last == 0 || leaves || !has_intents) {
         return refuse(last, S::LinkedEventChainOpen);
     }
-    let placed = || groups.iter().copied().zip(events.iter().copied());
+    let routed = || groups.iter().copied().zip(events.iter().copied());
     let is_misfit = |(group, event): (u64, Transfer)| {
         let is_imported = leaves && event.flags().has(TransferFlags::IMPORTED);
-        is_imported || !is_plain(&event) && (is_abroad(group) || !has_intents)
+        is_imported || !is_plain(&event) && (is_remote(group) || !has_intents)
     };
-    match placed().position(is_misfit) {
+    match routed().position(is_misfit) {
         Some(at) => refuse(at, S::FlagsAreMutuallyExclusive),
-        None => Ok(placed().collect()),
+        None => Ok(routed().collect()),
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) fn is_plain(event: &Transfer) -> bool {
 }
 
 /// Refuses a chain at the first event that leaves its group.
-pub(super) fn leaving(groups: &[u64]) -> Placed {
+pub(super) fn leaving(groups: &[u64]) -> RoutedChain {
     let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
     Err(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))
 }

@@ -18,9 +18,10 @@ pub fn has_id(element: &[u8], row: &[u8]) -> bool {
 /// well as the ids, because one account may be requested at several times.
 #[must_use]
 pub fn has_moment(element: &[u8], row: &[u8]) -> bool {
-    const ASKED: usize = offset_of!(Moment, timestamp);
-    const TOLD: usize = offset_of!(BalanceAt, timestamp);
-    has_id(element, row) && row.get(TOLD..TOLD + 8) == element.get(ASKED..ASKED + 8)
+    const QUERY_TIME_AT: usize = offset_of!(Moment, timestamp);
+    const ROW_TIME_AT: usize = offset_of!(BalanceAt, timestamp);
+    has_id(element, row)
+        && row.get(ROW_TIME_AT..ROW_TIME_AT + 8) == element.get(QUERY_TIME_AT..QUERY_TIME_AT + 8)
 }
 
 /// Joins the answers of all groups to a lookup. Each element gets the row of the first group that
@@ -101,7 +102,7 @@ pub struct Filter {
 /// Returns how many rows to keep so that the page does not end between two rows with equal
 /// timestamps. Groups that share a lane may assign the same timestamp, and a client that continues
 /// after the last row's timestamp would miss the other row.
-fn whole_moments(rows: &[(u64, &[u8])], limit: usize) -> usize {
+fn whole_timestamps(rows: &[(u64, &[u8])], limit: usize) -> usize {
     let next = rows[limit].0;
     let whole = rows[..limit].iter().rposition(|(time, _)| *time != next);
     whole.map_or(limit, |last| last + 1)
@@ -166,7 +167,7 @@ pub fn join_filter(
         .collect();
     rows.sort_by_key(|(time, _)| if filter.reversed { !time } else { *time });
     if rows.len() > filter.limit {
-        rows.truncate(whole_moments(&rows, filter.limit));
+        rows.truncate(whole_timestamps(&rows, filter.limit));
     }
     let body: Vec<u8> = rows.iter().flat_map(|(_, row)| *row).copied().collect();
     Some(body.into())

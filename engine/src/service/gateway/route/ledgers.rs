@@ -1,13 +1,13 @@
 //! Maps ledgers to the groups that store them, in this cluster or in remote regions.
 
 use crate::service::gateway::route::group_of;
-use crate::service::region::remote::Abroad;
+use crate::service::region::remote::RemoteRegions;
 
 /// The information needed to find a ledger's group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ledgers<'a> {
     pub(crate) groups: u64,
-    pub(crate) abroad: Option<&'a Abroad>,
+    pub(crate) remote: Option<&'a RemoteRegions>,
     /// True from level 5 on. A request's events then keep their order across groups, and a ledger
     /// that the map lacks counts as possibly remote, because other nodes may have a newer map.
     pub(crate) has_intents: bool,
@@ -29,10 +29,10 @@ pub(crate) enum Chains {
 
 impl Ledgers<'_> {
     /// Returns the mapping for a cluster of `groups` groups without remote regions.
-    pub(crate) const fn at_home(groups: u64) -> Self {
+    pub(crate) const fn local(groups: u64) -> Self {
         Self {
             groups,
-            abroad: None,
+            remote: None,
             has_intents: false,
             checks_ids: false,
             chains: Chains::AfterParts,
@@ -53,9 +53,9 @@ impl Ledgers<'_> {
     }
 
     pub(crate) fn group_of(&self, ledger: u32) -> u64 {
-        match self.abroad {
+        match self.remote {
             None => group_of(ledger, self.groups),
-            Some(abroad) => abroad.group_of(ledger, self.groups),
+            Some(remote) => remote.group_of(ledger, self.groups),
         }
     }
 }

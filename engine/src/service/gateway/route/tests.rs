@@ -69,12 +69,12 @@ fn check(batches: &[&[(u32, bool)]], groups: u64, parts: &[u64], results: &[(u64
     let counts: Vec<usize> = joined.counts().collect();
     let expected: Vec<usize> = batches.iter().map(|batch| batch.len()).collect();
     assert_eq!(counts, expected);
-    let told: Vec<(u64, u32)> = <[CreateResult]>::ref_from_bytes(joined.elements())
+    let received: Vec<(u64, u32)> = <[CreateResult]>::ref_from_bytes(joined.elements())
         .expect("results")
         .iter()
         .map(|result| (result.timestamp.get(), result.status.get()))
         .collect();
-    assert_eq!(told, results);
+    assert_eq!(received, results);
 }
 
 const OK: u32 = u32::MAX;
@@ -196,10 +196,10 @@ fn answers_to_another_request_are_noticed() {
     assert!(whole.join(&answers).is_none());
 }
 
-fn account(id: u128, mark: u64) -> Vec<u8> {
+fn account(id: u128, tag: u64) -> Vec<u8> {
     let mut account = Account::new_zeroed();
     account.id = id.into();
-    account.user_data_64 = mark.into();
+    account.user_data_64 = tag.into();
     account.as_bytes().to_vec()
 }
 
@@ -214,11 +214,11 @@ fn a_balance_is_of_the_moment_that_was_asked_for() {
     };
     let mut body = [moment(1), moment(9)].as_bytes().to_vec();
     batches::close(&mut body, 0, &[1, 1], shape.event_bytes);
-    let asked = Batches::parse(&body, shape.event_bytes).expect("a body");
+    let requested = Batches::parse(&body, shape.event_bytes).expect("a body");
     let mut balance = BalanceAt::new_zeroed();
     (balance.account_id, balance.timestamp) = (5.into(), 9.into());
     let answers = [Bytes::copy_from_slice(balance.as_bytes())];
-    let joined = join_lookup(&asked, shape, &answers, has_moment).expect("an answer to this");
+    let joined = join_lookup(&requested, shape, &answers, has_moment).expect("an answer to this");
     let joined = Batches::parse(&joined, shape.result_bytes).expect("a body");
     assert_eq!(joined.counts().collect::<Vec<_>>(), [0, 1]);
 }
@@ -231,24 +231,24 @@ fn a_lookup_takes_what_the_first_group_has() {
         .flat_map(|id| id.to_le_bytes())
         .collect();
     batches::close(&mut body, 0, &[4, 1], 16);
-    let asked = Batches::parse(&body, 16).expect("a body");
+    let requested = Batches::parse(&body, 16).expect("a body");
     let group0 = [account(5, 0), account(5, 0)].concat();
     let group1 = [account(6, 1), account(9, 1), account(7, 1)].concat();
     let group2 = [account(5, 2), account(5, 2), account(9, 2)].concat();
     let answers: Vec<Bytes> = [&group0, &group1, &group2]
         .map(|rows| rows.clone().into())
         .into();
-    let joined = join_lookup(&asked, shape, &answers, has_id).expect("answers to this");
+    let joined = join_lookup(&requested, shape, &answers, has_id).expect("answers to this");
     let joined = Batches::parse(&joined, 128).expect("a body");
-    let marks: Vec<(u128, u64)> = <[Account]>::ref_from_bytes(joined.elements())
+    let tags: Vec<(u128, u64)> = <[Account]>::ref_from_bytes(joined.elements())
         .expect("accounts")
         .iter()
         .map(|account| (account.id.get(), account.user_data_64.get()))
         .collect();
-    assert_eq!(marks, [(5, 0), (6, 1), (5, 0), (9, 1), (7, 1)]);
+    assert_eq!(tags, [(5, 0), (6, 1), (5, 0), (9, 1), (7, 1)]);
     assert_eq!(joined.counts().collect::<Vec<_>>(), [4, 1]);
     let stranger = [Bytes::from(account(77, 0))];
-    assert!(join_lookup(&asked, shape, &stranger, has_id).is_none());
+    assert!(join_lookup(&requested, shape, &stranger, has_id).is_none());
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::service::region::peering_port::shares::Shares;
 const RETRY_NS: u64 = 200_000_000;
 
 /// A request of another region, which has arrived on a connection of the type `C`.
-pub(super) struct Question<C> {
+pub(super) struct PeeringRequest<C> {
     pub(super) connection: C,
     pub(super) cluster: u64,
     pub(super) head: RequestHead,
@@ -37,7 +37,7 @@ pub(super) struct Question<C> {
 }
 
 /// A request with its reply, or with the status of its refusal.
-pub(super) type Done<C> = (Question<C>, Result<Vec<u8>, Status>);
+pub(super) type Done<C> = (PeeringRequest<C>, Result<Vec<u8>, Status>);
 
 /// The state that the procedures of one port share.
 pub(super) struct Forwarder<C> {
@@ -61,11 +61,11 @@ pub(super) async fn create_accounts(calls: &Calls, map: &Regions) {
 
 impl<C> Forwarder<C> {
     /// Sends requests for one group as one request with this operation.
-    pub(super) async fn forward(&self, operation: u8, mut together: Vec<Question<C>>) {
+    pub(super) async fn forward(&self, operation: u8, mut together: Vec<PeeringRequest<C>>) {
         let head = together[0].head;
         for (cluster, events) in reservations(&together) {
             if let Err(status) = self.take_share((head.group, cluster), events).await {
-                let refused = together.extract_if(.., |question| question.cluster == cluster);
+                let refused = together.extract_if(.., |request| request.cluster == cluster);
                 self.done
                     .borrow_mut()
                     .extend(refused.map(|one| (one, Err(status))));
@@ -94,12 +94,12 @@ impl<C> Forwarder<C> {
             answered => answered,
         };
         let mut answers = answered.as_deref().map_err(|status| *status);
-        for question in together {
+        for request in together {
             let reply = match &mut answers {
-                Ok(answers) => Ok(border::reply(&question.verdicts, answers, question.decides)),
+                Ok(answers) => Ok(border::reply(&request.verdicts, answers, request.decides)),
                 Err(status) => Err(*status),
             };
-            self.done.borrow_mut().push((question, reply));
+            self.done.borrow_mut().push((request, reply));
         }
     }
 
@@ -142,13 +142,13 @@ fn has_overtaken(reply: &[u8]) -> bool {
 }
 
 /// Returns the number of reservations in these requests, by cluster.
-fn reservations<C>(questions: &[Question<C>]) -> BTreeMap<u64, u64> {
+fn reservations<C>(requests: &[PeeringRequest<C>]) -> BTreeMap<u64, u64> {
     let mut counts = BTreeMap::new();
-    for question in questions {
-        let asked =
-            (question.head.operation == operation::RESERVE).then(|| reserves(&question.passed));
-        for (_, events) in asked.flatten().into_iter().flatten() {
-            *counts.entry(question.cluster).or_default() += events.len() as u64;
+    for request in requests {
+        let requested =
+            (request.head.operation == operation::RESERVE).then(|| reserves(&request.passed));
+        for (_, events) in requested.flatten().into_iter().flatten() {
+            *counts.entry(request.cluster).or_default() += events.len() as u64;
         }
     }
     counts

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, VecDeque};
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 
 /// The key by which requests are batched: their group and their operation.
-pub(super) type Kind = (u64, u8);
+pub(super) type BatchKey = (u64, u8);
 
 pub(super) struct Queue<T> {
     /// The waiting requests, each with its kind and its size in bytes.
-    waiting: VecDeque<(Kind, usize, T)>,
+    waiting: VecDeque<(BatchKey, usize, T)>,
     /// The number of batches of each kind that are in flight.
-    busy: BTreeMap<Kind, usize>,
+    busy: BTreeMap<BatchKey, usize>,
     batches_per_kind: usize,
 }
 
@@ -29,17 +29,17 @@ impl<T> Queue<T> {
         }
     }
 
-    pub(super) fn push(&mut self, kind: Kind, bytes: usize, request: T) {
+    pub(super) fn push(&mut self, kind: BatchKey, bytes: usize, request: T) {
         self.waiting.push_back((kind, bytes, request));
     }
 
     /// Notes that a batch of this kind has ended.
-    pub(super) fn finish(&mut self, kind: Kind) {
+    pub(super) fn finish(&mut self, kind: BatchKey) {
         self.busy.entry(kind).and_modify(|busy| *busy -= 1);
     }
 
     /// Returns the next batch that may be sent.
-    pub(super) fn take(&mut self) -> Option<(Kind, Vec<T>)> {
+    pub(super) fn take(&mut self) -> Option<(BatchKey, Vec<T>)> {
         let mut kinds = self.waiting.iter().map(|(kind, ..)| *kind);
         let first = kinds.find(|kind| self.busy.get(kind) < Some(&self.batches_per_kind))?;
         *self.busy.entry(first).or_default() += 1;

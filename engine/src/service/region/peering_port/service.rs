@@ -19,7 +19,7 @@ use transaction::{Ask, address};
 use crate::service::background::Runner;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::region::name_of;
-use crate::service::region::peering_port::forward::{Forwarder, Question, create_accounts};
+use crate::service::region::peering_port::forward::{Forwarder, PeeringRequest, create_accounts};
 use crate::service::region::peering_port::queue::Queue;
 use crate::service::region::peering_port::rates::Rates;
 use crate::service::region::peering_port::shares::Shares;
@@ -63,7 +63,7 @@ pub struct PeeringService<C> {
     pub runner: Runner,
     map: Arc<Regions>,
     forwarder: Rc<Forwarder<C>>,
-    queue: Rc<RefCell<Queue<Question<C>>>>,
+    queue: Rc<RefCell<Queue<PeeringRequest<C>>>>,
     /// The number of maps whose accounts a decision cluster is still creating. Requests wait meanwhile.
     unprepared_maps: Rc<Cell<usize>>,
     /// The number of unanswered requests of each remote region, by its cluster.
@@ -203,8 +203,8 @@ impl<C: Copy + 'static> PeeringService<C> {
         while self.begin_batches() {
             effects.append(&mut self.runner.turn(now));
         }
-        for (question, reply) in self.forwarder.done.take() {
-            self.reply(question, reply);
+        for (request, reply) in self.forwarder.done.take() {
+            self.reply(request, reply);
         }
         effects
     }
@@ -227,13 +227,13 @@ impl<C: Copy + 'static> PeeringService<C> {
         std::iter::from_fn(next).map(begin).count() > 0
     }
 
-    fn reply(&mut self, question: Question<C>, reply: Result<Vec<u8>, Status>) {
-        let Question {
+    fn reply(&mut self, request: PeeringRequest<C>, reply: Result<Vec<u8>, Status>) {
+        let PeeringRequest {
             connection,
             cluster,
             head,
             ..
-        } = question;
+        } = request;
         self.waits_no_longer(cluster);
         if reply == Err(Status::Busy) {
             let (region, group) = (name_of(&self.map, cluster as u32), head.group);
@@ -244,7 +244,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         let (status, body) =
             reply.map_or_else(|status| (status, Vec::new()), |body| (Status::Ok, body));
         let voter = address::of(self.cluster(), head.group);
-        let votes = votes::cast(voter, head.operation, &question.body, &body);
+        let votes = votes::cast(voter, head.operation, &request.body, &body);
         self.outputs.extend(votes.into_iter().map(Output::Votes));
         self.outputs
             .push(Output::Reply(connection, head.reply(status), body.into()));
@@ -278,7 +278,7 @@ impl<C: Copy + 'static> PeeringService<C> {
             self.outputs
                 .push(Output::Received(cluster, verdicts.len() as u64));
         }
-        let question = Question {
+        let request = PeeringRequest {
             connection,
             cluster,
             head,
@@ -289,10 +289,10 @@ impl<C: Copy + 'static> PeeringService<C> {
             not_before,
         };
         *self.waiting.entry(cluster).or_default() += 1;
-        let kind = (head.group, operation_for(head.operation, &question.passed));
+        let kind = (head.group, operation_for(head.operation, &request.passed));
         self.queue
             .borrow_mut()
-            .push(kind, question.passed.len(), question);
+            .push(kind, request.passed.len(), request);
     }
 
     /// Applies the limits and the peering policy to a request, and returns the verdict on each of its parts.

@@ -60,19 +60,16 @@ impl Shares {
 #[test]
 fn ports_that_save_their_grants_take_less_than_twice_the_share() {
     let ports = [(); 3].map(|()| Shares::new(3));
-    let (mut open, mut questions) = (0_u64, 0);
+    let (mut open, mut queries) = (0_u64, 0);
     let first = ports.iter();
     for port in first.chain(ports.iter().flat_map(|port| [port; 2_000])) {
         let fits = port.take((0, 7), 1) || {
-            questions += 1;
+            queries += 1;
             let (open, most) = (open.into(), 10_000.into());
             port.grant((0, 7), 1, Reserved { open, most }, 5)
         };
         open += u64::from(fits);
-        assert!(
-            open > 900 || questions < 12,
-            "{questions} questions for {open}"
-        );
+        assert!(open > 900 || queries < 12, "{queries} questions for {open}");
     }
     assert!((1_000..2_000).contains(&open), "{open}");
     assert!(!ports[0].take((0, 8), 1), "another region is asked about");

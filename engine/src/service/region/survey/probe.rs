@@ -38,7 +38,7 @@ const REPORT_BYTES_MAX: usize = 128 << 10;
 
 /// A snapshot of what a probe has received.
 #[derive(Clone, Default)]
-pub(super) struct Heard {
+pub(super) struct ProbeResult {
     /// The last report, however old it is.
     pub(super) report: Option<Arc<RegionReport>>,
     /// The last error, if the region is silent.
@@ -49,7 +49,7 @@ pub(super) struct Heard {
     trips: usize,
 }
 
-impl Heard {
+impl ProbeResult {
     pub(super) fn of_own(report: RegionReport) -> Self {
         Self {
             report: Some(Arc::new(report)),
@@ -107,13 +107,13 @@ struct Target {
 }
 
 /// A port's answer, and the connection on which it came.
-struct Answer {
+struct PortAnswer {
     connection: ClientConnection,
     report: Option<RegionReport>,
     round_trip_ns: u64,
 }
 
-impl Answer {
+impl PortAnswer {
     fn is_unavailable(&self) -> bool {
         self.report
             .as_ref()
@@ -135,9 +135,9 @@ impl Probe {
             error: "no port has answered in time".to_owned(),
             has_failed: false,
         }));
-        let (asked, weak) = (target.clone(), Arc::downgrade(&record));
+        let (probed, weak) = (target.clone(), Arc::downgrade(&record));
         let thread = thread::Builder::new().name("region-probe".to_owned());
-        thread.spawn(move || asked.run(&weak))?;
+        thread.spawn(move || probed.run(&weak))?;
         Ok(Self { target, record })
     }
 
@@ -146,15 +146,15 @@ impl Probe {
     }
 
     /// Returns whether the probe queries these ports of this region.
-    pub(super) fn asks(&self, region: &regions::Region, ports: &[Peering]) -> bool {
+    pub(super) fn is_probing(&self, region: &regions::Region, ports: &[Peering]) -> bool {
         (self.cluster(), &self.target.region.name) == (region.cluster, &region.name)
             && self.target.ports == ports
     }
 
-    pub(super) fn heard(&self, now: Time) -> Heard {
+    pub(super) fn result(&self, now: Time) -> ProbeResult {
         let record = self.record.lock().unwrap_or_else(PoisonError::into_inner);
         let silence = (now.since(record.at) > SILENT_NS).then(|| record.error.clone());
-        Heard {
+        ProbeResult {
             report: record.report.clone(),
             round_trip_ns: record
                 .trips
@@ -179,17 +179,17 @@ impl Target {
         let (mut open, mut requests) = (None, 0_u64);
         while record.strong_count() > 0 {
             requests += 1;
-            let is_kept = |(place, _): &(usize, _)| {
-                *place == 0 || !requests.is_multiple_of(REQUESTS_ELSEWHERE)
+            let is_kept = |(position, _): &(usize, _)| {
+                *position == 0 || !requests.is_multiple_of(REQUESTS_ELSEWHERE)
             };
             let again = (open.take().filter(is_kept))
-                .and_then(|(place, connection)| Some((place, ask(connection).ok()?)));
+                .and_then(|(position, connection)| Some((position, query_port(connection).ok()?)));
             // A node that is cut off from its cluster calls it unavailable, so the others are queried too.
             let again =
                 again.filter(|(_, answer)| !answer.is_unavailable() || self.ports.len() == 1);
             let answers = || change(&mut |record| record.at = SystemClock.now());
-            match again.map_or_else(|| self.ask_all(&answers), Ok) {
-                Ok((place, mut answer)) => {
+            match again.map_or_else(|| self.query_all(&answers), Ok) {
+                Ok((position, mut answer)) => {
                     change(&mut |record| {
                         (record.at, record.report) =
                             (SystemClock.now(), answer.report.take().map(Arc::new));
@@ -197,7 +197,7 @@ impl Target {
                         record.trips.truncate(TRIPS - 1);
                         record.trips.push_front(answer.round_trip_ns);
                     });
-                    open = Some((place, answer.connection));
+                    open = Some((position, answer.connection));
                 }
                 Err(error) => {
                     change(&mut |record| (record.error, record.has_failed) = (error.clone(), true))
@@ -209,24 +209,24 @@ impl Target {
 
     /// Queries all ports at once, and returns the best answer with the position of its port. It
     /// calls `answers` as soon as any port has answered.
-    fn ask_all(&self, answers: &(impl Fn() + Sync)) -> Result<(usize, Answer), String> {
-        let ask_at = |port: &Peering| {
-            let answer = connect(&self.own, &self.region, port).and_then(ask);
+    fn query_all(&self, answers: &(impl Fn() + Sync)) -> Result<(usize, PortAnswer), String> {
+        let query_at = |port: &Peering| {
+            let answer = connect(&self.own, &self.region, port).and_then(query_port);
             answer
                 .inspect(|_| answers())
                 .map_err(|error| format!("{port}: {error}"))
         };
-        let mut all: Vec<Result<Answer, String>> = thread::scope(|scope| {
-            let start = |port| thread::Builder::new().spawn_scoped(scope, move || ask_at(port));
+        let mut all: Vec<Result<PortAnswer, String>> = thread::scope(|scope| {
+            let start = |port| thread::Builder::new().spawn_scoped(scope, move || query_at(port));
             let others = Vec::from_iter(self.ports[1..].iter().map(start));
-            let first = ask_at(&self.ports[0]);
+            let first = query_at(&self.ports[0]);
             let others = others
                 .into_iter()
                 .filter_map(|thread| thread.ok()?.join().ok());
             [first].into_iter().chain(others).collect()
         });
-        let rank = |place: &usize| {
-            all[*place]
+        let rank = |position: &usize| {
+            all[*position]
                 .as_ref()
                 .map_or(2, |answer| u8::from(answer.is_unavailable()))
         };
@@ -237,7 +237,7 @@ impl Target {
     }
 }
 
-fn ask(mut connection: ClientConnection) -> Result<Answer, String> {
+fn query_port(mut connection: ClientConnection) -> Result<PortAnswer, String> {
     let head = RequestHead {
         operation: operation::RESOLVE,
         ..RequestHead::default()
@@ -246,7 +246,7 @@ fn ask(mut connection: ClientConnection) -> Result<Answer, String> {
     let (_, body) = exchange(&mut connection, &head, &[]).map_err(|error| error.to_string())?;
     let round_trip_ns = SystemClock.now().since(began);
     let body = Some(body).filter(|body| body.len() <= REPORT_BYTES_MAX);
-    Ok(Answer {
+    Ok(PortAnswer {
         connection,
         report: body.and_then(|body| serde_json::from_slice(&body).ok()),
         round_trip_ns,

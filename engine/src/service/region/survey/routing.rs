@@ -6,7 +6,7 @@ use transaction::address;
 use transaction::regions::{Region, Regions};
 use transaction::routes::{Route, Routes, Visit};
 
-use super::probe::Heard;
+use super::probe::ProbeResult;
 use crate::service::region::bank::{RegionReport, RouteView};
 
 /// Returns the routes from the region `own` over these deciders. Only clusters that have just sent a
@@ -16,7 +16,7 @@ pub(super) fn routes(
     map: &Regions,
     own: &Region,
     deciders: &[&Region],
-    of: &impl Fn(&Region) -> Heard,
+    of: &impl Fn(&Region) -> ProbeResult,
 ) -> Routes {
     let deciders = Vec::from_iter(
         deciders
@@ -24,13 +24,13 @@ pub(super) fn routes(
             .filter_map(|one| Some((one, visit(&of(one))?))),
     );
     let route = |payee: &Region| {
-        let heard = of(payee);
-        let links = &heard.report.as_ref()?.links;
+        let probed = of(payee);
+        let links = &probed.report.as_ref()?.links;
         let ways = deciders.iter().filter_map(|(decider, visit)| {
             let between_ns = links.get(&decider.name)?.round_trip_ns?;
             Some((address::of(decider.cluster, 0), *visit, between_ns))
         });
-        Some((payee.cluster as u32, Route::fastest(visit(&heard)?, ways)?))
+        Some((payee.cluster as u32, Route::fastest(visit(&probed)?, ways)?))
     };
     let payees = map
         .all
@@ -56,10 +56,10 @@ pub(super) fn views(map: &Regions, routes: &Routes) -> BTreeMap<String, RouteVie
     routes.iter().filter_map(view).collect()
 }
 
-fn visit(heard: &Heard) -> Option<Visit> {
+fn visit(probed: &ProbeResult) -> Option<Visit> {
     let report =
-        (heard.report.as_ref()).filter(|_| heard.is_recent && !heard.health().is_down())?;
-    Some(Visit::new(heard.round_trip_ns?, commit_ns(report)))
+        (probed.report.as_ref()).filter(|_| probed.is_recent && !probed.health().is_down())?;
+    Some(Visit::new(probed.round_trip_ns?, commit_ns(report)))
 }
 
 /// Returns the round trip from the reporting node to its leader, plus the one from there to a majority.

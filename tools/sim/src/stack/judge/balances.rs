@@ -101,7 +101,7 @@ pub(super) struct Journal {
     /// The balances before each row, and after the last.
     pub(super) states: Vec<Balances>,
     /// The index of the row that stores or spends each id.
-    pub(super) places: BTreeMap<u128, usize>,
+    pub(super) row_indexes: BTreeMap<u128, usize>,
     /// The ids of the changes that no client has caused.
     pub(super) foreign: Vec<u128>,
 }
@@ -112,7 +112,7 @@ impl Journal {
         let mut journal = Self {
             rows: Vec::new(),
             states: vec![balances],
-            places: BTreeMap::new(),
+            row_indexes: BTreeMap::new(),
             foreign: Vec::new(),
         };
         for Change { number, event, .. } in changes {
@@ -128,7 +128,7 @@ impl Journal {
             };
             balances.apply(&movement);
             journal.states.push(balances);
-            journal.places.entry(id).or_insert(journal.rows.len());
+            journal.row_indexes.entry(id).or_insert(journal.rows.len());
             journal.rows.push(Row {
                 number: number.get(),
                 id,

@@ -30,7 +30,9 @@ use rules::version::Version;
 
 use super::{Payment, Payments};
 use crate::stack::bank::{Bank, payment_of};
-use crate::stack::officers::{ABROAD_MAX, EXILE, LARGE, limit, site, sites_demanded};
+use crate::stack::officers::{
+    FORBIDDEN_NODE, LARGE, REMOTE_AMOUNT_MAX, limit, site, sites_demanded,
+};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -39,7 +41,7 @@ use crate::world::World;
 pub(super) struct Compliance {
     /// For each region, the time since which all its groups have had rules in force.
     ruled_since: BTreeMap<usize, u64>,
-    /// For each group whose nodes all know a version that forbids the node `EXILE`: its number, the
+    /// For each group whose nodes all know a version that forbids the node `FORBIDDEN_NODE`: its number, the
     /// term, and the end of the log at that time. In another term that node may have led and
     /// written entries.
     exiled: BTreeMap<Scope, ((u64, Option<Term>), u64)>,
@@ -53,9 +55,9 @@ impl Compliance {
 }
 
 /// A ledger from which the production readers of the rules can read.
-struct Reading<'a>(&'a Ledger);
+struct LedgerSource<'a>(&'a Ledger);
 
-impl Source for Reading<'_> {
+impl Source for LedgerSource<'_> {
     fn query(&mut self, _: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError> {
         let mut reply = Vec::new();
         self.0.query(operation, body, &mut reply);
@@ -70,12 +72,15 @@ fn broken(scope: Scope, id: u128, how: &str) -> Broken {
 impl World {
     /// Returns a group's newest policy if it has one, or `None` if no replica can say.
     pub(in crate::stack) fn newest_policy(&self, scope: Scope) -> Option<Option<Policy>> {
-        let (_, accepted) = self.newest(scope, |it| stored::newest(&mut Reading(it)).ok())??;
+        let (_, accepted) =
+            self.newest(scope, |it| stored::newest(&mut LedgerSource(it)).ok())??;
         Some(accepted.map(|one| one.version.policy().clone()))
     }
 
     fn version_in_force(&self, scope: Scope) -> u64 {
-        let state = self.newest(scope, |it| stored::version(&mut Reading(it), 0, 0).ok());
+        let state = self.newest(scope, |it| {
+            stored::version(&mut LedgerSource(it), 0, 0).ok()
+        });
         state.flatten().map_or(0, |(state, _)| state.in_force.get())
     }
 
@@ -83,7 +88,7 @@ impl World {
     fn trail(&self, scope: Scope) -> Result<Vec<Recorded>, Broken> {
         let mut all = Vec::new();
         let read = self.newest(scope, |it| {
-            stored::trail(&mut Reading(it), 0, |record| all.push(record))
+            stored::trail(&mut LedgerSource(it), 0, |record| all.push(record))
         });
         read.transpose()
             .map_err(|error| broken(scope, 0, &error.to_string()))?;
@@ -137,11 +142,11 @@ impl World {
 
 impl Payments {
     fn is_ruled(&self, payment: &Payment) -> bool {
-        let since = self.compliance.ruled_since.get(&payment.home);
+        let since = self.compliance.ruled_since.get(&payment.local_cluster);
         let is_kept = payment.lost_in.is_empty() && !payment.is_decision_lost;
         is_kept
             && since
-                .zip(payment.askings.first())
+                .zip(payment.attempts.first())
                 .is_some_and(|(since, first)| first.sent_at > *since)
     }
 
@@ -151,7 +156,7 @@ impl Payments {
         world: &World,
         bank: &Bank,
     ) -> Result<(), Broken> {
-        for cluster in 0..bank.keepers() {
+        for cluster in 0..bank.ledger_clusters() {
             let mut own = world.scopes().filter(|scope| scope.cluster == cluster);
             if own.all(|scope| world.version_in_force(scope) > 0) {
                 self.compliance
@@ -174,9 +179,10 @@ impl Payments {
             let replicas =
                 Vec::from_iter(nodes.filter_map(|node| Some((node.id, node.replica(scope)?))));
             let is_aware = |one: &(_, &shard::group::replica::Replica<_>)| {
-                one.0 == EXILE && one.1.raft.leader() != Some(EXILE)
+                one.0 == FORBIDDEN_NODE && one.1.raft.leader() != Some(FORBIDDEN_NODE)
                     || crate::chronicle::Watched::residency(&one.1.machine).is_some_and(|it| {
-                        one.0 != EXILE && !it.permits_node(&site(&world.plan, EXILE), None, true)
+                        one.0 != FORBIDDEN_NODE
+                            && !it.permits_node(&site(&world.plan, FORBIDDEN_NODE), None, true)
                     })
             };
             let Some(policy) =
@@ -197,7 +203,7 @@ impl Payments {
             }
             if ends
                 .into_iter()
-                .any(|(node, end)| node == EXILE && end > known.1)
+                .any(|(node, end)| node == FORBIDDEN_NODE && end > known.1)
             {
                 return Err(broken(
                     scope,
@@ -222,7 +228,7 @@ impl Payments {
             .events
             .iter()
             .zip(results)
-            .filter(|((scope, _), _)| scope.cluster == payment.home);
+            .filter(|((scope, _), _)| scope.cluster == payment.local_cluster);
         for ((scope, event), result) in own.filter(|_| self.is_ruled(payment)) {
             let id = event.id.get();
             let is_large = event.amount.get() > LARGE
@@ -233,7 +239,7 @@ impl Payments {
                 Some(S::Created | S::Exists)
                     if is_large && world.has_transfer(&(*scope, *event)) =>
                 {
-                    let sites = world.sites_with(*scope, id, payment.askings[0].sent_at);
+                    let sites = world.sites_with(*scope, id, payment.attempts[0].sent_at);
                     if sites.is_some_and(|sites| sites < sites_demanded(&world.plan)) {
                         return Err(broken(
                             *scope,
@@ -246,7 +252,7 @@ impl Payments {
                     let found = world.newest(*scope, |it| {
                         (
                             it.account(event.credit_account_id.get()),
-                            rulebook::explanation::why(&mut Reading(it), 1, id).ok(),
+                            rulebook::explanation::why(&mut LedgerSource(it), 1, id).ok(),
                         )
                     });
                     if found.is_some_and(|(account, why)| {
@@ -340,12 +346,12 @@ impl Payments {
                 .map_err(|how| broken(scope, 0, how))?;
         }
         for payment in self.all.iter().filter(|payment| self.is_ruled(payment)) {
-            let abroad = payment
+            let remote = payment
                 .events
                 .iter()
-                .filter(|one| one.0.cluster != payment.home && world.has_transfer(one));
-            for (scope, event) in abroad {
-                if event.amount.get() > ABROAD_MAX || !kept.contains(&event.id.get()) {
+                .filter(|one| one.0.cluster != payment.local_cluster && world.has_transfer(one));
+            for (scope, event) in remote {
+                if event.amount.get() > REMOTE_AMOUNT_MAX || !kept.contains(&event.id.get()) {
                     return Err(broken(
                         *scope,
                         event.id.get(),
@@ -443,7 +449,7 @@ impl Replay {
             payments
                 .all
                 .get(*at)
-                .is_some_and(|it| it.home == scope.cluster)
+                .is_some_and(|it| it.local_cluster == scope.cluster)
         };
         let payment = payment_of(id).map(|(at, _)| at).filter(is_own);
         // A reserved payment is judged at that time, and its rows do not say when that was.

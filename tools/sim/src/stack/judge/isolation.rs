@@ -32,7 +32,7 @@ const UNDISTURBED_NS: u64 = PATIENCE_NS / 3;
 /// One request for transfers.
 struct Request {
     payer: usize,
-    home: usize,
+    local_cluster: usize,
     sent_at: u64,
     payments: Vec<usize>,
     /// For each of its groups that was not restored since, a number below which all changes had
@@ -64,12 +64,12 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Records a new request of a payer in the region `home`, which has transfers in these groups.
+    /// Records a new request of a payer in the region `local_cluster`, which has transfers in these groups.
     pub(super) fn sent(
         &mut self,
         world: &World,
         payer: usize,
-        home: usize,
+        local_cluster: usize,
         payments: &[usize],
         scopes: BTreeSet<Scope>,
     ) {
@@ -88,7 +88,7 @@ impl Requests {
         }
         self.all.push(Request {
             payer,
-            home,
+            local_cluster,
             sent_at: world.now,
             payments: payments.to_vec(),
             known,
@@ -128,8 +128,8 @@ impl Requests {
 impl Payments {
     /// Compares the answers with the history of every group that keeps ledgers.
     pub(super) fn judge_isolation(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
-        let keepers = world.scopes().filter(|one| bank.keeps_ledgers(one.cluster));
-        for scope in keepers {
+        let ledger_clusters = world.scopes().filter(|one| bank.keeps_ledgers(one.cluster));
+        for scope in ledger_clusters {
             let journal = Journal::new(&world.changes(scope), self);
             if let Some(after) = journal.states.iter().position(Balances::has_overdraft) {
                 let id = journal.rows[after - 1].id;
@@ -150,17 +150,17 @@ impl Payments {
 
     /// Returns a request's transfers with their statuses, or nothing if it was not answered.
     fn judged<'a>(&'a self, request: &'a Request) -> impl Iterator<Item = Judged<'a>> {
-        let places = request.payments.iter().flat_map(move |&payment| {
-            (0..self.all[payment].events.len()).map(move |place| (payment, place))
+        let indexes = request.payments.iter().flat_map(move |&payment| {
+            (0..self.all[payment].events.len()).map(move |index| (payment, index))
         });
-        let answered = places.zip(&request.statuses);
-        answered.filter_map(move |((payment, place), status)| {
+        let answered = indexes.zip(&request.statuses);
+        answered.filter_map(move |((payment, index), status)| {
             let events = &self.all[payment].events;
             Some(Judged {
-                scope: events[place].0,
-                event: &events[place].1,
+                scope: events[index].0,
+                event: &events[index].1,
                 status: (*status)?,
-                earlier: &events[..place],
+                earlier: &events[..index],
             })
         })
     }
@@ -178,7 +178,7 @@ impl Payments {
             return Ok(());
         };
         let first = journal.rows.partition_point(|row| row.number < *known);
-        let keeps_order = request.is_undisturbed && scope.cluster == request.home;
+        let keeps_order = request.is_undisturbed && scope.cluster == request.local_cluster;
         // These are the indexes of the rows that the request has added so far.
         let mut own: Vec<usize> = Vec::new();
         for judged in self.judged(request).filter(|one| one.scope == scope) {
@@ -190,12 +190,16 @@ impl Payments {
             // A refusal for want of a right leaves the id free, so a later request may add its row.
             let adds_row = judged.status == CreateTransferStatus::Created
                 || judged.status.spends_id() && !denied.contains(&id);
-            if let Some(&place) = journal.places.get(&id).filter(|_| adds_row && keeps_order) {
-                if own.last().is_some_and(|last| *last > place) {
+            if let Some(&index) = journal
+                .row_indexes
+                .get(&id)
+                .filter(|_| adds_row && keeps_order)
+            {
+                if own.last().is_some_and(|last| *last > index) {
                     let how = "it has overtaken an earlier transfer of its request";
                     return Err(broken(scope, id, how));
                 }
-                own.push(place);
+                own.push(index);
             }
         }
         Ok(())
@@ -208,15 +212,15 @@ impl Payments {
         let event = judged.event;
         let state_at = |point: usize| {
             let mut balances = journal.states[point];
-            for place in own.iter().filter(|place| **place >= point) {
-                balances.apply(&journal.rows[*place].movement);
+            for index in own.iter().filter(|index| **index >= point) {
+                balances.apply(&journal.rows[*index].movement);
             }
             for (_, earlier) in judged.earlier.iter().filter(|one| one.0 == judged.scope) {
                 balances.execute(earlier, self);
             }
             balances
         };
-        let spent_at = journal.places.get(&event.id.get()).copied();
+        let spent_at = journal.row_indexes.get(&event.id.get()).copied();
         let mut states = (first..=spent_at.unwrap_or(journal.rows.len())).map(state_at);
         match judged.status {
             S::ExceedsCredits => states.any(|state| {
@@ -226,10 +230,10 @@ impl Payments {
                 states.any(|state| state.has_closed_account())
             }
             S::PendingTransferNotFound => {
-                let pending = journal.places.get(&event.pending_id.get());
-                pending.is_none_or(|place| {
-                    let is_stored = journal.rows[*place].movement.kind == ChangeKind::Pending;
-                    !is_stored || *place >= first && !own.contains(place)
+                let pending = journal.row_indexes.get(&event.pending_id.get());
+                pending.is_none_or(|index| {
+                    let is_stored = journal.rows[*index].movement.kind == ChangeKind::Pending;
+                    !is_stored || *index >= first && !own.contains(index)
                 })
             }
             _ => true,
@@ -238,22 +242,22 @@ impl Payments {
 
     /// Checks that a payer was notified of each id that a group of its region has spent.
     fn judge_spent_ids(&self, scope: Scope, journal: &Journal) -> Result<(), Broken> {
-        let (mut told, mut checked) = (BTreeSet::new(), BTreeMap::new());
+        let (mut reported, mut checked) = (BTreeSet::new(), BTreeMap::new());
         for request in &self.requests.all {
             let spending = self.judged(request).filter(|one| one.status.spends_id());
-            told.extend(spending.map(|one| one.event.id.get()));
+            reported.extend(spending.map(|one| one.event.id.get()));
             for payment in &request.payments {
                 *checked.entry(*payment).or_insert(true) &=
-                    request.is_undisturbed && request.home == scope.cluster;
+                    request.is_undisturbed && request.local_cluster == scope.cluster;
             }
         }
         let rows = journal.rows.iter();
         let mut spent = rows.filter(|row| row.movement.kind == ChangeKind::Spent);
         let is_checked = |(payment, _)| checked.get(&payment) == Some(&true);
-        let untold =
-            spent.find(|row| payment_of(row.id).is_some_and(is_checked) && !told.contains(&row.id));
+        let unreported = spent
+            .find(|row| payment_of(row.id).is_some_and(is_checked) && !reported.contains(&row.id));
         let how = "its id is spent, although no answer blamed it";
-        untold.map_or(Ok(()), |row| Err(broken(scope, row.id, how)))
+        unreported.map_or(Ok(()), |row| Err(broken(scope, row.id, how)))
     }
 }
 

@@ -135,7 +135,7 @@ impl Stack {
             match (is_halved, named.count()) {
                 (false, 0) => {}
                 (false, _) => return Err(payment.broken(number, "it is wrongly listed as partial")),
-                (true, named) if named == there && !payment.is_within(payment.home) => {}
+                (true, named) if named == there && !payment.is_within(payment.local_cluster) => {}
                 (true, _) => return Err(payment.halved(number, there)),
             }
         }
@@ -167,11 +167,11 @@ impl Stack {
             .retain(|(scope, _)| world.newest(*scope, |it| has_objected(it, number)) != Some(true));
         let map = self.bank.map(false);
         for (scope, part) in voided {
-            let asked =
+            let requested =
                 [part.decider, part.gate].map(|group| map.as_ref()?.current_address(group.get()));
             let is_decider_lost = tombstones.iter().any(|(at, _)| {
                 let address = address::of(world.cluster_number(at.cluster), at.group);
-                self.bank.keeps_ledgers(at.cluster) && asked.contains(&Some(address))
+                self.bank.keeps_ledgers(at.cluster) && requested.contains(&Some(address))
             });
             if !is_decider_lost || !self.payments.restored.contains(&scope.cluster) {
                 let how = format!("it has voided {number:x}, which another had posted");
@@ -191,8 +191,8 @@ impl Stack {
                 .map(|one| one.credits_posted.get() as i128 - one.debits_posted.get() as i128);
             balances.sum::<i128>()
         };
-        for debtor in 0..self.bank.keepers() {
-            for creditor in 0..self.bank.keepers() {
+        for debtor in 0..self.bank.ledger_clusters() {
+            for creditor in 0..self.bank.ledger_clusters() {
                 let owed = balance(debtor, OWED_TO + creditor as u64);
                 let claimed = -balance(creditor, OWED_BY + debtor as u64);
                 if owed != claimed {

@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::copies::KEPT;
 use super::load::Load;
-use super::{Run, SETTLED_NS, broken};
+use super::{SETTLED_NS, StoreRun, broken};
 use crate::machine::SMALL_CHAPTER_ROWS;
 use crate::object_store::File;
 use crate::stack::SECOND;
@@ -25,7 +25,7 @@ const fn height_of(file: u64) -> u64 {
     file >> 59 & 15
 }
 
-impl Run<'_> {
+impl StoreRun<'_> {
     /// Returns whether a file has or indexes rows that were given up.
     pub(super) fn is_given_up(&self, file: File) -> bool {
         self.losses_in(file.0, file.1).next().is_some()
@@ -52,7 +52,11 @@ impl Run<'_> {
     /// Gives up the rows that a group's leader has not found, and then reads some of them.
     pub(super) fn accept_loss(&mut self, group: u64) -> Result<(), Broken> {
         let (end, mut offered) = (self.world.now + SETTLED_NS, Vec::<LostRows>::new());
-        while offered.is_empty() || self.ask(group, ACCEPT_LOSS, offered.as_bytes())?.is_none() {
+        while offered.is_empty()
+            || self
+                .send_as_operator(group, ACCEPT_LOSS, offered.as_bytes())?
+                .is_none()
+        {
             if self.world.now > end {
                 let how = format!("nobody has {:?}\n{}", self.gone(), self.describe());
                 return Err(broken(WAY_OUT, how));
@@ -91,7 +95,9 @@ impl Run<'_> {
 
     /// Returns the losses that the leader has found, once its search has ended.
     fn offered_losses(&mut self, group: u64) -> Result<Vec<LostRows>, Broken> {
-        let reply = self.ask(group, GET_LOST_ROWS, &[])?.unwrap_or_default();
+        let reply = self
+            .send_as_operator(group, GET_LOST_ROWS, &[])?
+            .unwrap_or_default();
         let Ok((report, rest)) = LossReport::read_from_prefix(&reply) else {
             return Ok(Vec::new());
         };
@@ -102,7 +108,12 @@ impl Run<'_> {
     }
 
     /// Sends the operator's request, and returns the reply unless it is refused.
-    fn ask(&mut self, group: u64, operation: u8, body: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
+    fn send_as_operator(
+        &mut self,
+        group: u64,
+        operation: u8,
+        body: &[u8],
+    ) -> Result<Option<Vec<u8>>, Broken> {
         let number = self
             .load
             .send_for_operator(self.world, group, operation, body);

@@ -15,7 +15,7 @@ use wal::archive::memory::MemoryStore;
 use wal::archive::{FileKind, Name};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Run, broken};
+use super::{StoreRun, broken};
 use crate::node::Node;
 use crate::object_store::{File, SimObjectStore, Version};
 use crate::stack::SECOND;
@@ -123,7 +123,7 @@ impl Copies {
     }
 }
 
-impl Run<'_> {
+impl StoreRun<'_> {
     /// Checks everything that was removed since the last call.
     pub(super) fn judge_removals(&mut self) -> Result<(), Broken> {
         let fresh_ns = match self.faults.has_delayed {

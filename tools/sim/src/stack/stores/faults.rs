@@ -3,7 +3,7 @@
 
 use raft::old_history::INDEX_FILES;
 
-use super::{Run, STEP_NS, VOLUME_ROWS};
+use super::{STEP_NS, StoreRun, VOLUME_ROWS};
 use crate::chance::Chance;
 use crate::faults::Kind;
 use crate::object_store::{SimObjectStore, file_of};
@@ -71,7 +71,7 @@ impl Faults {
     }
 }
 
-impl Run<'_> {
+impl StoreRun<'_> {
     /// Lets faults strike, and sends enough transfers for more old history to leave the disks.
     pub(super) fn begin_faults(&mut self) {
         (self.faults.is_on, self.world.is_calm) = (true, false);
@@ -104,18 +104,18 @@ impl Run<'_> {
         // Each fault has its own random stream, so that leaving one out changes no other.
         let (number, world) = (self.world.struck, &mut *self.world);
         world.struck += 1;
-        world.dice = Chance::named(world.plan.seed.wrapping_add(number << 32), "faults");
+        world.random = Chance::named(world.plan.seed.wrapping_add(number << 32), "faults");
         let only = world.plan.asked.only_faults.as_ref();
         if only.is_some_and(|only| !only.contains(&number)) {
             return;
         }
-        if !self.faults.losses.is_empty() && world.dice.permille(650) {
-            let (loss, name) = world.dice.pick(&self.faults.losses);
+        if !self.faults.losses.is_empty() && world.random.permille(650) {
+            let (loss, name) = world.random.pick(&self.faults.losses);
             if self.strike(loss).is_some() {
                 self.world.note_action(0, name);
             }
         } else if !world.plan.swarm.kinds.is_empty() {
-            let kind = world.dice.pick(&world.plan.swarm.kinds);
+            let kind = world.random.pick(&world.plan.swarm.kinds);
             self.inject(kind);
         }
     }
@@ -123,7 +123,7 @@ impl Run<'_> {
     fn inject(&mut self, kind: Kind) {
         self.faults.has_delayed |= kind.is_of_store() || kind == Kind::Pause;
         if kind.is_of_store() {
-            self.store.strike(kind, self.world.dice.roll());
+            self.store.strike(kind, self.world.random.roll());
             self.end_later(Some(kind));
             self.world.note_action(0, kind.name());
         } else if self.world.inject(kind) {
@@ -135,7 +135,7 @@ impl Run<'_> {
     }
 
     fn end_later(&mut self, kind: Option<Kind>) {
-        let end = self.world.now + self.world.dice.magnitude(STEP_NS, 8 * SECOND);
+        let end = self.world.now + self.world.random.magnitude(STEP_NS, 8 * SECOND);
         self.faults.ends.push((end, self.store.clone(), kind));
     }
 
@@ -145,8 +145,8 @@ impl Run<'_> {
         match loss {
             Loss::Lose => self.store.clone().lose(&self.victim()?),
             Loss::Damage => {
-                let (name, dice) = (self.victim()?, &mut self.world.dice);
-                self.store.damage(&name, |bytes| spoil(bytes, dice));
+                let (name, random) = (self.victim()?, &mut self.world.random);
+                self.store.damage(&name, |bytes| spoil(bytes, random));
             }
             Loss::Swap => self.store.clone().swap(&self.victim()?, &self.victim()?),
             Loss::Hide => {
@@ -171,21 +171,21 @@ impl Run<'_> {
 
     /// Chooses an object of old history.
     fn victim(&mut self) -> Option<String> {
-        let takes_any = self.faults.takes_last_copies && self.world.dice.permille(500);
+        let takes_any = self.faults.takes_last_copies && self.world.random.permille(500);
         let mut names = self.store.old_objects();
         names.retain(|name| {
             let is_spare =
                 |file: (u64, u64)| file.1 >= INDEX_FILES || self.copies.is_on_a_disk(file);
             takes_any || file_of(name).is_some_and(is_spare)
         });
-        (!names.is_empty()).then(|| names.swap_remove(self.world.dice.place(names.len())))
+        (!names.is_empty()).then(|| names.swap_remove(self.world.random.place(names.len())))
     }
 
     fn damage_file(&mut self) -> Option<()> {
-        let (nodes, dice) = (&self.world.nodes, &mut self.world.dice);
-        let node = &nodes[dice.place(nodes.len())];
+        let (nodes, random) = (&self.world.nodes, &mut self.world.random);
+        let node = &nodes[random.place(nodes.len())];
         let (disk, stored) = (
-            &node.stores[dice.place(node.stores.len())],
+            &node.stores[random.place(node.stores.len())],
             self.store.readable(),
         );
         let mut files = disk.retired();
@@ -193,9 +193,9 @@ impl Run<'_> {
             self.faults.takes_last_copies
                 || self.copies.is_among((name.group, name.number), &stored)
         });
-        let (name, _) = (!files.is_empty()).then(|| dice.pick(&files))?;
-        match dice.permille(500) {
-            true => disk.edit(name, |bytes| spoil(bytes, dice)),
+        let (name, _) = (!files.is_empty()).then(|| random.pick(&files))?;
+        match random.permille(500) {
+            true => disk.edit(name, |bytes| spoil(bytes, random)),
             false => disk.lose(name),
         };
         self.copies.note_damage(node.number, name);
@@ -204,10 +204,10 @@ impl Run<'_> {
 }
 
 /// Flips a bit, or cuts the end off.
-fn spoil(bytes: &mut Vec<u8>, dice: &mut Chance) {
-    let at = dice.place(bytes.len().max(1));
+fn spoil(bytes: &mut Vec<u8>, random: &mut Chance) {
+    let at = random.place(bytes.len().max(1));
     match bytes.get_mut(at) {
-        Some(byte) if dice.permille(700) => *byte ^= 1 << dice.below(8),
+        Some(byte) if random.permille(700) => *byte ^= 1 << random.below(8),
         _ => bytes.truncate(at),
     }
 }

@@ -14,7 +14,7 @@ use shard::manifest::chapter_name;
 use shard::metrics::report::CoreReport;
 
 use super::copies::{chapters_on, version_on};
-use super::{LOOK_NS, Run, SETTLED_NS, broken};
+use super::{LOOK_NS, SETTLED_NS, StoreRun, broken};
 use crate::machine::SMALL_CHAPTER_ROWS;
 use crate::node::Node;
 use crate::object_store::{File, SimObjectStore, Version, file_of};
@@ -54,7 +54,7 @@ impl World {
     }
 }
 
-impl Run<'_> {
+impl StoreRun<'_> {
     /// Returns the chapters below the horizons, except for those that were given up.
     pub(super) fn old_chapters(&self) -> Vec<File> {
         let of_group = |Scope { group, .. }| {
@@ -216,7 +216,7 @@ impl Run<'_> {
     /// Checks the backup of a cluster that has settled.
     pub(super) fn judge_end(&mut self) -> Result<(), Broken> {
         self.await_steady(|run| {
-            run.judge_moment()
+            run.judge_restore_point()
                 .and_then(|()| run.judge_irreplaceable_indexes())
         })?;
         self.judge_forgotten()?;
@@ -255,17 +255,17 @@ impl Run<'_> {
         }
     }
 
-    fn judge_moment(&self) -> Result<(), Broken> {
+    fn judge_restore_point(&self) -> Result<(), Broken> {
         let is_backed_up = |scope| {
             let (index, time) = self.world.last_change(scope);
-            self.world.has_moment_after(scope, index, time)
+            self.world.has_restore_point_after(scope, index, time)
         };
         match self.world.scopes().all(is_backed_up) {
             true => Ok(()),
             false => {
                 let processes = self.world.stack.iter().flat_map(|stack| &stack.processes);
                 let obstacles =
-                    processes.filter_map(|it| it.as_ref()?.moments.as_ref()?.obstacle());
+                    processes.filter_map(|it| it.as_ref()?.restore_points.as_ref()?.obstacle());
                 let how = format!(
                     "no moment has the last transfers: {:?}",
                     Vec::from_iter(obstacles)

@@ -93,12 +93,12 @@ impl Load {
         }
         if is_idle(world, READER) {
             if let Some((group, row)) = self.repeats.pop() {
-                self.ask_for_old(world, group, row, CREATE_TRANSFERS);
+                self.request_old_row(world, group, row, CREATE_TRANSFERS);
             } else if self.chance.permille(self.old_permille) {
                 let group = self.chance.below(self.sent.len() as u64);
                 let row = self.chance.below(world.horizon_of(group).max(1));
                 let operation = self.chance.pick(&[CREATE_TRANSFERS, LOOKUP_TRANSFERS]);
-                self.ask_for_old(world, group, row, operation);
+                self.request_old_row(world, group, row, operation);
             }
         }
     }
@@ -114,7 +114,7 @@ impl Load {
         }
     }
 
-    fn ask_for_old(&mut self, world: &mut World, group: u64, row: u64, operation: u8) {
+    fn request_old_row(&mut self, world: &mut World, group: u64, row: u64, operation: u8) {
         let old = self.transfer(group, row);
         let body = match operation {
             LOOKUP_TRANSFERS => old.id.as_bytes(),

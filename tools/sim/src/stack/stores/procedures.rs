@@ -10,7 +10,7 @@ use std::rc::Rc;
 use cold::rewrap;
 
 use super::copies::KEPT;
-use super::{DAY, Run, SETTLED_NS, broken, disk_limit};
+use super::{DAY, SETTLED_NS, StoreRun, broken, disk_limit};
 use crate::clock::WALL_START_NS;
 use crate::node::{Ending, Node};
 use crate::object_store::SimObjectStore;
@@ -63,7 +63,7 @@ impl Procedure {
     }
 }
 
-impl Run<'_> {
+impl StoreRun<'_> {
     pub(super) fn carry_out(&mut self, procedure: Procedure) -> Result<(), Broken> {
         self.pass_up_to(2 * SECOND)?;
         match procedure {
@@ -165,7 +165,7 @@ impl Run<'_> {
             plan.seed += 1 << 40;
             let mut forerunner = World::new(plan)?;
             let store = forerunner.backup_of(0).clone();
-            let filled = Run::new(&mut forerunner).fill();
+            let filled = StoreRun::new(&mut forerunner).fill();
             drop(forerunner);
             crate::trace::watch(self.world.plan.seed, &self.world.trace);
             filled?;

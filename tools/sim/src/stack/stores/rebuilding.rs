@@ -10,13 +10,13 @@ use cold::offload::Policy;
 use raft::old_history::INDEX_FILES;
 use wal::archive::memory::MemoryStore;
 
-use super::{DAY, Run};
+use super::{DAY, StoreRun};
 use crate::machine::SMALL_CHAPTER_ROWS;
 use crate::object_store::SimObjectStore;
 use crate::stack::restore::Restorer;
 use crate::verdict::Scope;
 
-impl Run<'_> {
+impl StoreRun<'_> {
     /// Returns whether the store keeps the log from the first entry to a chapter's last row.
     pub(super) fn is_in_log(&self, group: u64, chapter: u64) -> bool {
         let end = self.store.unbroken_log_end(group);

@@ -15,7 +15,7 @@ use ledger::filter::QueryFilter;
 use ledger::transfer::TransferFlags;
 use zerocopy::FromZeros;
 
-use super::rejections::{Found, Objection};
+use super::rejections::{Found, Rejection};
 use super::stored::{self, Pendings};
 use crate::client::Ledger;
 use crate::failure::Failure;
@@ -35,7 +35,7 @@ pub(super) fn in_file<T: Booked>(events: &[T]) -> Vec<Found> {
     };
     let rows = events.iter().enumerate();
     let found = Vec::from_iter(
-        rows.filter_map(|(at, event)| Some((at, Objection::Status(status(event)?)))),
+        rows.filter_map(|(at, event)| Some((at, Rejection::Status(status(event)?)))),
     );
     match found.is_empty() {
         true => out_of_order(events, |event| {
@@ -57,7 +57,7 @@ fn out_of_order<T: Booked>(events: &[T], group_of: impl Fn(&T) -> Option<u64>) -
         let time = Some(event.timestamp()).filter(|time| *time != 0);
         match (time, latest.get(&group)) {
             (Some(time), Some(&(earlier, row))) if time <= earlier => {
-                found.push((at, Objection::NotAfterRow(row)))
+                found.push((at, Rejection::NotAfterRow(row)))
             }
             _ => _ = latest.insert(group, (time.unwrap_or(u64::MAX), at)),
         }
@@ -85,7 +85,7 @@ pub(super) fn in_cluster<T: Booked>(
         for (at, row, same_id) in (first..).zip(rows).filter_map(with_stored) {
             is_booked[at] = true;
             if same_id.iter().all(|one| row.contradicts(one)) {
-                differing.push((at, Objection::StoredDifferently(same_id[0].ledger())));
+                differing.push((at, Rejection::StoredDifferently(same_id[0].ledger())));
             }
         }
     }
@@ -177,12 +177,12 @@ fn closed_by(transfer: &Transfer) -> impl Iterator<Item = (u128, u32)> {
 
 impl Books<'_> {
     /// Takes the next row, and returns the reason why it would be refused.
-    fn take(&mut self, transfer: &Transfer) -> Option<Objection> {
+    fn take(&mut self, transfer: &Transfer) -> Option<Rejection> {
         let flags = transfer.flags();
         if flags.has(TransferFlags::RESOLVING) {
             return self.resolve(transfer);
         }
-        let objection = sides(transfer)
+        let rejection = sides(transfer)
             .into_iter()
             .find_map(|id| self.of_account(transfer, id));
         self.made.extend(
@@ -191,28 +191,28 @@ impl Books<'_> {
                 .then_some(transfer.id.get()),
         );
         self.closed.extend(closed_by(transfer));
-        objection
+        rejection
     }
 
-    fn of_account(&self, transfer: &Transfer, id: u128) -> Option<Objection> {
+    fn of_account(&self, transfer: &Transfer, id: u128) -> Option<Rejection> {
         let Some(stored) = self.accounts.get(&id) else {
-            return (!self.hidden_accounts.contains(&id)).then_some(Objection::NoAccount(id));
+            return (!self.hidden_accounts.contains(&id)).then_some(Rejection::NoAccount(id));
         };
         match stored
             .iter()
             .find(|account| account.ledger == transfer.ledger)
         {
-            None => Some(Objection::AccountInLedger(id, stored[0].ledger.get())),
+            None => Some(Rejection::AccountInLedger(id, stored[0].ledger.get())),
             Some(own) if self.closed.contains(&(id, own.ledger.get())) => {
-                Some(Objection::AccountClosed(id))
+                Some(Rejection::AccountClosed(id))
             }
             Some(own) => (1..=own.timestamp.get())
                 .contains(&transfer.timestamp.get())
-                .then_some(Objection::NotAfterAccount(id)),
+                .then_some(Rejection::NotAfterAccount(id)),
         }
     }
 
-    fn resolve(&mut self, event: &Transfer) -> Option<Objection> {
+    fn resolve(&mut self, event: &Transfer) -> Option<Rejection> {
         let (id, is_void) = (
             event.pending_id.get(),
             event.flags().has(TransferFlags::VOID_PENDING_TRANSFER),
@@ -220,7 +220,7 @@ impl Books<'_> {
         let is_there = self.made.contains(&id) || self.pendings.stored.contains_key(&id);
         let pending = self.pendings.find(event).filter(|_| is_there);
         let Some(pending) = pending else {
-            return (!self.hidden_pendings.contains(&id)).then_some(Objection::NoPending(id));
+            return (!self.hidden_pendings.contains(&id)).then_some(Rejection::NoPending(id));
         };
         for account in closed_by(pending).filter(|_| is_void) {
             self.closed.remove(&account);
@@ -244,7 +244,7 @@ impl Books<'_> {
                 return None;
             }
         };
-        Some(Objection::Status(status))
+        Some(Rejection::Status(status))
     }
 }
 
@@ -283,14 +283,14 @@ fn misplaced_imports<T: Booked>(
             .unwrap_or(0);
         found.extend(
             rows.range(..=newest)
-                .map(|(_, at)| (*at, Objection::NotAfterNewest(newest))),
+                .map(|(_, at)| (*at, Rejection::NotAfterNewest(newest))),
         );
         (filter.limit, filter.flags) = (u32::MAX.into(), 0.into());
         (filter.timestamp_min, filter.timestamp_max) =
             ((newest + 1).max(*first).into(), (*last).into());
         while let page @ [.., end] = &timestamps::<T::Other>(ledger, own, &filter)?[..] {
             let taken = page.iter().filter_map(|time| rows.get(time));
-            found.extend(taken.map(|at| (*at, Objection::TimestampTaken)));
+            found.extend(taken.map(|at| (*at, Rejection::TimestampTaken)));
             filter.timestamp_min = (end + 1).into();
         }
     }
@@ -303,6 +303,7 @@ fn timestamps<T: Booked>(
     own: u32,
     filter: &QueryFilter,
 ) -> Result<Vec<u64>, Failure> {
-    let stored = ledger.ask(|client| T::query(&client.clone().reading_group_of(own), filter))?;
+    let stored =
+        ledger.request(|client| T::query(&client.clone().reading_group_of(own), filter))?;
     Ok(stored.iter().map(T::timestamp).collect())
 }

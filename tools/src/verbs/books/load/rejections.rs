@@ -13,7 +13,7 @@ const LISTED_MAX: usize = 10;
 
 /// The reason why the ledger would refuse a row.
 #[derive(Clone, Copy)]
-pub(super) enum Objection {
+pub(super) enum Rejection {
     /// The row would get this status.
     Status(&'static str),
     /// An imported row is not later than the row with this index.
@@ -32,7 +32,7 @@ pub(super) enum Objection {
 }
 
 /// The index of a row, and the reason why it would be refused.
-pub(super) type Found = (usize, Objection);
+pub(super) type Found = (usize, Rejection);
 
 /// Fails if any row would be refused, and lists the first such rows with their lines.
 pub(super) fn refuse<T: Booked>(
@@ -44,8 +44,8 @@ pub(super) fn refuse<T: Booked>(
         return Ok(());
     }
     let (listed, others) = found.split_at(found.len().min(LISTED_MAX));
-    let mut faults = Vec::from_iter(listed.iter().map(|(at, objection)| {
-        let (cause, fix) = objection.explained(events);
+    let mut faults = Vec::from_iter(listed.iter().map(|(at, rejection)| {
+        let (cause, fix) = rejection.explained(events);
         (format!("line {}: {cause}", events.lines[*at]), fix)
     }));
     if !others.is_empty() {
@@ -57,7 +57,7 @@ pub(super) fn refuse<T: Booked>(
     Err(file_refused(faults.into_iter(), file))
 }
 
-impl Objection {
+impl Rejection {
     /// Returns the cause and the fix.
     fn explained<T: Booked>(self, events: &Events<T>) -> (String, String) {
         const ORDER: &str =

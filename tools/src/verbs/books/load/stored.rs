@@ -27,7 +27,7 @@ pub(super) fn used_ids<T: Booked>(
                 Ok(reply) => used.extend(T::used_among(ids, &reply)),
                 // A node of an earlier release does not know the operation.
                 Err(ClientError::Refused(_)) => {}
-                Err(error) => return Err(unanswered(&error, ledger.places())),
+                Err(error) => return Err(unanswered(&error, ledger.addresses_text())),
             }
         }
     }

@@ -13,70 +13,80 @@ use std::fmt::Write as _;
 use http::StatusCode;
 use object_store::Error;
 
-use super::noted::{Last, last};
+use super::noted::{LastResponse, last};
 use crate::location::Service;
 use crate::store::StoreError;
-use crate::store::task_summary::{Asked, Verb};
+use crate::store::task_summary::{TaskSummary, Verb};
 
 /// Classifies a failed task by the client library's error and the last response.
-pub(super) fn failed(service: Service, asked: &Asked, error: &Error, last: Last) -> StoreError {
+pub(super) fn failed(
+    service: Service,
+    summary: &TaskSummary,
+    error: &Error,
+    last: LastResponse,
+) -> StoreError {
     let text = reason(error);
     match (error, last) {
         (Error::NotSupported { .. } | Error::NotImplemented { .. }, _) => StoreError::Unsupported,
-        (_, Last::Bucket(status)) => answered(service, asked, status, text),
-        (_, Last::NoContainer) => StoreError::Denied(format!(
-            "{asked}: the container does not exist; create it, or check its name and the account"
+        (_, LastResponse::Bucket(status)) => answered(service, summary, status, text),
+        (_, LastResponse::NoContainer) => StoreError::Denied(format!(
+            "{summary}: the container does not exist; create it, or check its name and the account"
         )),
-        (_, Last::NoCredentials) => {
+        (_, LastResponse::NoCredentials) => {
             StoreError::Denied(format!("no credentials: {} ({text})", credentials(service)))
         }
-        (_, Last::CredentialsLater) => {
+        (_, LastResponse::CredentialsLater) => {
             StoreError::Unavailable(format!("the service for credentials fails: {text}"))
         }
-        (_, Last::Nothing) => asked.no_answer(text),
+        (_, LastResponse::Nothing) => summary.no_answer(text),
     }
 }
 
 /// Classifies an HTTP status together with the error code in the body.
 pub(super) fn answered(
     service: Service,
-    asked: &Asked,
+    summary: &TaskSummary,
     status: StatusCode,
     text: String,
 ) -> StoreError {
-    let said = Said::of(&text);
-    let is_creating = matches!(asked.verb, Verb::Create | Verb::Upload);
+    let body = ErrorBody::of(&text);
+    let is_creating = matches!(summary.verb, Verb::Create | Verb::Upload);
     match status {
-        StatusCode::NOT_FOUND if said.code != "NoSuchBucket" => StoreError::NotFound,
+        StatusCode::NOT_FOUND if body.code != "NoSuchBucket" => StoreError::NotFound,
         // Only an object that exists can be protected.
-        _ if is_creating && said.is_protected() => StoreError::Exists,
+        _ if is_creating && body.is_protected() => StoreError::Exists,
         StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED if is_creating => {
             StoreError::Exists
         }
-        StatusCode::CONFLICT if said.code.contains("Exists") => StoreError::Exists,
+        StatusCode::CONFLICT if body.code.contains("Exists") => StoreError::Exists,
         // Two requests conflicted, and this one lost: whether the object exists is unknown.
         StatusCode::CONFLICT if service != Service::Azure => StoreError::Unavailable(text),
-        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => asked.no_answer(text),
-        StatusCode::BAD_REQUEST if said.passes() => asked.no_answer(text),
+        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => summary.no_answer(text),
+        StatusCode::BAD_REQUEST if body.is_temporary() => summary.no_answer(text),
         StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED => {
-            refused(service, asked, status, &said)
+            refused(service, summary, status, &body)
         }
         _ if status.is_client_error() || status.is_redirection() => {
-            refused(service, asked, status, &said)
+            refused(service, summary, status, &body)
         }
-        _ => asked.no_answer(text),
+        _ => summary.no_answer(text),
     }
 }
 
-fn refused(service: Service, asked: &Asked, status: StatusCode, said: &Said<'_>) -> StoreError {
-    let mut why = format!("{asked}: {status}");
-    for part in [said.code, said.message] {
+fn refused(
+    service: Service,
+    summary: &TaskSummary,
+    status: StatusCode,
+    body: &ErrorBody<'_>,
+) -> StoreError {
+    let mut why = format!("{summary}: {status}");
+    for part in [body.code, body.message] {
         if !part.is_empty() {
             let _ = write!(why, ", {}", part.lines().next().unwrap_or_default());
         }
     }
-    let advice = match (status, said.code) {
-        _ if said.is_protected() => "a retention policy or a hold keeps the object".to_owned(),
+    let advice = match (status, body.code) {
+        _ if body.is_protected() => "a retention policy or a hold keeps the object".to_owned(),
         (_, "RequestTimeTooSkewed") => "set this machine's clock".to_owned(),
         (_, "ExpiredToken" | "InvalidToken") => {
             "the credentials have expired: give the node new ones".to_owned()
@@ -87,7 +97,7 @@ fn refused(service: Service, asked: &Asked, status: StatusCode, said: &Said<'_>)
             "move the object out of the archive, and keep lifecycle rules from moving it".to_owned()
         }
         (StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED, _) => {
-            let rights = rights(service, asked.verb);
+            let rights = rights(service, summary.verb);
             format!("check the credentials, and that they have {rights}")
         }
         (status, _) if status.is_redirection() && service == Service::S3 => {
@@ -148,26 +158,26 @@ const BROKEN_ON_THE_WAY: [&str; 5] = [
 pub(super) fn says_it_exists() -> bool {
     matches!(
         last(),
-        Last::Bucket(StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED)
+        LastResponse::Bucket(StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED)
     )
 }
 
 /// Returns whether a read may have failed because its range starts beyond the end of the object.
 pub(super) fn may_be_behind_the_end() -> bool {
-    matches!(last(), Last::Bucket(status) if status.is_success() || status == StatusCode::RANGE_NOT_SATISFIABLE)
+    matches!(last(), LastResponse::Bucket(status) if status.is_success() || status == StatusCode::RANGE_NOT_SATISFIABLE)
 }
 
 /// Returns whether the server may have refused only the form of the request, so that another form
 /// could succeed.
 pub(super) fn is_form_refused(error: &Error) -> bool {
     match last() {
-        Last::Bucket(StatusCode::BAD_REQUEST) => {
+        LastResponse::Bucket(StatusCode::BAD_REQUEST) => {
             let text = reason(error);
-            let said = Said::of(&text);
+            let body = ErrorBody::of(&text);
             // Expired credentials also get status 400, and another form would not help.
-            !said.passes() && !said.code.contains("Token")
+            !body.is_temporary() && !body.code.contains("Token")
         }
-        Last::Bucket(status) => {
+        LastResponse::Bucket(status) => {
             [StatusCode::NOT_IMPLEMENTED, StatusCode::METHOD_NOT_ALLOWED].contains(&status)
         }
         _ => false,
@@ -175,12 +185,12 @@ pub(super) fn is_form_refused(error: &Error) -> bool {
 }
 
 /// The code and the message in the body of an error response.
-pub(super) struct Said<'a> {
+pub(super) struct ErrorBody<'a> {
     pub(super) code: &'a str,
     message: &'a str,
 }
 
-impl<'a> Said<'a> {
+impl<'a> ErrorBody<'a> {
     pub(super) fn of(text: &'a str) -> Self {
         let between = |tag: &str| {
             let (_, rest) = text.split_once(&format!("<{tag}>"))?;
@@ -200,7 +210,7 @@ impl<'a> Said<'a> {
 
     /// Returns whether a retry may succeed. `Throttling` comes from the key service of an encrypted
     /// bucket.
-    fn passes(&self) -> bool {
+    fn is_temporary(&self) -> bool {
         BROKEN_ON_THE_WAY.contains(&self.code) || self.code.contains("Throttling")
     }
 }
@@ -210,10 +220,10 @@ pub(super) fn reason(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {
-        let said = next.to_string();
-        if !text.contains(&said) {
+        let message = next.to_string();
+        if !text.contains(&message) {
             text += ": ";
-            text += &said;
+            text += &message;
         }
         cause = next.source();
     }
@@ -233,9 +243,9 @@ mod tests {
         let status = StatusCode::from_u16(status).expect("a status");
         failed(
             Service::S3,
-            &Asked { verb, name },
+            &TaskSummary { verb, name },
             &error,
-            Last::Bucket(status),
+            LastResponse::Bucket(status),
         )
     }
 
@@ -287,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_refusal_says_what_it_takes() {
-        for (status, code, said) in [
+        for (status, code, advice) in [
             (403, "AccessDenied", "s3:PutObject"),
             (403, "RequestTimeTooSkewed", "clock"),
             (400, "ExpiredToken", "credentials have expired"),
@@ -295,7 +305,7 @@ mod tests {
             (301, "PermanentRedirect", "?region=NAME"),
         ] {
             let why = meaning(status, code).to_string();
-            assert!(why.contains(said), "{why}");
+            assert!(why.contains(advice), "{why}");
         }
     }
 }

@@ -8,7 +8,7 @@ use object_store::client::{HttpClient, HttpConnector, HttpRequestBody};
 use object_store::path::Path;
 use url::Url;
 
-use super::noted::Noting;
+use super::noted::RecordingConnector;
 use super::settings;
 use crate::location::Service;
 
@@ -39,7 +39,7 @@ impl Azure {
                 Some(key) => builder = builder.with_config(key, value),
             }
         }
-        let noting = Noting::new(Some(Service::Azure));
+        let noting = RecordingConnector::new(Some(Service::Azure));
         Ok(Self {
             http: noting.connect(&options)?,
             account: account.to_owned(),

@@ -4,7 +4,7 @@
 use object_store::Error;
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey};
 
-use super::noted::Noting;
+use super::noted::RecordingConnector;
 use super::settings;
 use crate::location::Service;
 
@@ -28,6 +28,6 @@ pub(super) fn open(
         .with_bucket_name(bucket)
         .with_base_url(endpoint)
         .with_retry(settings::no_retries())
-        .with_http_connector(Noting::new(Some(Service::Google)))
+        .with_http_connector(RecordingConnector::new(Some(Service::Google)))
         .build()
 }

@@ -21,7 +21,7 @@ use super::signed::{Signed, milliseconds};
 use super::{Conclusion, PROBE, Prefix, lock};
 use crate::kinds::{Deleter, Kind, Lock};
 use crate::limits::{LIST_MAX, list_max};
-use crate::store::task_summary::Asked;
+use crate::store::task_summary::TaskSummary;
 use crate::store::{IDENTITY, Listed, OWNER, StoreError, Task};
 
 /// The number of locks that are read at the same time.
@@ -72,15 +72,15 @@ impl Hidden {
     pub(super) async fn find(
         &self,
         signed: &Signed,
-        asked: &Asked,
+        summary: &TaskSummary,
     ) -> Result<Option<String>, StoreError> {
-        let path = self.prefix.path(&asked.name);
-        if !self.looks(signed, asked).await? || !has_marker(signed, asked, &path).await? {
+        let path = self.prefix.path(&summary.name);
+        if !self.is_sought(signed, summary).await? || !has_marker(signed, summary, &path).await? {
             return Ok(None);
         }
         let found = async {
-            let object = self.object(signed, asked, &path).await?;
-            let kept = self.kept(signed, asked, Vec::from_iter(object)).await?;
+            let object = self.object(signed, summary, &path).await?;
+            let kept = self.kept(signed, summary, Vec::from_iter(object)).await?;
             Ok(kept.into_iter().next().map(|object| object.version))
         };
         Ok(self.unless_blind(found.await)?.flatten())
@@ -90,23 +90,23 @@ impl Hidden {
     pub(super) async fn list(
         &self,
         signed: &Signed,
-        asked: &Asked,
+        summary: &TaskSummary,
         after: &str,
     ) -> Result<Option<Vec<Listed>>, StoreError> {
-        if !self.looks(signed, asked).await? {
+        if !self.is_sought(signed, summary).await? {
             return Ok(None);
         }
-        let folder = format!("{}/", self.prefix.path(&asked.name));
+        let folder = format!("{}/", self.prefix.path(&summary.name));
         let mut walk = Walk::new(folder.trim_start_matches('/'));
         if !after.is_empty() {
             walk.next = Some((self.prefix.path(after).into(), None));
         }
-        let (mut found, most) = (Vec::new(), list_max(&asked.name, after));
+        let (mut found, most) = (Vec::new(), list_max(&summary.name, after));
         walk.first_page = (most < LIST_MAX).then_some(most + 1);
         let listed = async {
             while found.len() <= most && walk.next.is_some() {
-                let objects = walk.page(signed, asked).await?;
-                let kept = self.kept(signed, asked, objects).await?.into_iter();
+                let objects = walk.page(signed, summary).await?;
+                let kept = self.kept(signed, summary, objects).await?.into_iter();
                 let listed = kept.map(|object| Listed {
                     name: self.prefix.name(&object.key),
                     bytes: object.bytes,
@@ -126,30 +126,30 @@ impl Hidden {
     pub(super) async fn obstacle(
         &self,
         signed: &Signed,
-        asked: &Asked,
+        summary: &TaskSummary,
     ) -> Result<Option<&'static str>, StoreError> {
         let owner = self.prefix.path(OWNER);
         if !self.finds_all.load(Ordering::Relaxed)
             || self.has_found.load(Ordering::Relaxed)
-            || !has_marker(signed, asked, &owner).await?
+            || !has_marker(signed, summary, &owner).await?
         {
             return Ok(None);
         }
-        let moments = Asked {
+        let restore_points = TaskSummary {
             name: Kind::Moment.prefix(0),
-            ..asked.clone()
+            ..summary.clone()
         };
-        let moments = self.list(signed, &moments, "").await?;
-        Ok(moments
-            .is_none_or(|moments| moments.is_empty())
+        let restore_points = self.list(signed, &restore_points, "").await?;
+        Ok(restore_points
+            .is_none_or(|restore_points| restore_points.is_empty())
             .then_some(ALL_HIDDEN))
     }
 
     /// Returns whether hidden versions are sought for the name or prefix of a task.
-    async fn looks(&self, signed: &Signed, asked: &Asked) -> Result<bool, StoreError> {
+    async fn is_sought(&self, signed: &Signed, summary: &TaskSummary) -> Result<bool, StoreError> {
         // With the added letter a prefix has its kind too, and `owner` and `identity` have none. A
         // node must notice their loss.
-        let row = Kind::of(&format!("{}x", asked.name)).map(Kind::row);
+        let row = Kind::of(&format!("{}x", summary.name)).map(Kind::row);
         let stays = row.is_some_and(|row| row.deleter == Deleter::Nobody && row.lock != Lock::None);
         // A standby requests an edit that does not exist every few seconds.
         let is_unlocked = row.is_some_and(|row| row.lock == Lock::None);
@@ -157,10 +157,10 @@ impl Hidden {
         if !(stays || finds_all) || self.is_blind.holds() {
             return Ok(false);
         }
-        let has_locks = lock::require_locks(signed, asked).await;
+        let has_locks = lock::require_locks(signed, summary).await;
         if has_locks.as_ref().is_err_and(StoreError::is_passing) {
             // A server without versions may fail this query for ever, and hides nothing.
-            let probe = signed.head(asked, &self.prefix.path(PROBE), None).await?;
+            let probe = signed.head(summary, &self.prefix.path(PROBE), None).await?;
             let signs = ["x-amz-version-id", "x-amz-delete-marker"].map(|it| probe.header(it));
             let has_answered = probe.status.is_success() || probe.status == StatusCode::NOT_FOUND;
             if has_answered && signs == [None, None] {
@@ -185,13 +185,13 @@ impl Hidden {
     async fn object(
         &self,
         signed: &Signed,
-        asked: &Asked,
+        summary: &TaskSummary,
         path: &Path,
     ) -> Result<Option<Object>, StoreError> {
         let mut walk = Walk::new(path.as_ref());
         while walk.next.is_some() {
             // No other key with this prefix sorts before the key itself.
-            if let Some(first) = walk.page(signed, asked).await?.into_iter().next() {
+            if let Some(first) = walk.page(signed, summary).await?.into_iter().next() {
                 return Ok(Some(first).filter(|first| first.key == path.as_ref()));
             }
         }
@@ -202,7 +202,7 @@ impl Hidden {
     async fn kept(
         &self,
         signed: &Signed,
-        asked: &Asked,
+        summary: &TaskSummary,
         objects: Vec<Object>,
     ) -> Result<Vec<Object>, StoreError> {
         let (mut kept, mut locked) = (Vec::new(), Vec::new());
@@ -217,7 +217,7 @@ impl Hidden {
             if hidden.len() > SAMPLED_FROM {
                 let sample = |nth: usize| hidden[nth * (hidden.len() - 1) / (SAMPLES - 1)].clone();
                 let samples = Vec::from_iter((0..SAMPLES).map(sample));
-                match were_locked(signed, asked, &samples).await?.len() {
+                match were_locked(signed, summary, &samples).await?.len() {
                     0 => continue,
                     SAMPLES => {
                         locked.extend(hidden);
@@ -227,11 +227,11 @@ impl Hidden {
                 }
             }
             for some in hidden.chunks(AT_ONCE) {
-                locked.extend(were_locked(signed, asked, some).await?);
+                locked.extend(were_locked(signed, summary, some).await?);
             }
         }
         if !locked.is_empty() {
-            let founded = self.founded_ms(signed, asked).await?;
+            let founded = self.founded_ms(signed, summary).await?;
             locked.retain(|object| object.hidden_ms >= founded);
         }
         (self.has_found).fetch_or(!locked.is_empty(), Ordering::Relaxed);
@@ -241,19 +241,29 @@ impl Hidden {
 
     /// Returns the time at which the present store began. Either of its two first objects may have
     /// been created again alone.
-    async fn founded_ms(&self, signed: &Signed, asked: &Asked) -> Result<Option<u64>, StoreError> {
+    async fn founded_ms(
+        &self,
+        signed: &Signed,
+        summary: &TaskSummary,
+    ) -> Result<Option<u64>, StoreError> {
         let mut times = Vec::new();
         for name in [OWNER, IDENTITY] {
-            let object = self.object(signed, asked, &self.prefix.path(name)).await?;
+            let object = self
+                .object(signed, summary, &self.prefix.path(name))
+                .await?;
             times.extend(object.map(|object| object.written_ms));
         }
         Ok(times.into_iter().min())
     }
 }
 
-async fn has_marker(signed: &Signed, asked: &Asked, path: &Path) -> Result<bool, StoreError> {
-    let response = signed.head(asked, path, None).await?;
-    match response.error(asked) {
+async fn has_marker(
+    signed: &Signed,
+    summary: &TaskSummary,
+    path: &Path,
+) -> Result<bool, StoreError> {
+    let response = signed.head(summary, path, None).await?;
+    match response.error(summary) {
         error if error.is_passing() && !response.status.is_success() => Err(error),
         _ => Ok(response.header("x-amz-delete-marker") == Some("true")),
     }
@@ -262,7 +272,7 @@ async fn has_marker(signed: &Signed, asked: &Asked, path: &Path) -> Result<bool,
 /// Returns those hidden objects whose lock ends after the time of their marker.
 async fn were_locked(
     signed: &Signed,
-    asked: &Asked,
+    summary: &TaskSummary,
     objects: &[Object],
 ) -> Result<Vec<Object>, StoreError> {
     let mut checks = Vec::new();
@@ -271,7 +281,7 @@ async fn were_locked(
             let Ok(path) = Path::parse(&object.key) else {
                 return Ok(None);
             };
-            match lock::end_of(signed, asked, &path, Some(&object.version)).await {
+            match lock::end_of(signed, summary, &path, Some(&object.version)).await {
                 Ok(end) => Ok((Some(end * 1_000) > object.hidden_ms).then(|| object.clone())),
                 // A lifecycle rule has removed the version since the listing.
                 Err(StoreError::NotFound) => Ok(None),
@@ -358,7 +368,11 @@ impl<'a> Walk<'a> {
         }
     }
 
-    async fn page(&mut self, signed: &Signed, asked: &Asked) -> Result<Vec<Object>, StoreError> {
+    async fn page(
+        &mut self,
+        signed: &Signed,
+        summary: &TaskSummary,
+    ) -> Result<Vec<Object>, StoreError> {
         let (key, version) = self.next.clone().unwrap_or_default();
         let mut query = vec![("versions", ""), ("prefix", self.prefix)];
         query.extend((!key.is_empty()).then_some(("key-marker", key.as_str())));
@@ -366,14 +380,14 @@ impl<'a> Walk<'a> {
         let most = self.first_page.take().map(|most| most.to_string());
         query.extend(most.as_deref().map(|most| ("max-keys", most)));
         let whole = Path::default();
-        let response = (signed.ask(asked, Method::GET, &whole, &query, String::new())).await?;
+        let response = (signed.send(summary, Method::GET, &whole, &query, String::new())).await?;
         if response.status != StatusCode::OK {
-            return Err(response.error(asked));
+            return Err(response.error(summary));
         }
         if response.text.contains("<ListBucketResult") {
             return Err(StoreError::Unsupported);
         }
-        let unreadable = || format!("{asked}: the listing of versions cannot be read");
+        let unreadable = || format!("{summary}: the listing of versions cannot be read");
         let objects = self.take(&response.text);
         objects.ok_or_else(|| StoreError::Unavailable(unreadable()))
     }

@@ -12,9 +12,9 @@ use std::time::{Duration, SystemTime};
 use http::{Method, StatusCode};
 use object_store::path::Path;
 
-use super::answer::Said;
+use super::answer::ErrorBody;
 use super::signed::{Response, Signed, milliseconds};
-use crate::store::task_summary::Asked;
+use crate::store::task_summary::TaskSummary;
 use crate::store::{Outcome, StoreError};
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -33,17 +33,17 @@ const UNKNOWN_QUERY: [&str; 4] = [
 /// Locks a version of an object until the Unix time `until`. `None` stands for the current version.
 pub(super) async fn lock(
     signed: &Signed,
-    asked: &Asked,
+    summary: &TaskSummary,
     path: &Path,
     version: Option<&str>,
     until: u64,
 ) -> Result<Outcome, StoreError> {
-    require_locks(signed, asked).await?;
-    if end_of(signed, asked, path, version).await? >= until {
+    require_locks(signed, summary).await?;
+    if end_of(signed, summary, path, version).await? >= until {
         return Ok(Outcome::Done);
     }
     if until >= YEAR_10000 {
-        let why = format!("{asked}: the lock ends beyond the year 9999");
+        let why = format!("{summary}: the lock ends beyond the year 9999");
         return Err(StoreError::Denied(why));
     }
     let body = format!(
@@ -52,37 +52,42 @@ pub(super) async fn lock(
     );
     let mut query = vec![("retention", "")];
     query.extend(version.map(|version| ("versionId", version)));
-    let response = signed.ask(asked, Method::PUT, path, &query, body).await?;
+    let response = signed
+        .send(summary, Method::PUT, path, &query, body)
+        .await?;
     // A refusal may mean that another writer has just set a longer lock, which cannot be shortened.
     let is_locked = response.status.is_success()
         || response.status == StatusCode::FORBIDDEN
-            && end_of(signed, asked, path, version).await? >= until;
+            && end_of(signed, summary, path, version).await? >= until;
     match is_locked {
         true => Ok(Outcome::Done),
-        false => Err(response.error(asked)),
+        false => Err(response.error(summary)),
     }
 }
 
 /// Returns the end of the lock of a version of an object.
 pub(super) async fn lock_of(
     signed: &Signed,
-    asked: &Asked,
+    summary: &TaskSummary,
     path: &Path,
     version: Option<&str>,
 ) -> Result<Outcome, StoreError> {
-    require_locks(signed, asked).await?;
-    (end_of(signed, asked, path, version).await).map(Outcome::LockedUntil)
+    require_locks(signed, summary).await?;
+    (end_of(signed, summary, path, version).await).map(Outcome::LockedUntil)
 }
 
 /// Fails with `Unsupported` if the bucket says that it has no Object Lock.
-pub(super) async fn require_locks(signed: &Signed, asked: &Asked) -> Result<(), StoreError> {
+pub(super) async fn require_locks(
+    signed: &Signed,
+    summary: &TaskSummary,
+) -> Result<(), StoreError> {
     if signed.has_locks.load(Ordering::Relaxed) {
         return Ok(());
     }
     let (whole, query) = (Path::default(), [("object-lock", "")]);
-    let response = (signed.ask(asked, Method::GET, &whole, &query, String::new())).await?;
+    let response = (signed.send(summary, Method::GET, &whole, &query, String::new())).await?;
     let Response { status, text, .. } = &response;
-    let code = Said::of(text).code;
+    let code = ErrorBody::of(text).code;
     let has_none = match *status {
         StatusCode::OK if text.contains(">Enabled</ObjectLockEnabled>") => {
             signed.has_locks.store(true, Ordering::Relaxed);
@@ -95,10 +100,10 @@ pub(super) async fn require_locks(signed: &Signed, asked: &Asked) -> Result<(), 
         StatusCode::METHOD_NOT_ALLOWED | StatusCode::NOT_IMPLEMENTED => true,
         _ => false,
     };
-    Err(match response.error(asked) {
+    Err(match response.error(summary) {
         _ if has_none => StoreError::Unsupported,
         StoreError::NotFound => StoreError::Unavailable(format!(
-            "{asked}: the question for the bucket's locks got {status} without a code"
+            "{summary}: the question for the bucket's locks got {status} without a code"
         )),
         error => error,
     })
@@ -108,19 +113,19 @@ pub(super) async fn require_locks(signed: &Signed, asked: &Asked) -> Result<(), 
 /// such lock.
 pub(super) async fn end_of(
     signed: &Signed,
-    asked: &Asked,
+    summary: &TaskSummary,
     path: &Path,
     version: Option<&str>,
 ) -> Result<u64, StoreError> {
-    let response = signed.head(asked, path, version).await?;
+    let response = signed.head(summary, path, version).await?;
     if !response.status.is_success() {
-        return Err(response.error(asked));
+        return Err(response.error(summary));
     }
     let date = response.header("x-amz-object-lock-retain-until-date");
     match date.filter(|_| response.header("x-amz-object-lock-mode") == Some("COMPLIANCE")) {
         None => Ok(0),
         Some(date) => milliseconds(date).map(|end| end / 1_000).ok_or_else(|| {
-            asked.no_answer(format!("{asked}: the lock's date {date} cannot be read"))
+            summary.no_answer(format!("{summary}: the lock's date {date} cannot be read"))
         }),
     }
 }

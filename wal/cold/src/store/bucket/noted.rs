@@ -18,12 +18,12 @@ use crate::location::Service;
 use crate::store::deadline::{Deadline, time_to_write};
 
 tokio::task_local! {
-    static TASK: (Cell<Last>, Arc<Deadline>);
+    static TASK: (Cell<LastResponse>, Arc<Deadline>);
 }
 
 /// The outcome of a task's last HTTP request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Last {
+pub(super) enum LastResponse {
     /// No response has arrived yet, or the connection broke.
     #[default]
     Nothing,
@@ -43,7 +43,7 @@ pub(super) async fn noting<F: Future>(deadline: Arc<Deadline>, task: F) -> F::Ou
 }
 
 /// Returns the outcome of the current task's last request.
-pub(super) fn last() -> Last {
+pub(super) fn last() -> LastResponse {
     TASK.try_with(|task| task.0.get()).unwrap_or_default()
 }
 
@@ -53,21 +53,21 @@ pub(super) fn progress(extra: Duration) {
     let _ = TASK.try_with(|task| task.1.extend(extra));
 }
 
-fn note(last: Last) {
+fn note(last: LastResponse) {
     // Responses outside of a task need not be recorded.
     let _ = TASK.try_with(|task| task.0.set(last));
 }
 
 /// A factory of HTTP clients that record their responses.
 #[derive(Clone, Debug)]
-pub(super) struct Noting {
+pub(super) struct RecordingConnector {
     /// The service for which requests to the bucket are authorized, unless they are anonymous.
     service: Option<Service>,
     /// True once a request to the bucket has been made, which needed credentials.
     had_credentials: Arc<AtomicBool>,
 }
 
-impl Noting {
+impl RecordingConnector {
     pub(super) fn new(service: Option<Service>) -> Self {
         Self {
             service,
@@ -95,21 +95,21 @@ impl Noting {
     }
 }
 
-impl HttpConnector for Noting {
+impl HttpConnector for RecordingConnector {
     fn connect(&self, options: &ClientOptions) -> Result<HttpClient, Error> {
         let client = ReqwestConnector::default().connect(options)?;
         let noting = self.clone();
-        Ok(HttpClient::new(Noted { client, noting }))
+        Ok(HttpClient::new(RecordingClient { client, noting }))
     }
 }
 
 #[derive(Debug)]
-struct Noted {
+struct RecordingClient {
     client: HttpClient,
-    noting: Noting,
+    noting: RecordingConnector,
 }
 
-impl HttpService for Noted {
+impl HttpService for RecordingClient {
     fn call<'this, 'call>(
         &'this self,
         request: HttpRequest,
@@ -122,20 +122,22 @@ impl HttpService for Noted {
             let is_for_bucket = self.noting.is_for_bucket(&request);
             let had = &self.noting.had_credentials;
             note(match had.fetch_or(is_for_bucket, Ordering::Relaxed) {
-                _ if is_for_bucket => Last::Nothing,
-                true => Last::CredentialsLater,
-                false => Last::NoCredentials,
+                _ if is_for_bucket => LastResponse::Nothing,
+                true => LastResponse::CredentialsLater,
+                false => LastResponse::NoCredentials,
             });
             progress(time_to_write(request.body().content_length() as u64));
             let answer = self.client.execute(request).await?;
             progress(Duration::ZERO);
             let (status, code) = (answer.status(), answer.headers().get("x-ms-error-code"));
             note(match status.as_u16() {
-                _ if code.is_some_and(|code| code == "ContainerNotFound") => Last::NoContainer,
-                _ if is_for_bucket => Last::Bucket(status),
-                408 | 429 | 500.. => Last::CredentialsLater,
-                200..300 if had.load(Ordering::Relaxed) => Last::CredentialsLater,
-                _ => Last::NoCredentials,
+                _ if code.is_some_and(|code| code == "ContainerNotFound") => {
+                    LastResponse::NoContainer
+                }
+                _ if is_for_bucket => LastResponse::Bucket(status),
+                408 | 429 | 500.. => LastResponse::CredentialsLater,
+                200..300 if had.load(Ordering::Relaxed) => LastResponse::CredentialsLater,
+                _ => LastResponse::NoCredentials,
             });
             Ok(answer)
         })

@@ -12,7 +12,7 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStore, PutMode, PutPayload};
 
 use super::hidden::Hidden;
-use super::noted::{self, Noting};
+use super::noted::{self, RecordingConnector};
 use super::settings::{self, Settings};
 use super::signed::Signed;
 use super::{Conclusion, Prefix, answer};
@@ -47,7 +47,7 @@ impl S3 {
             checksum,
             signs,
         } = Settings::of(bucket, variables)?;
-        let noting = Noting::new(signs.then_some(Service::S3));
+        let noting = RecordingConnector::new(signs.then_some(Service::S3));
         let http = noting.connect(&options)?;
         let builder = builder
             .with_bucket_name(&bucket.name)

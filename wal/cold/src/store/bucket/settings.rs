@@ -89,10 +89,10 @@ impl Settings {
             checksum: Checksum::SHA256.to_string(),
             signs: true,
         };
-        let mut is_http_told = false;
+        let mut is_http_set = false;
         for (name, value) in variables {
             if name.starts_with("AWS_") {
-                is_http_told |= name == "AWS_ALLOW_HTTP";
+                is_http_set |= name == "AWS_ALLOW_HTTP";
                 settings = settings.with(&name, value)?;
             }
         }
@@ -114,7 +114,7 @@ impl Settings {
         let is_unsigned = is_unsigned.unwrap_or_default().to_ascii_lowercase();
         settings.signs = !["1", "true", "on", "yes", "y"].contains(&is_unsigned.as_str());
         settings.builder = builder;
-        if is_plain && (bucket.endpoint.is_some() || !is_http_told) {
+        if is_plain && (bucket.endpoint.is_some() || !is_http_set) {
             settings.options = settings.options.with_allow_http(true);
         }
         Ok(settings)
@@ -156,10 +156,10 @@ mod tests {
                 region: None,
             };
             let settings = Settings::of(&bucket, []).expect("no file is read");
-            let told = settings
+            let configured = settings
                 .builder
                 .get_config_value(&AmazonS3ConfigKey::S3Express);
-            told.as_deref() == Some("true")
+            configured.as_deref() == Some("true")
         };
         assert!(is_express("ledger--use1-az4--x-s3", None));
         assert!(!is_express("ledger", None));

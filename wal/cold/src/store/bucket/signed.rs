@@ -15,7 +15,7 @@ use object_store::signer::{SignedUrlOptions, Signer};
 use super::{answer, noted};
 use crate::location::Service;
 use crate::store::StoreError;
-use crate::store::task_summary::Asked;
+use crate::store::task_summary::TaskSummary;
 
 /// The time for which a signed request is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(300);
@@ -39,9 +39,9 @@ impl Response {
     }
 
     /// Returns the error that this response stands for.
-    pub(super) fn error(&self, asked: &Asked) -> StoreError {
-        let text = format!("{asked}: {}: {}", self.status, self.text);
-        answer::answered(Service::S3, asked, self.status, text)
+    pub(super) fn error(&self, summary: &TaskSummary) -> StoreError {
+        let text = format!("{summary}: {}: {}", self.status, self.text);
+        answer::answered(Service::S3, summary, self.status, text)
     }
 }
 
@@ -55,15 +55,15 @@ impl Signed {
     }
 
     /// Sends a request, and returns the response whatever its status.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
-        asked: &Asked,
+        summary: &TaskSummary,
         method: Method,
         path: &Path,
         query: &[(&str, &str)],
         body: String,
     ) -> Result<Response, StoreError> {
-        let lost = |error: &dyn std::error::Error| asked.no_answer(answer::reason(error));
+        let lost = |error: &dyn std::error::Error| summary.no_answer(answer::reason(error));
         let mut options = SignedUrlOptions::default().with_query(query.iter().copied());
         let mut request = Request::builder().method(method.clone());
         if !body.is_empty() {
@@ -79,7 +79,7 @@ impl Signed {
             .bucket
             .signed_url_opts(method, path, SIGNED_FOR, &options);
         let url = (url.await)
-            .map_err(|error| answer::failed(Service::S3, asked, &error, noted::last()))?;
+            .map_err(|error| answer::failed(Service::S3, summary, &error, noted::last()))?;
         let request = request.uri(url.as_str()).body(HttpRequestBody::from(body));
         let request = request.map_err(|error| lost(&error))?;
         let response = self.http.execute(request).await;
@@ -95,12 +95,12 @@ impl Signed {
     /// Requests the headers of a version of an object. `None` stands for the current one.
     pub(super) async fn head(
         &self,
-        asked: &Asked,
+        summary: &TaskSummary,
         path: &Path,
         version: Option<&str>,
     ) -> Result<Response, StoreError> {
         let query = version.map(|version| ("versionId", version));
-        (self.ask(asked, Method::HEAD, path, query.as_slice(), String::new())).await
+        (self.send(summary, Method::HEAD, path, query.as_slice(), String::new())).await
     }
 }
 

@@ -36,14 +36,14 @@ struct Hung {
 }
 
 /// A call that counts as hung if it is dropped before it has returned.
-struct Running<'a> {
+struct RunningCall<'a> {
     calls: &'a Calls,
     name: &'a str,
     began: Instant,
     thread: AbortHandle,
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningCall<'_> {
     fn drop(&mut self) {
         let mut hung = locked(&self.calls.hung);
         if self.thread.is_finished() {
@@ -77,7 +77,7 @@ impl Calls {
             return Err(io::Error::new(ErrorKind::NotConnected, why));
         }
         let thread = tokio::task::spawn_blocking(call);
-        let _running = Running {
+        let _running = RunningCall {
             calls: self,
             name,
             began,

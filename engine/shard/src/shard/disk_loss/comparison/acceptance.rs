@@ -30,9 +30,9 @@ use crate::shard::shared::SharedState;
 pub(super) struct Acceptance {
     /// The peers, each with its incarnation, on which an operator accepted the loss. The list is
     /// empty if the loss was accepted on this node.
-    orders: Vec<(NodeId, u64)>,
+    initiators: Vec<(NodeId, u64)>,
     /// The time of the last request from one of the peers in `orders`.
-    asked_at: Time,
+    requested_at: Time,
     /// The most up-to-date log end that is known of any replica. It never decreases, so the group
     /// waits for that replica if it crashes.
     floor: EntryId,
@@ -49,10 +49,10 @@ pub(super) struct Acceptance {
 
 impl Acceptance {
     /// Begins the acceptance of a loss at the command of this node's operator.
-    pub(super) fn ordered(now: Time) -> Self {
+    pub(super) fn local(now: Time) -> Self {
         Self {
-            orders: Vec::new(),
-            asked_at: now,
+            initiators: Vec::new(),
+            requested_at: now,
             floor: EntryId::default(),
             last: EntryId::default(),
             steady_since: now,
@@ -65,23 +65,23 @@ impl Acceptance {
     /// process resets the floor, so that an operator can give up on a most up-to-date replica that
     /// does not come back.
     pub(super) fn join(own: &mut Option<Self>, process: (NodeId, u64), best: EntryId, now: Time) {
-        let is_new = |own: &Self| !own.is_ordered() && !own.orders.contains(&process);
+        let is_new = |own: &Self| !own.is_local() && !own.initiators.contains(&process);
         if own.as_ref().is_none_or(is_new) {
-            let mut orders = own.take().map(|own| own.orders).unwrap_or_default();
-            orders.retain(|(node, _)| *node != process.0);
-            orders.push(process);
+            let mut initiators = own.take().map(|own| own.initiators).unwrap_or_default();
+            initiators.retain(|(node, _)| *node != process.0);
+            initiators.push(process);
             *own = Some(Self {
-                orders,
-                ..Self::ordered(now)
+                initiators,
+                ..Self::local(now)
             });
         }
         if let Some(own) = own {
-            (own.asked_at, own.floor) = (now, own.floor.max(best));
+            (own.requested_at, own.floor) = (now, own.floor.max(best));
         }
     }
 
-    pub(super) const fn is_ordered(&self) -> bool {
-        self.orders.is_empty()
+    pub(super) const fn is_local(&self) -> bool {
+        self.initiators.is_empty()
     }
 
     /// Returns whether the replica has accepted the loss and need not do so again for the current
@@ -124,9 +124,9 @@ impl Comparison {
         let has_leader = raft.leader().is_some();
         let works = has_leader && own.has(standing::IS_COMPLETE) && own.commit.term == own.term;
         let is_alone = matches!(raft.membership().members(), [only] if only.node == raft.id());
-        self.acceptance.take_if(|one| match one.is_ordered() {
+        self.acceptance.take_if(|one| match one.is_local() {
             true => works,
-            false => now.since(one.asked_at) >= settle_ns,
+            false => now.since(one.requested_at) >= settle_ns,
         });
         let acceptance = self.acceptance.as_mut()?;
         let mut all = self.answers.clone();
@@ -156,7 +156,7 @@ impl Comparison {
             (shared.cluster.peers.iter()).all(|peer| !peer.is_up() || all.contains_key(&peer.node));
         // While a member is unreachable, only this node's own operator can accept the loss of all
         // entries.
-        let may_accept = acceptance.is_ordered()
+        let may_accept = acceptance.is_local()
             || floor.index > Index(0)
             || (membership.members().iter()).all(|member| all.contains_key(&member.node));
         let is_due = (is_alone || now.since(acceptance.steady_since) >= settle_ns)

@@ -23,7 +23,7 @@ const SESSION: u32 = 5;
 #[derive(Default)]
 struct Cluster {
     gateways: Vec<Coordinator>,
-    claims: [Claims; 3],
+    leases: [Claims; 3],
     leader: usize,
     /// True if the nodes are of a version without read leases.
     is_older: bool,
@@ -34,7 +34,7 @@ struct Cluster {
     begun: Vec<(usize, RequestHead)>,
     /// The gateways that have replied.
     replied: Vec<usize>,
-    questions: usize,
+    lease_requests: usize,
 }
 
 const fn connection(origin: u32) -> ClientConnectionId {
@@ -52,7 +52,7 @@ impl Cluster {
             address: ([127, 0, 0, 1], 4_000 + id as u16).into(),
         };
         let layout = Layout::new(1, (1..=3).map(node).collect(), 1, 2);
-        let gateway = |place| Coordinator::new(layout.clone(), place, Arc::default());
+        let gateway = |node_index| Coordinator::new(layout.clone(), node_index, Arc::default());
         Self {
             gateways: (0..3).map(gateway).collect(),
             ..Self::default()
@@ -100,18 +100,23 @@ impl Cluster {
     fn carry_out(&mut self, gateway: usize, mut effects: Vec<Effect>) {
         while !effects.is_empty() {
             let Effect::Ask {
-                place, head, body, ..
+                place: node_index,
+                head,
+                body,
+                ..
             } = effects.remove(0)
             else {
                 self.replied.push(gateway);
                 continue;
             };
-            self.questions += usize::from(head.group == CLAIM);
-            let (from, leads) = (ConnectionId(gateway as _), place == self.leader);
+            self.lease_requests += usize::from(head.group == CLAIM);
+            let (from, leads) = (ConnectionId(gateway as _), node_index == self.leader);
             let answer = match (head.group, head.operation) {
                 (CLAIM, _) if self.is_older => Err(Status::UnknownGroup),
-                (CLAIM, _) => (self.claims[place].request(from, (&head, &body), leads, self.now))
-                    .map(<[u8]>::to_vec),
+                (CLAIM, _) => {
+                    (self.leases[node_index].request(from, (&head, &body), leads, self.now))
+                        .map(<[u8]>::to_vec)
+                }
                 (PROBE, _) if !self.is_stuck => Ok(IN_PROGRESS.to_vec()),
                 (PROBE | CANCEL, _) => continue,
                 (_, SESSION_OF) => Ok(SESSION.to_le_bytes().to_vec()),
@@ -177,7 +182,12 @@ fn a_read_that_is_repeated_at_every_gateway_is_begun_once() {
         (cluster.readers(), &cluster.replied),
         (vec![1, 1], &vec![1])
     );
-    assert!(cluster.gateways.iter().all(|one| one.claims.0.is_empty()));
+    assert!(
+        cluster
+            .gateways
+            .iter()
+            .all(|one| one.read_leases.0.is_empty())
+    );
     cluster.query(2, 1, 2);
     assert_eq!(cluster.readers()[2..], [2, 2], "the next request");
 }
@@ -240,5 +250,5 @@ fn the_smallest_lookup_is_begun_once_too() {
     let mut cluster = Cluster::new();
     cluster.look_up(0, 1);
     cluster.look_up(1, 1);
-    assert_eq!((cluster.questions, cluster.readers()), (2, vec![0, 0]));
+    assert_eq!((cluster.lease_requests, cluster.readers()), (2, vec![0, 0]));
 }

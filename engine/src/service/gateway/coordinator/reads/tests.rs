@@ -31,11 +31,11 @@ struct Rig {
     effects: Vec<Effect>,
 }
 
-const fn connection(place: u32) -> ClientConnectionId {
+const fn connection(index: u32) -> ClientConnectionId {
     ClientConnectionId {
-        place,
+        place: index,
         turn: 0,
-        origin: place / 1_000,
+        origin: index / 1_000,
     }
 }
 
@@ -63,7 +63,7 @@ impl Rig {
     /// Sends a request of a client, in which each element is a batch.
     fn request<T: IntoBytes + zerocopy::Immutable>(
         &mut self,
-        place: u32,
+        index: u32,
         client: u128,
         operation: u8,
         elements: &[T],
@@ -81,23 +81,25 @@ impl Rig {
             checksum: 0,
         };
         self.coordinator.admit_reader(client, self.now);
-        let (from, out) = (connection(place), &mut self.effects);
+        let (from, out) = (connection(index), &mut self.effects);
         (self.coordinator).request(from, ENVELOPE, request, body.into(), self.now, out);
     }
 
     /// Lets time pass, and returns the requests to cores since the last call with their nodes.
-    fn asked(&mut self, nanos: u64) -> Vec<(usize, RequestHead)> {
+    fn sent(&mut self, nanos: u64) -> Vec<(usize, RequestHead)> {
         self.now = self.now.plus(nanos);
         self.coordinator.sweep(self.now);
         self.coordinator.tick(false, self.now, &mut self.effects);
-        let asks = self
+        let sends = self
             .effects
             .extract_if(.., |one| matches!(one, Effect::Ask { .. }));
-        let ask = |effect| match effect {
-            Effect::Ask { place, head, .. } if head.group != CORE => Some((place, head)),
+        let to_core = |effect| match effect {
+            Effect::Ask {
+                place: index, head, ..
+            } if head.group != CORE => Some((index, head)),
             _ => None,
         };
-        asks.filter_map(ask).collect()
+        sends.filter_map(to_core).collect()
     }
 
     /// Queries with a ping whether the read of a client is in progress.
@@ -129,12 +131,12 @@ impl Rig {
 fn a_slow_read_is_not_sent_again_while_its_core_works_on_it() {
     let mut rig = Rig::new(1);
     rig.request(0, 1, QUERY_TRANSFERS, &[newest(1)]);
-    let (place, read) = rig.asked(0)[0];
+    let (index, read) = rig.sent(0)[0];
     let mut elsewhere = RequestHead::default().reply(Status::NotLeader);
     elsewhere.leader = 2;
     for _ in 0..40 {
         let probe = reads::about(&read, PROBE, read.id | PROBE_BIT);
-        assert_eq!(rig.asked(limits::PROBE_NS), [(place, probe)]);
+        assert_eq!(rig.sent(limits::PROBE_NS), [(index, probe)]);
         rig.answer(&probe.reply(Status::Ok), IN_PROGRESS);
         rig.answer(&elsewhere, &[]);
         assert!(rig.is_reading(1));
@@ -142,7 +144,7 @@ fn a_slow_read_is_not_sent_again_while_its_core_works_on_it() {
     }
     rig.answer(&read.reply(Status::Ok), &[]);
     assert!(matches!(rig.effects[..], [Effect::Say { .. }]));
-    assert_eq!(rig.asked(limits::PATIENCE_NS), []);
+    assert_eq!(rig.sent(limits::PATIENCE_NS), []);
 }
 
 #[test]
@@ -151,16 +153,16 @@ fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
     for status in [Status::Ok, Status::UnknownGroup] {
         let mut rig = Rig::new(1);
         rig.request(0, 1, QUERY_TRANSFERS, &[newest(1)]);
-        let (place, read) = rig.asked(0)[0];
-        let (_, probe) = rig.asked(limits::PROBE_NS)[0];
+        let (index, read) = rig.sent(0)[0];
+        let (_, probe) = rig.sent(limits::PROBE_NS)[0];
         rig.answer(&probe.reply(status), &[]);
         assert!(!rig.is_reading(1));
         let cancel = reads::about(&read, CANCEL, read.id | CANCEL_BIT);
-        assert_eq!(rig.asked(3 * limits::PROBE_NS), [(place, cancel)]);
-        let again = rig.asked(limits::PAUSE_NS_MAX);
-        assert!(matches!(again[..], [(other, head)] if other != place && head.id == read.id));
+        assert_eq!(rig.sent(3 * limits::PROBE_NS), [(index, cancel)]);
+        let again = rig.sent(limits::PAUSE_NS_MAX);
+        assert!(matches!(again[..], [(other, head)] if other != index && head.id == read.id));
         rig.answer(&read.reply(Status::Unavailable), &[]);
-        assert_eq!(rig.asked(limits::PAUSE_NS_MAX), []);
+        assert_eq!(rig.sent(limits::PAUSE_NS_MAX), []);
     }
 }
 
@@ -168,13 +170,13 @@ fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
 fn the_reads_of_a_client_that_has_gone_are_cancelled() {
     let mut rig = Rig::new(2);
     rig.request(0, 1, QUERY_TRANSFERS, &[newest(8_000)]);
-    let cancel = |(place, read): (usize, RequestHead)| {
-        (place, reads::about(&read, CANCEL, read.id | CANCEL_BIT))
+    let cancel = |(index, read): (usize, RequestHead)| {
+        (index, reads::about(&read, CANCEL, read.id | CANCEL_BIT))
     };
-    let cancels: Vec<_> = rig.asked(0).into_iter().map(cancel).collect();
+    let cancels: Vec<_> = rig.sent(0).into_iter().map(cancel).collect();
     rig.coordinator.gone(connection(0));
     assert_eq!(rig.coordinator.next_due(), Some(Time(0)));
-    assert_eq!((cancels.len(), rig.asked(0)), (2, cancels));
+    assert_eq!((cancels.len(), rig.sent(0)), (2, cancels));
     let reads = &rig.coordinator.reads;
     assert_eq!((reads.windows, reads.bytes, reads.all.len()), (0, 0, 0));
 }
@@ -189,18 +191,18 @@ fn a_flood_of_reads_leaves_room_for_writes_and_for_other_readers() {
         for client in 1..=60 {
             rig.request(0, client, QUERY_TRANSFERS, &filters);
         }
-        let mut asked = rig.asked(0);
-        assert!((most - 2..=most).contains(&asked.len()), "{}", asked.len());
+        let mut sent = rig.sent(0);
+        assert!((most - 2..=most).contains(&sent.len()), "{}", sent.len());
         rig.request(1, 100, QUERY_TRANSFERS, &filters);
         rig.request(0, 101, CREATE_TRANSFERS, &[Transfer::new(1, 1, 1)]);
-        let clients: Vec<u128> = rig.asked(0).iter().map(|(_, head)| head.client).collect();
+        let clients: Vec<u128> = rig.sent(0).iter().map(|(_, head)| head.client).collect();
         assert_eq!(clients, [100, 101]);
-        while !asked.is_empty() {
-            assert!(asked.len() <= most);
-            for (_, read) in &asked {
+        while !sent.is_empty() {
+            assert!(sent.len() <= most);
+            for (_, read) in &sent {
                 rig.answer(&read.reply(Status::Ok), &[]);
             }
-            asked = rig.asked(0);
+            sent = rig.sent(0);
         }
         assert_eq!(rig.effects.len(), 60, "every read gets its reply");
     }
@@ -227,12 +229,12 @@ fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
         rig.request(client as u32, client, GET_ACCOUNT_TRANSFERS, &filters);
         assert!(rig.coordinator.has_room());
     }
-    assert!((50..75).contains(&rig.asked(0).len()));
+    assert!((50..75).contains(&rig.sent(0).len()));
     rig.request(0, 300, GET_ACCOUNT_TRANSFERS, &filters[..1]);
-    assert_eq!(rig.asked(0).len(), 1, "a small read");
+    assert_eq!(rig.sent(0).len(), 1, "a small read");
     rig.request(1_000, 301, GET_ACCOUNT_TRANSFERS, &filters);
-    assert_eq!(rig.asked(0).len(), 1, "a large read from another origin");
-    (0..=1_000).for_each(|place| rig.coordinator.gone(connection(place)));
+    assert_eq!(rig.sent(0).len(), 1, "a large read from another origin");
+    (0..=1_000).for_each(|index| rig.coordinator.gone(connection(index)));
     assert!(rig.coordinator.reads.request_bytes_of.is_empty());
 }
 
@@ -242,16 +244,16 @@ fn a_query_over_many_groups_keeps_only_the_rows_that_its_reply_can_have() {
     const LIMIT: u64 = 4_000;
     let mut rig = Rig::new(GROUPS);
     rig.request(0, 1, QUERY_TRANSFERS, &[newest(LIMIT as u32)]);
-    let mut asked = VecDeque::from(rig.asked(0));
-    while let Some((_, read)) = asked.pop_front() {
+    let mut sent = VecDeque::from(rig.sent(0));
+    while let Some((_, read)) = sent.pop_front() {
         let row = |at: u64| Transfer {
             timestamp: (1 + at * GROUPS + read.group).into(),
             ..Transfer::default()
         };
         let rows: Vec<Transfer> = (0..LIMIT).rev().map(row).collect();
         rig.answer(&read.reply(Status::Ok), rows.as_bytes());
-        asked.extend(rig.asked(0));
-        assert!(asked.len() * rows.as_bytes().len() <= limits::READ_WINDOW_BYTES);
+        sent.extend(rig.sent(0));
+        assert!(sent.len() * rows.as_bytes().len() <= limits::READ_WINDOW_BYTES);
         let requests = rig.coordinator.requests.all.values();
         let kept = requests.flat_map(|one| one.answers.iter().flatten());
         assert!(kept.map(Bytes::len).sum::<usize>() <= KEPT_BYTES);
