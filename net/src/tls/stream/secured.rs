@@ -23,6 +23,9 @@ use crate::tls::verifier::Examiner;
 /// The maximum number of bytes that one read discards after a TLS failure. The read then reports
 /// the end of the stream, so that a flood cannot keep the core busy.
 const DISCARDED_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of consecutive records without application data in one read. More end the
+/// connection. rustls limits each kind of such records, but not a mixture.
+const IDLE_RECORDS_MAX: usize = 32;
 /// The size of a record's header, which ends with the length of the rest.
 const HEADER_BYTES: usize = 5;
 
@@ -305,7 +308,7 @@ impl Secured {
     /// Decrypts buffered records into `space`, and returns the number of bytes. It reads from the
     /// socket only while it has no plaintext to return.
     fn read_on(&mut self, socket: &mut impl Socket, space: &mut [u8]) -> io::Result<usize> {
-        let mut given = 0;
+        let (mut given, mut idle) = (0, 0);
         if matches!(self.stage, Stage::Open(_)) {
             given = self.unread.read(space)?;
         }
@@ -318,14 +321,19 @@ impl Secured {
                 }
                 continue;
             }
-            let mut unread = VecDeque::new();
+            let (mut unread, before) = (VecDeque::new(), given);
             let advanced = self.advance(Task::Receive(&mut |mut plaintext: &[u8]| {
                 given += buffers::drain(&mut plaintext, &mut space[given..]);
                 unread.extend(plaintext);
             }));
             self.unread = unread;
+            idle = if given > before { 0 } else { idle + 1 };
             let fault = match advanced {
-                Ok(_) => continue,
+                Ok(_) if idle <= IDLE_RECORDS_MAX => continue,
+                Ok(_) => {
+                    self.is_closed = true;
+                    Fault::Broken
+                }
                 Err(fault @ Fault::Told(_)) => fault,
                 Err(_) => Fault::Broken,
             };
