@@ -189,6 +189,24 @@ fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<SharedStore>) {
     maintenance.swept.deleted += one.swept.deleted;
 }
 
+/// Returns a world whose store fails often, and whose policy depends on the seed.
+fn unreliable_world(seed: u64) -> World {
+    let faults = Faults {
+        unavailable: 8,
+        lost_answer: 20,
+        lost_task: 8,
+        stale_listing: 60,
+        slow: 4,
+        ..Faults::default()
+    };
+    let policy = match seed % 3 {
+        0 => Policy::Keep,
+        1 => Policy::Expire(900),
+        _ => Policy::Lock(900),
+    };
+    World::new(faults, seed, policy)
+}
+
 /// Two nodes alternate as leader, are killed at random, and both run maintenance. Every entry that
 /// has a receipt must be in the store for the whole retention, counted from when it was first
 /// offered.
@@ -196,20 +214,8 @@ fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<SharedStore>) {
 fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     let mut sum = SchedulerCounts::default();
     for seed in 0..40_u64 {
-        let faults = Faults {
-            unavailable: 8,
-            lost_answer: 20,
-            lost_task: 8,
-            stale_listing: 60,
-            slow: 4,
-            ..Faults::default()
-        };
-        let policy = match seed % 3 {
-            0 => Policy::Keep,
-            1 => Policy::Expire(900),
-            _ => Policy::Lock(900),
-        };
-        let mut world = World::new(faults, seed, policy);
+        let mut world = unreliable_world(seed);
+        let policy = world.policy;
         let mut random = seeded_random(seed + 900);
         let mut schedulers: Vec<Scheduler<SharedStore>> =
             (0..2).map(|_| world.scheduler()).collect();

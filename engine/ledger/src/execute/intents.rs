@@ -120,13 +120,8 @@ impl Transacting<'_> {
         if context.has(Context::GATE) {
             self.books.transactions.undelegated.insert(number);
         }
-        for (facts, counted) in rule_decision
-            .iter()
-            .flat_map(|rule_decision| &rule_decision.counted)
-        {
-            let serials = counted.serials.into_iter().filter(|serial| *serial != 0);
-            self.digest
-                .counted(self.books.rules.totals.count(serials, counted.at, facts));
+        if let Some(rule_decision) = &rule_decision {
+            self.count_in_totals(rule_decision);
         }
         let waiters = &mut self.books.transactions.waiters;
         waiters.keep_chain(chain_id(context.fingerprint.get()), now);
@@ -134,6 +129,15 @@ impl Transacting<'_> {
         self.books.open_intent(head, events, rule_decision);
         self.at = self.at.after(1);
         head.answer(now)
+    }
+
+    /// Adds the transfers of a new intent to the totals in which they count.
+    fn count_in_totals(&mut self, rule_decision: &RuleDecision) {
+        for (facts, counted) in &rule_decision.counted {
+            let serials = counted.serials.into_iter().filter(|serial| *serial != 0);
+            self.digest
+                .counted(self.books.rules.totals.count(serials, counted.at, facts));
+        }
     }
 
     /// Returns the answer for a chain that must wait for another's ids, or for its turn in a queue.
@@ -321,22 +325,17 @@ impl Transacting<'_> {
         }
         self.note(number, record);
         if let Some(rule_decision) = rule_decision {
-            (self.books).record_outgoing(
-                self.digest,
-                &rule_decision,
-                decision == Decision::Post,
-                now,
-            );
-            if decision == Decision::Post {
-                (self.books).append_releases(
-                    self.digest,
-                    rule_decision.releases,
-                    &rule_decision.caller,
-                    now,
-                );
-            }
+            self.record_rule_decision(rule_decision, decision == Decision::Post, now);
         }
         record.answer(ending)
+    }
+
+    /// Records the outgoing transfers of an intent that has ended, and its releases if it was posted.
+    fn record_rule_decision(&mut self, decision: RuleDecision, is_posted: bool, now: u64) {
+        (self.books).record_outgoing(self.digest, &decision, is_posted, now);
+        if is_posted {
+            (self.books).append_releases(self.digest, decision.releases, &decision.caller, now);
+        }
     }
 
     /// Records a delegation or a withdrawal in the home group of an open transaction, and returns whether the

@@ -14,7 +14,7 @@ pub(crate) struct LimitState {
     pub(crate) change: u64,
     /// The account's row in the account table.
     pub(crate) account: u32,
-    /// The account's marks, with the bits that [`crate::tables::active_rules::Regime::marks`] names.
+    /// The account's marks, with the bits that [`crate::tables::active_rules::ActiveRules::marks`] names.
     pub(crate) marks: u32,
 }
 

@@ -17,7 +17,7 @@ const OWNERS_EXPECTED: usize = 1 << 20;
 #[repr(C)]
 pub(crate) struct MarkedOwner {
     pub(crate) owner: u128,
-    /// The marks, with the bits that [`crate::tables::active_rules::Regime::marks`] names.
+    /// The marks, with the bits that [`crate::tables::active_rules::ActiveRules::marks`] names.
     pub(crate) marks: u32,
     padding: [u32; 3],
 }

@@ -189,6 +189,15 @@ impl FetchStage {
             bytes: Vec::new(),
         }
     }
+
+    /// Returns the first stage with a request that no reply matches, so that only a timeout ends it.
+    fn awaiting_timeout() -> Self {
+        Self::Manifest {
+            number: NEWEST,
+            request_id: Some(0),
+            bytes: Vec::new(),
+        }
+    }
 }
 
 impl Fetch {

@@ -189,6 +189,14 @@ impl Serves {
         self.answer_in_parts(request, status, vec![part]);
     }
 
+    /// Answers with up to `wanted` bytes of a file that is in memory.
+    fn answer_from_memory(&mut self, request: PeerRequest, file: Vec<u8>, wanted: u64) {
+        match part_of(request.total, request.head.offset, wanted) {
+            Some(part) => self.answer(request, PartStatus::Ok, Bytes::from(file).slice(part)),
+            None => self.answer(request, PartStatus::Missing, Bytes::new()),
+        }
+    }
+
     fn answer_in_parts(&mut self, request: PeerRequest, status: PartStatus, mut parts: Vec<Bytes>) {
         parts.retain(|part| !part.is_empty());
         let mut hasher = crc32fast::Hasher::new();
@@ -325,16 +333,7 @@ impl Snapshots {
                     self.serves.pin(request.node, slot, index, now);
                 }
                 (request.head.number, request.total) = (index, bytes.len() as u64);
-                let part = part_of(request.total, head.offset, wanted);
-                match part {
-                    Some(part) => {
-                        let part = Bytes::from(bytes).slice(part);
-                        self.serves.answer(request, PartStatus::Ok, part);
-                    }
-                    None => self
-                        .serves
-                        .answer(request, PartStatus::Missing, Bytes::new()),
-                }
+                self.serves.answer_from_memory(request, bytes, wanted);
             }
             FileLookup::File(name, file) => {
                 request.total = file.length;

@@ -110,9 +110,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         } else {
             recovering
         };
-        let marked = opening.is_marked.then_some(&wal);
-        let watermark = marked.and_then(|wal| wal.marked(replicas.len(), group.0));
-        recovering.compare(watermark.as_ref(), lacks_end);
+        let slot = replicas.len();
+        compare_with_watermark(&mut recovering, &wal, &opening, slot, group, lacks_end);
         give_up(&mut wal, group, recovering.overtaken());
         recovering.is_told(setup.is_rejoining, false);
         let receipts = std::mem::take(&mut recovering.receipts);
@@ -126,9 +125,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
             set_aside_strays(&mut replica.files, archive)?;
         }
-        for receipt in &receipts {
-            replica.files.received(receipt);
-        }
+        receipts.iter().for_each(|one| replica.files.received(one));
         replicas.push(replica);
     }
     Ok(Recovered {
@@ -140,6 +137,20 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         slots,
         faults,
     })
+}
+
+/// Compares a group's replayed log with its watermark, if the log has watermarks.
+fn compare_with_watermark<D: Device, M: StateMachine>(
+    recovering: &mut Recovering<M>,
+    wal: &Wal<D>,
+    opening: &Opening,
+    slot: usize,
+    group: GroupId,
+    lacks_end: bool,
+) {
+    let marked = opening.is_marked.then_some(wal);
+    let watermark = marked.and_then(|wal| wal.marked(slot, group.0));
+    recovering.compare(watermark.as_ref(), lacks_end);
 }
 
 /// The files that were found for one group, kept while the log is replayed.

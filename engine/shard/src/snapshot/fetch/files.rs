@@ -78,10 +78,7 @@ impl Snapshots {
                 if head.status != PartStatus::Ok || !fits || bulk.is_empty() {
                     // Wait for the timeout, after which the manifest is requested from the next
                     // peer.
-                    fetch.stage = FetchStage::fresh();
-                    if let FetchStage::Manifest { request_id, .. } = &mut fetch.stage {
-                        *request_id = Some(0);
-                    }
+                    fetch.stage = FetchStage::awaiting_timeout();
                     return true;
                 }
                 fetch.progress_at = now;
