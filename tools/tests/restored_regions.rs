@@ -255,7 +255,9 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     let payment = bank.payment(9, DE, &[US, THIRD], 5);
     let _request = hold(&mut bank, &payment, THIRD, US);
     bank[DE].kill(0);
-    bank.start(THIRD, MAP);
+    // A running node takes a changed map by itself, so this one gets a file that stays as it is.
+    copy(bank.path(MAP), bank.path("old.toml"));
+    bank.start(THIRD, "old.toml");
     let said = reconcile(&bank, &[], 3);
     assert!(said.contains("region de"), "{said}");
 
