@@ -22,7 +22,7 @@ pub(crate) mod membership;
 pub mod memory;
 pub mod reads;
 pub(crate) mod replication;
-pub(crate) mod shared;
+pub(crate) mod shared_state;
 pub(crate) mod sites;
 pub(crate) mod status;
 
@@ -52,7 +52,7 @@ use crate::shard::leaving::Shutdown;
 use crate::shard::membership::Members;
 pub use crate::shard::membership::orders;
 use crate::shard::replication::Replication;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
 pub use crate::shard::status::unfinished;
 use crate::turn::apply::{self, Budget};

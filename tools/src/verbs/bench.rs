@@ -4,10 +4,10 @@
 mod clients;
 mod drill;
 mod exchanges;
+mod flags;
 mod reads;
 mod reports;
 mod roll;
-mod shared;
 mod sites;
 mod world;
 
@@ -29,7 +29,7 @@ use cold::location::{Location, LocationError};
 use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::shared::SharedFlags;
+use self::flags::SharedFlags;
 use crate::answer::{Answer, Exit, formatted};
 use crate::authority::{Authority, AuthorityError};
 use crate::catalogue::cold::COLD_ADDRESS;

@@ -325,7 +325,7 @@ impl Transacting<'_> {
         }
         self.note(number, record);
         if let Some(rule_decision) = rule_decision {
-            self.record_rule_decision(rule_decision, decision == Decision::Post, now);
+            self.record_rule_decision(*rule_decision, decision == Decision::Post, now);
         }
         record.answer(ending)
     }

@@ -48,7 +48,7 @@ use crate::shard::disk_loss::peer_positions::{FoundLog, PeerPositions};
 use crate::shard::leaving::Shutdown;
 use crate::shard::membership::Members;
 use crate::shard::replication::Replication;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
 use crate::snapshot::Snapshots;
 use crate::snapshot::chapter_scrub::ChapterScrub;

@@ -19,7 +19,7 @@ use crate::shard::background::Background;
 use crate::shard::membership::orders::CORE;
 use crate::shard::reads::queues::{Reads, Serving};
 use crate::shard::reads::{CANCEL, CLAIM, PROBE};
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::status::report_queue::ReportQueue;
 use crate::snapshot::old_history::OldHistories;
 use crate::turn::Turn;

@@ -11,7 +11,7 @@ use crate::io::DynIo;
 use crate::shard::disk_loss::admission::Admission;
 use crate::shard::disk_loss::comparison::Comparisons;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 
 /// One shard's state for detecting a loss of data, and for continuing after it.
 pub(crate) struct DiskLoss {

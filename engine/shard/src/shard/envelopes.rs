@@ -11,7 +11,7 @@ use crate::io::DynWal;
 use crate::peers::packet::{self, PacketError};
 use crate::peers::relay::Label;
 use crate::shard::disk_loss::comparison::Comparisons;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::relay;
 use crate::turn::decide;
 

@@ -15,7 +15,7 @@ use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
 use crate::shard::Shard;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::{residency, succession};
 use crate::shard::status::condition;
 use crate::turn::persist::Persisted;

@@ -17,7 +17,7 @@ use crate::peers::request_kinds::{
 };
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::succession;
 use crate::shard::status::report_queue::ReportRequest;
 use crate::shard::status::{ShardView, inspect, unfinished};

@@ -14,7 +14,7 @@ use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::peers::balance::successor;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::reply::Status;
 use crate::turn::{Turn, decide};
 

@@ -34,7 +34,7 @@ use crate::peers::round_trip::election_timeout;
 use crate::setup::Setup;
 use crate::shard::disk_loss::admission;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
 /// The maximum number of peers of one core.

@@ -19,7 +19,7 @@ use raft::state_machine::StateMachine;
 use crate::group::replica::Request;
 use crate::shard::membership::orders::CORE;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::Turn;
 
 /// The group number of a request that queries whether a read is in progress; see [`about`].

@@ -14,7 +14,7 @@ use crate::limits;
 use crate::peers::catch_up::{Behind, CatchUp, Waiting};
 use crate::peers::packet;
 use crate::shard::background::Background;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::{Sites, relay};
 use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
 use crate::turn::{apply, decide};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bench::drill::page::Targets;
 use clap::Args;
 
-use super::shared::{Benchmark, Taken};
+use super::flags::{Benchmark, Taken};
 use super::{failure, reported, stopped_by_signals, store};
 use crate::answer::Answer;
 use crate::choices::Output;

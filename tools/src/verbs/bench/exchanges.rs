@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bench::progress::{Bar, Progress};
 use clap::Args;
 
-use super::shared::{Benchmark, Taken};
+use super::flags::{Benchmark, Taken};
 use super::{failure, reported, stopped_by_signals};
 use crate::answer::Answer;
 use crate::choices::Output;

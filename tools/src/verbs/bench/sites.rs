@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::shared::{Benchmark, Taken};
+use super::flags::{Benchmark, Taken};
 use super::{failure, reported, stopped_by_signals};
 use crate::answer::Answer;
 use crate::choices::Output;

@@ -10,7 +10,7 @@ use bench::world::{WorldOptions, picture};
 use clap::Args;
 use serde::Serialize;
 
-use super::shared::{Benchmark, Taken};
+use super::flags::{Benchmark, Taken};
 use super::{failure, stopped_by_signals, verified};
 use crate::answer::{Answer, formatted};
 use crate::catalogue::usage;

@@ -11,7 +11,7 @@ use raft::caller::{Caller, NAMED};
 use raft::state_machine::StateMachine;
 
 use crate::limits::PAYLOAD_BYTES_MAX;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 
 /// Rewrites a request so that it names its caller, if it must. Only a group with rules requires

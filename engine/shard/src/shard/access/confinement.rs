@@ -30,7 +30,7 @@ use crate::peers::clock_exchange::APART_NS;
 use crate::sessions::{Outcome, Verdict, origins};
 use crate::shard::access::Access;
 use crate::shard::access::allowances::Rate;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::receive;
 use crate::turn::reply::Position;
 

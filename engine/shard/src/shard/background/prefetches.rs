@@ -11,7 +11,7 @@ use crate::context::{Context, Interfaces, NextRun};
 use crate::io::Io;
 use crate::shard::background::Background;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::prefetch;
 
 impl Background {

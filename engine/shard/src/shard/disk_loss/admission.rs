@@ -24,7 +24,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 
 /// The time for which a refused connection is reported as a trouble, in nanoseconds. A refused
 /// process retries about once a second.

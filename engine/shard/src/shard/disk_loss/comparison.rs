@@ -35,7 +35,7 @@ use crate::peers::request_kinds::STANDINGS;
 use crate::peers::standing::{self, Standing};
 use crate::peers::{Peer, frames};
 use crate::shard::background::Background;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
 /// The maximum number of comparisons that one heartbeat advances.

@@ -44,7 +44,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::request_kinds::POSITION;
 use crate::setup::Setup;
 use crate::shard::disk_loss::comparison::{Comparisons, can_compare};
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::snapshot::old_history::{self, OldHistories};
 use crate::turn::{Turn, decide};
 

@@ -27,7 +27,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::Members;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::{Turn, decide};
 
 /// The flag in a position report that says that the sender reads packed entries. It is the only

@@ -31,7 +31,7 @@ pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::Placement;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::{Members, newest_target};
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 
 /// The nodes of a cluster, as one core knows them.

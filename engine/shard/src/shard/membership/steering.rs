@@ -14,7 +14,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::{Members, quorum_sizes};
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
 /// One in this many of a core's groups may take a step at one heartbeat, but at least `STEPS_MIN`

@@ -18,7 +18,7 @@ use raft::state_machine::StateMachine;
 use crate::peers::frames;
 use crate::peers::request_kinds::LOG_END;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::receive::{self, Received};
 use crate::turn::{Turn, decide, held_replies};
 

@@ -16,7 +16,7 @@ use raft::state_machine::StateMachine;
 
 use crate::peers::Peer;
 use crate::peers::relay::Label;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::turn::replicate::{pack_message, push_packet};
 
 /// Removes the appends that go through relays from `outbound`, and sends identical ones to

@@ -24,7 +24,7 @@ use crate::peers::frames;
 use crate::peers::placement::{Placement, SITE_BYTES_MAX};
 use crate::peers::request_kinds::SITE;
 use crate::setup::Setup;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
 use crate::turn::decide;
 

@@ -7,7 +7,7 @@ use raft::ids::{NodeId, Time};
 use raft::state_machine::StateMachine;
 
 use crate::metrics::health::lacks_links;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 use crate::turn::decide;
 

@@ -14,7 +14,7 @@ use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::setup::Setup;
 use crate::shard::background::Background;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 use crate::snapshot::Snapshots;
 
 /// The number of replicas that one heartbeat checks for stalls.

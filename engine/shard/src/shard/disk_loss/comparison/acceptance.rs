@@ -23,7 +23,7 @@ use crate::metrics::incident::Incident;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::standing::{self, Standing};
 use crate::shard::background::Background;
-use crate::shard::shared::SharedState;
+use crate::shard::shared_state::SharedState;
 
 /// One replica's progress in accepting a loss of data.
 #[derive(Debug)]
