@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
+use crate::chain_judge;
 use crate::chronicle::{Applied, Chronicle};
 use crate::clocks::Clocks;
 use crate::history::{Done, History};
@@ -40,8 +41,15 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
     }
     chronicle.read(|groups| {
         let none = BTreeMap::new();
+        let mut books: BTreeMap<usize, chain_judge::Books> = BTreeMap::new();
         for (scope, group) in groups {
-            redo(model, *scope, group)?;
+            if let Machine::Ledger(ledger) = redo(model, *scope, group)? {
+                let books = books.entry(scope.cluster).or_default();
+                books.insert(scope.group, *ledger);
+            }
+        }
+        if model.workload == Workload::Chains {
+            chain_judge::judge(books, groups)?;
         }
         for (scope, done) in &mut done {
             let group = groups.get(scope).unwrap_or(&none);
@@ -52,8 +60,9 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
     })
 }
 
-/// Replays a group's log from the beginning, and checks that it gives the same states and replies.
-fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<(), Broken> {
+/// Replays a group's log from the beginning, checks that it gives the same states and replies, and
+/// returns the resulting state machine.
+fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<Machine, Broken> {
     let mut machine = Machine::new(model, scope.group);
     let (mut reply, mut clocks) = (Vec::new(), Clocks::default());
     for (index, applied) in group {
@@ -67,7 +76,7 @@ fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<()
         }
     }
     let Some(ledger) = machine.ledger() else {
-        return Ok(());
+        return Ok(machine);
     };
     if !ledger.audit().conserves() {
         return Err(Broken::NotConserved {
@@ -78,7 +87,7 @@ fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<()
     if model.workload == Workload::Bank {
         reckoning::judge(scope, group, ledger)?;
     }
-    Ok(())
+    Ok(machine)
 }
 
 fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u8>) {
