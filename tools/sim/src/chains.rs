@@ -172,7 +172,7 @@ impl ChainsWorkload {
             .clone()
             .nth(self.chance.place(regions.deciders.len() + 1));
         chain.across = leaves.then(|| Across {
-            local_cluster: regions.local_cluster(local_cluster).cluster,
+            home: regions.local_cluster(local_cluster).cluster,
             decider: decider.map(|cluster| address_of(cluster, 0)),
         });
     }
