@@ -4,7 +4,8 @@ Usage: public_paths.py RELEASED CURRENT MANUAL
 
 RELEASED and CURRENT are folders with rustdoc's JSON of each library. MANUAL is the folder of the
 users' pages. A page names a path by its last two segments in a code span, as in
-`Client::changes`. The members of a new type or module need no line of their own.
+`Client::changes`. An operation, a status or a figure may also be named as users see it, as in
+`get_totals`. The members of a new type or module need no line of their own.
 """
 
 import json
@@ -87,13 +88,18 @@ def additions(released: Path, current: Path) -> Iterator[PublicPath]:
             yield path
 
 
+def is_named(path: PublicPath, spans: set[str]) -> bool:
+    snake_case = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", path.segments[-1]).lower()
+    return "::".join(path.segments[-2:]) in spans or ("_" in snake_case and snake_case in spans)
+
+
 def main(released: Path, current: Path, manual: Path) -> int:
     pages = (page.read_text(encoding="utf-8") for page in manual.glob("*.md"))
-    code = "\n".join(span for page in pages for span in re.findall(r"`([^`\n]+)`", page))
+    spans = {span for page in pages for span in re.findall(r"`([^`\n]+)`", page)}
     status = 0
     for file in sorted(current.glob("*.json")):
         for path in additions(released / file.name, file):
-            if not re.search(rf"\b{'::'.join(path.segments[-2:])}\b", code):
+            if not is_named(path, spans):
                 print(f"{path.source}: {'::'.join(path.segments)} is new", file=sys.stderr)
                 status = 1
     if status:

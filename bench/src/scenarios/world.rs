@@ -16,6 +16,7 @@
 
 pub mod atlas;
 mod bank;
+#[doc(hidden)]
 pub mod dark;
 pub mod demo;
 mod load;

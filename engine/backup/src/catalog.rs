@@ -53,6 +53,7 @@ pub struct Route {
     /// The missing or damaged objects that a better route would have used.
     pub passed_over: Vec<ObjectError>,
     /// The store's identity, unless an earlier release has founded the store or the object is lost.
+    #[doc(hidden)]
     pub identity: Option<Identity>,
     /// The time of the newest restore point that the search has seen, which may not be restorable.
     pub(crate) newest_restore_point: u64,

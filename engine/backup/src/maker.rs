@@ -61,6 +61,7 @@ pub struct Settings {
     pub every: u64,
     /// The nanoseconds between two restore points under a light load that goes on. It has no effect
     /// unless it is longer than `every`.
+    #[doc(hidden)]
     pub light_every: u64,
     /// The age in nanoseconds at which the stored snapshot of a changing group is followed by a new one.
     pub state_every: u64,

@@ -14,10 +14,13 @@ pub enum Mutant {
     /// Retention removes the newest stored snapshot before the period that is kept.
     BaseStateRemoved,
     /// A node uses any store that has its cluster's number, and founds one wherever none is.
+    #[doc(hidden)]
     IdentityUnchecked,
     /// A restore gives up on a lost chapter of the old history, although the log can give it.
+    #[doc(hidden)]
     OldChapterNotRebuilt,
     /// Retention takes the ages of times and objects from the node's clock.
+    #[doc(hidden)]
     AgesByOwnClock,
 }
 

@@ -37,6 +37,7 @@ use shard::sessions::Sessions;
 use shard::turn::apply::raise;
 use wal::archive::{Archive, ArchiveError};
 
+#[doc(hidden)]
 pub use self::files::{Files, Finding, remove_all_but};
 #[doc(hidden)]
 pub use self::rebuilding::{Rebuilder, store_chapter};
@@ -107,6 +108,7 @@ pub enum ReplayError {
     #[error(
         "{cause}; it has old transfers of group {group}, which the stored log cannot give either"
     )]
+    #[doc(hidden)]
     ChapterLost {
         /// The group whose old history is incomplete.
         group: u64,
@@ -132,6 +134,7 @@ pub enum ReplayError {
 impl ReplayError {
     /// Returns true if the backup lacks something, and the store and the disk themselves work.
     #[must_use]
+    #[doc(hidden)]
     pub const fn is_of_backup(&self) -> bool {
         match self {
             Self::Object(error) => error.is_permanent(),

@@ -41,16 +41,20 @@ pub struct Verification<'a> {
     /// The objects that are missing or damaged, and the files of old history whose key is gone.
     pub defects: Vec<ObjectError>,
     /// The stored snapshots that need chapters whose loss was accepted only later.
+    #[doc(hidden)]
     pub outdated: Vec<StateName>,
     /// The numbers of the files of old history.
+    #[doc(hidden)]
     pub old_history: OldHistory,
     /// True if some objects could not be decrypted, so that only their checksums were checked.
+    #[doc(hidden)]
     pub has_lacked_keys: bool,
 }
 
 /// The numbers of the files of old history that a verification has looked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct OldHistory {
     /// The chapters that the store lists, including those that stored snapshots have.
     pub chapters: u64,
@@ -148,6 +152,7 @@ impl<'a> Verification<'a> {
     ///
     /// # Errors
     /// Fails if the store or the key provider fails.
+    #[doc(hidden)]
     pub async fn list_group(&mut self, group: u64) -> Result<(), ObjectError> {
         let mut states = state::list(self.store, group).await?;
         while let Some(newest) = states.last() {

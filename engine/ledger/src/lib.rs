@@ -47,14 +47,16 @@ pub use crate::records::mark;
 #[cfg(feature = "mutants")]
 pub use crate::records::mutants;
 pub use crate::records::{
-    account, amendment, change, credit_limit, customers, filter, limits, payment, period, regime,
-    selection, status, transaction, transfer,
+    account, amendment, change, credit_limit, filter, limits, payment, period, regime, selection,
+    status, transaction, transfer,
 };
 pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;
 #[doc(hidden)]
 pub use crate::volumes::inventory;
+#[doc(hidden)]
+pub use records::customers;
 
 #[doc(hidden)]
 #[allow(deprecated, reason = "for programs that use former names")]

@@ -25,8 +25,10 @@ pub enum Every {
     /// A period begins on the same date of each year.
     Year,
     /// A period begins on the same day of each week.
+    #[doc(hidden)]
     Week,
     /// A sum covers a fixed length of time up to now. Each period is one step of that length.
+    #[doc(hidden)]
     Rolling,
 }
 
@@ -48,6 +50,7 @@ pub struct Calendar {
     pub offset_seconds: i32,
     /// The time zone. The encoding of a policy stores it outside the rkyv archive.
     #[rkyv(with = Skip)]
+    #[doc(hidden)]
     pub zone: Option<Zone>,
 }
 
@@ -88,6 +91,7 @@ impl Calendar {
 
     /// Returns the calendar of a sum over the last `seconds`.
     #[must_use]
+    #[doc(hidden)]
     pub const fn rolling(seconds: u32) -> Self {
         Self {
             seconds,
@@ -119,6 +123,7 @@ impl Calendar {
     /// Returns the number of periods that a sum covers, including the present one.
     #[inline]
     #[must_use]
+    #[doc(hidden)]
     pub const fn periods_summed(&self) -> u32 {
         match self.every {
             Every::Rolling => ROLLING_STEPS + 1,
@@ -128,6 +133,7 @@ impl Calendar {
 
     /// Returns the earliest timestamp of the transfers that count in a sum at this time.
     #[must_use]
+    #[doc(hidden)]
     pub fn summed_since(&self, time: u64) -> u64 {
         let (Period { start, end, .. }, earlier) = (self.period(time), self.periods_summed() - 1);
         start.saturating_sub((end - start) * u64::from(earlier))
@@ -135,6 +141,7 @@ impl Calendar {
 
     /// Returns the number of seconds by which local time is ahead of UTC at this time.
     #[must_use]
+    #[doc(hidden)]
     pub fn offset_at(&self, time: u64) -> i32 {
         let instant = Timestamp::from_second((time / SECOND) as i64).expect("64 bits end in 2554");
         (self.time_zone()).map_or(self.offset_seconds, |zone| {

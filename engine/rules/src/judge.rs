@@ -47,8 +47,10 @@ pub enum Cause {
     /// The client lacks a right in a ledger. The ledger 0 stands for all of them.
     NoRight(Right, u32),
     /// The post would raise this field, which the rule's total has counted with the pending transfer.
+    #[doc(hidden)]
     Raised(Field),
     /// The rule holds the transfer for release, and its chain would pay another region at once.
+    #[doc(hidden)]
     HeldAbroad,
 }
 
@@ -302,6 +304,7 @@ impl Judge {
     /// # Errors
     /// Returns the refusal of the first rule that forbids a new value, or whose total has counted a
     /// lower one that is being posted.
+    #[doc(hidden)]
     pub fn replacement(
         &self,
         caller: &Caller,
@@ -330,6 +333,7 @@ impl Judge {
 
     /// Returns the index of the first rule that holds a pending transfer for release.
     #[must_use]
+    #[doc(hidden)]
     pub fn holding_rule(&self, facts: &Facts) -> Option<usize> {
         let mut holding = self.holding.iter().copied();
         holding.find(|rule| facts.is_pending && self.matches_for_somebody(*rule, facts))
@@ -339,12 +343,14 @@ impl Judge {
     ///
     /// # Errors
     /// Fails if a rule holds the transfer, because the remote payee cannot wait for its release.
+    #[doc(hidden)]
     pub fn beside_outgoing(&self, facts: &Facts) -> Result<(), Objection> {
         let cause = Cause::HeldAbroad;
         (self.holding_rule(facts)).map_or(Ok(()), |rule| Err(Objection { rule, cause }))
     }
 
     /// Erases from a refusal the user data that `empty` forbids in its transfer.
+    #[doc(hidden)]
     pub fn erase_forbidden(&self, refusal: &mut Refusal) {
         for (at, rule) in self.policy.rules.iter().enumerate() {
             // If a right was missing, the accounts were not looked up, so any rule may match.

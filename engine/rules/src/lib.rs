@@ -21,4 +21,5 @@ pub mod residency;
 pub mod rights;
 pub mod trail;
 pub mod version;
+#[doc(hidden)]
 pub mod zone;

@@ -18,8 +18,10 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// The highest limit of a total. A row of the table of totals has 96 bits for its sum.
 pub const TOTAL_MAX: u128 = (1 << 96) - 2;
 /// The number of steps in which a rolling sum moves over its length.
+#[doc(hidden)]
 pub const ROLLING_STEPS: u32 = 30;
 /// The shortest and the longest rolling sum in seconds, which are five minutes and ten years.
+#[doc(hidden)]
 pub const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 86_400;
 
 /// The number of approvers who must sign a version.

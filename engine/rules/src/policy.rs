@@ -152,6 +152,7 @@ impl Sum {
     /// Returns the number under which the sum of a transfer's customer is kept.
     #[inline(always)]
     #[must_use]
+    #[doc(hidden)]
     pub const fn customer(&self, facts: &Facts) -> u128 {
         self.per.key(self.per.party(facts))
     }
@@ -183,8 +184,10 @@ pub enum Per {
     /// All debit accounts with the same `user_data_128` share a sum.
     Owner,
     /// Each credit account has its own sum.
+    #[doc(hidden)]
     CreditAccount,
     /// All credit accounts with the same `user_data_128` share a sum.
+    #[doc(hidden)]
     CreditOwner,
 }
 
@@ -202,6 +205,7 @@ impl Per {
     /// Returns the account of a transfer for whose customer it counts.
     #[inline(always)]
     #[must_use]
+    #[doc(hidden)]
     pub const fn party(self, facts: &Facts) -> &Party {
         match self.is_of_credit() {
             true => &facts.credit,
@@ -212,6 +216,7 @@ impl Per {
     /// Returns whether the accounts of one owner share a sum.
     #[inline(always)]
     #[must_use]
+    #[doc(hidden)]
     pub const fn is_of_owner(self) -> bool {
         matches!(self, Self::Owner | Self::CreditOwner)
     }
@@ -219,6 +224,7 @@ impl Per {
     /// Returns whether a transfer counts for its credit account.
     #[inline(always)]
     #[must_use]
+    #[doc(hidden)]
     pub const fn is_of_credit(self) -> bool {
         matches!(self, Self::CreditAccount | Self::CreditOwner)
     }
@@ -298,6 +304,7 @@ impl Rule {
     }
 
     /// Returns the rule's total and the sum that it reports, as far as it has them.
+    #[doc(hidden)]
     pub fn totals(&self) -> impl Iterator<Item = &Total> {
         let reported = match &self.report {
             Some(Report::Above(total)) => Some(total),
@@ -316,6 +323,7 @@ impl Rule {
 
     /// Returns whether the rule's total keeps the sums of a rule of an earlier version.
     #[must_use]
+    #[doc(hidden)]
     pub fn continues(&self, earlier: &Self) -> bool {
         let both = self.total.as_ref().zip(earlier.total.as_ref());
         self.name == earlier.name && both.is_some_and(|(own, other)| own.sum.continues(&other.sum))
@@ -323,6 +331,7 @@ impl Rule {
 
     /// Returns the ledgers of the accounts for which the rule's total counts.
     #[must_use]
+    #[doc(hidden)]
     pub fn customer_ledgers(&self) -> Numbers {
         let ledgers = match self.is_outgoing {
             true => &self.when.payer_ledgers,
@@ -384,6 +393,7 @@ impl Policy {
     /// Returns whether a total or a report counts transfers, sums by the credit account, or has weeks, a
     /// rolling period or a time zone. Nodes below level 6 cannot read such a policy.
     #[must_use]
+    #[doc(hidden)]
     pub fn needs_level_6(&self) -> bool {
         self.sums().any(Sum::needs_level_6)
     }

@@ -42,6 +42,7 @@ impl Site {
 /// learn it, unlike the rest of the rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct CopyDemands {
     /// The names of the permitted sites. `None` permits every site.
     pub sites: Option<Vec<String>>,

@@ -13,6 +13,7 @@ use net::checksum::crc;
 use net::client::{ClientConnection, ClientError};
 use net::request::{ReplyHead, RequestHead, Status};
 pub use raft::target::{Sizes, Target, TargetError};
+#[doc(hidden)]
 pub use shard::peers::placement::{Placement, count_sites};
 use shard::shard::orders::{CORE, ORDER, order_body};
 pub use shard::shard::orders::{Node, Nodes, Placed, Progress};

@@ -75,6 +75,7 @@ pub enum Progress<'a> {
     /// This object is lost, and the restore does without it.
     PassedOver(&'a ObjectError),
     /// These chapters of a group's old history are lost, as [`RestoreOptions::accepts_loss`] allows.
+    #[doc(hidden)]
     Lost {
         /// The group whose history is incomplete.
         group: u64,

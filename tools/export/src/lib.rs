@@ -39,6 +39,7 @@ pub struct Written {
     /// The number of transfers and expiries that the folder did not have before.
     pub transfers: u64,
     /// The number of the group's rows whose loss an operator has accepted, and which no export can read.
+    #[doc(hidden)]
     pub rows_lost: u64,
 }
 

@@ -5,6 +5,7 @@
 //! process and costs the nodes only reads.
 
 pub mod audit;
+#[doc(hidden)]
 pub mod customers;
 pub mod differences;
 pub mod examples;

@@ -89,6 +89,7 @@ pub fn newest(source: &mut impl Source) -> Result<(RulesState, Option<Accepted>)
 ///
 /// # Errors
 /// Fails if group 0 does not answer.
+#[doc(hidden)]
 pub fn in_force(source: &mut impl Source) -> Result<Option<Accepted>, ReadError> {
     let (state, _) = version(source, 0, 0)?;
     Ok(version(source, 0, state.in_force.get())?.1)
@@ -98,6 +99,7 @@ pub fn in_force(source: &mut impl Source) -> Result<Option<Accepted>, ReadError>
 ///
 /// # Errors
 /// Fails if group 0 does not answer.
+#[doc(hidden)]
 pub fn copy_demands(source: &mut impl Source) -> Result<CopyDemands, ReadError> {
     let reply = source.query(GroupId(0), GET_RESIDENCY, &[])?;
     CopyDemands::decode(&reply).ok_or(ReadError::Malformed(0))
@@ -107,6 +109,7 @@ pub fn copy_demands(source: &mut impl Source) -> Result<CopyDemands, ReadError> 
 ///
 /// # Errors
 /// Fails if the group does not answer.
+#[doc(hidden)]
 pub fn current(source: &mut impl Source) -> Result<Vec<Policy>, ReadError> {
     let ((state, _), mut policies) = (version(source, 0, 0)?, Vec::new());
     let numbers = std::collections::BTreeSet::from([state.in_force.get(), state.newest.get()]);

@@ -42,6 +42,7 @@ pub struct Refused {
 #[non_exhaustive]
 pub struct Used {
     /// The id under which to count it. It stays the same until it has been counted, so two lists never both count.
+    #[doc(hidden)]
     pub id: u128,
     /// The name of the rule.
     pub rule: String,
@@ -66,6 +67,7 @@ pub struct Trial {
     /// The sums at the end of the trial.
     pub used: Vec<Used>,
     /// The indexes of the rules whose sums are not known, because they depend on who has sent a transfer.
+    #[doc(hidden)]
     pub unknown: BTreeSet<usize>,
 }
 
@@ -81,6 +83,7 @@ struct Sums {
 }
 
 /// The trial of a policy on a sequence of transfers.
+#[doc(hidden)]
 pub struct Trying {
     judge: Judge,
     lineage: Lineage,

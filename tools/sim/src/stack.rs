@@ -76,6 +76,7 @@ pub const FIRST_RULES_SEED: u64 = 40_000_000;
 /// The first seed whose rules have a rolling total, and whose officers freeze owners.
 pub(crate) const FIRST_OWNERS_SEED: u64 = 41_000_000;
 /// The first seed whose store loses objects, and whose operator changes stores and keys.
+#[doc(hidden)]
 pub const FIRST_STORE_SEED: u64 = 50_000_000;
 
 /// The first seed whose payments take shortcuts, and whose nodes take new maps while they run. The same

@@ -22,8 +22,10 @@ pub struct Options {
     /// The way in which the amounts are written.
     pub notation: Notation,
     /// The decimal places of those ledgers that do not have the notation's.
+    #[doc(hidden)]
     pub decimals_by_ledger: BTreeMap<u32, u8>,
     /// The ledger of each row that needs none, by its id. It only decides the unit of the amount.
+    #[doc(hidden)]
     pub ledgers_by_id: BTreeMap<u128, u32>,
     /// The ledger of the rows that need one and have none.
     pub ledger: Option<u32>,
@@ -44,8 +46,10 @@ pub struct Events<T> {
     /// The line on which each event begins.
     pub lines: Vec<usize>,
     /// The lines that have text but are neither a header nor part of an event, each with what it is.
+    #[doc(hidden)]
     pub ignored: Vec<(usize, &'static str)>,
     /// The doubt about the unit of the amounts, if there is one.
+    #[doc(hidden)]
     pub warning: Option<String>,
 }
 

@@ -42,6 +42,7 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     /// The name of each flag, by its bit. The first is `linked`.
     const FLAGS: &'static [&'static str];
     /// True if a file is a complete list of ids, so that an id which is missed or misread is a change too.
+    #[doc(hidden)]
     const IS_LIST: bool = false;
 
     /// Returns the id.
@@ -147,6 +148,7 @@ impl Event for Count {
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Customer<const IS_OWNER: bool> {
     /// The id of the account, or the owner.
     pub id: U128,

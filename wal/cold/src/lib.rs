@@ -43,6 +43,7 @@ pub mod chores;
 pub mod fuzz;
 pub mod jobs;
 pub mod key;
+#[doc(hidden)]
 pub mod kinds;
 pub mod limits;
 pub mod location;

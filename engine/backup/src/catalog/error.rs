@@ -67,6 +67,7 @@ pub enum RouteError {
         .cause.as_ref().map_or("the store lacks its states or its log".to_owned(), ObjectError::to_string),
         offer(Some(*.nearest))
     )]
+    #[doc(hidden)]
     NewestUnusable {
         /// The time of the newest restore point in the store.
         newest: u64,
@@ -80,6 +81,7 @@ pub enum RouteError {
         "the stored log goes on until {}, but its restore points are lost or were never stored; {}",
         utc(*.marked), offer(Some(*.nearest))
     )]
+    #[doc(hidden)]
     MomentsMissing {
         /// The time of the last barrier in the stored log.
         marked: u64,

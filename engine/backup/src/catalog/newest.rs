@@ -22,6 +22,7 @@ impl Route {
     ///
     /// # Errors
     /// The error has both times.
+    #[doc(hidden)]
     pub fn check_listed(&self) -> Result<(), RouteError> {
         match self.newest_restore_point > self.time {
             true => Err(RouteError::NewestUnusable {
@@ -37,6 +38,7 @@ impl Route {
     ///
     /// # Errors
     /// Also fails if the store fails.
+    #[doc(hidden)]
     pub async fn check_newest(&self, store: &Store) -> Result<(), RouteError> {
         self.check_listed()?;
         let groups = (0..).zip(&self.groups);

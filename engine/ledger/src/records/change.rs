@@ -155,6 +155,7 @@ impl ChangeEvent {
     /// Returns whether this change only keeps the numbers free of gaps. It is the spent id 0, and stands
     /// for a row of the group's own, such as the record of a cross-group transaction.
     #[must_use]
+    #[doc(hidden)]
     pub const fn is_placeholder(&self) -> bool {
         self.kind == ChangeKind::Spent as u8 && self.transfer_id.get() == 0
     }

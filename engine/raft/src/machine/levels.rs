@@ -46,6 +46,7 @@ pub const RULES_LEVEL: u8 = 5;
 
 /// The first level at which a group records which timeline its history belongs to, and an operator can
 /// accept the loss of old rows.
+#[doc(hidden)]
 pub const ORIGINS_LEVEL: u8 = 6;
 
 /// The highest level that this version supports.

@@ -14,6 +14,7 @@ pub trait Residency {
 
     /// Returns whether every copy must be encrypted. That may hold although `permits_node` lets a node
     /// without keys receive entries, as in a cluster that was restored.
+    #[doc(hidden)]
     fn demands_keys(&self) -> bool {
         false
     }

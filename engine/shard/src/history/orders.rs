@@ -70,6 +70,7 @@ pub enum Mismatch {
 /// The result of a node's latest check of its store's identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Standing {
     /// True if the store has answered recently, and is this cluster's.
     pub is_own: bool,
@@ -135,6 +136,7 @@ pub enum Order {
         pieces: Vec<Vec<u8>>,
     },
     /// Lists chapters, as [`raft::old_history::FileOrder::List`] describes.
+    #[doc(hidden)]
     ListOld {
         /// A number that the answer repeats.
         token: u64,
@@ -143,6 +145,7 @@ pub enum Order {
     },
     /// Checks whether the store is this cluster's. Every core sends this once a second, in the name
     /// of its first group.
+    #[doc(hidden)]
     Identify {
         /// The cluster's number.
         cluster: u64,
@@ -187,5 +190,6 @@ pub enum Event {
     /// The answer to the command about old history that has this token.
     Old(u64, raft::old_history::FileAnswer),
     /// The answer to [`Order::Identify`]. It is sent only when it has changed.
+    #[doc(hidden)]
     Identified(Standing),
 }

@@ -56,6 +56,7 @@ fn environment() -> impl Iterator<Item = (String, String)> {
 /// Returns the address of a store with the endpoint that the environment gives it, so that the address
 /// alone says where its objects go.
 #[must_use]
+#[doc(hidden)]
 pub fn effective_address(address: &str) -> String {
     let endpoint = match address.parse() {
         Ok(Location::Bucket(bucket))
