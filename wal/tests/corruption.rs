@@ -27,9 +27,12 @@ fn open(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     try_open(disk.device(), options()).expect("damage is no error")
 }
 
+/// The slot and the offset of each record's payload, by LSN.
+type Locations = BTreeMap<u64, (u32, u64)>;
+
 /// Builds an idle log with several segments, two incarnations and three groups. It ends with an end
 /// marker. Also returns the records and the locations of their payloads, by LSN.
-fn sample() -> (MemoryDisk, BTreeMap<u64, Made>, BTreeMap<u64, (u32, u64)>) {
+fn sample() -> (MemoryDisk, BTreeMap<u64, Made>, Locations) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 5);
     let mut appended = BTreeMap::new();
     for life in 0..2 {

@@ -64,7 +64,6 @@ fn assert_caught<M: Copy + std::fmt::Debug>(
         plant(Some(fault));
         let caught = (0..SEEDS).find_map(|seed| Some((seed, run(found, seed).err()?)));
         plant(None);
-        println!("{fault:?}: {caught:?}");
         assert!(caught.is_some(), "{fault:?} is not noticed");
     }
 }

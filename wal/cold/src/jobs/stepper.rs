@@ -10,10 +10,12 @@ use super::{JobError, Step};
 use crate::store::{Outcome, StoreError, Task};
 use crate::store_port::StorePort;
 
+type JobProcedure<T> = Procedure<'static, Result<T, JobError>>;
+
 /// A procedure that starts at the first step, so that a job can be created in a `const fn`.
 pub(super) struct Stepper<T> {
     /// The lock makes a job `Sync` and unwind-safe, which a bare procedure is not.
-    running: Option<(StorePort, Shared<Procedure<'static, Result<T, JobError>>>)>,
+    running: Option<(StorePort, Shared<JobProcedure<T>>)>,
     /// The task that the procedure waits for, with its token.
     task: Option<(u64, Task)>,
     result: Option<Result<T, JobError>>,

@@ -188,6 +188,7 @@ impl ClientRequest {
 
     /// Checks the session's verdict in the answer to one sub-request. Returns the answer without the
     /// verdict, or the step that ends the request.
+    #[expect(clippy::result_large_err, reason = "a box would allocate")]
     pub(super) fn judge(
         &mut self,
         part: usize,
