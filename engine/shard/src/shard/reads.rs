@@ -26,7 +26,7 @@ use crate::turn::Turn;
 pub const PROBE: u64 = CORE - 1;
 /// The group number of a request that ends a read; see [`about`].
 pub const CANCEL: u64 = CORE - 2;
-/// The group number of a gateway's request about a read lease; see [`leases`].
+/// The group number of a gateway's request about a read lease; see [`claims`].
 pub const CLAIM: u64 = CORE - 3;
 /// The body of the reply to [`PROBE`] or [`CANCEL`] if the read was in progress. Otherwise it is empty.
 pub const IN_PROGRESS: &[u8] = &[1];
