@@ -112,9 +112,14 @@ pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 /// Repeats an attempt until it finds something, and otherwise fails with its last error. The pauses
 /// suit attempts that start a process or read a file.
 #[track_caller]
-pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Attempt<T>) -> T {
+pub(crate) fn eventually<T>(attempt: impl FnMut() -> Attempt<T>) -> T {
+    eventually_within(TIMEOUT, attempt)
+}
+
+#[track_caller]
+pub(crate) fn eventually_within<T>(limit: Duration, mut attempt: impl FnMut() -> Attempt<T>) -> T {
     let attempt = || Ok::<_, BenchError>(attempt());
-    match poll(TIMEOUT, Duration::from_millis(50), attempt) {
+    match poll(limit, Duration::from_millis(50), attempt) {
         Ok(found) => found,
         Err(error) => panic!("{error}"),
     }

@@ -23,7 +23,9 @@ use super::model::{DOLLARS, EUROS, POINTS, ledger_of, row_of};
 use crate::caller::account;
 use crate::export;
 use crate::import::Source;
-use crate::processes::{CLUSTER, KillOnDrop, eventually, files_below, results_of};
+use crate::processes::{
+    CLUSTER, KillOnDrop, TIMEOUT, eventually, eventually_within, files_below, results_of,
+};
 use crate::regions::bank::CREATED;
 use crate::rules::Office;
 use crate::rules::border::has_bytes;
@@ -465,7 +467,8 @@ fn follow_the_export(bank: &mut Bank) {
         KillOnDrop(command.spawn().expect("the binary runs"))
     });
     let (lake, accounts) = (bank.deployment.path("lake"), bank.model.local_accounts());
-    eventually(|| {
+    // The first round exports the whole evicted history.
+    eventually_within(5 * TIMEOUT, || {
         assert_eq!(
             export.0.try_wait().expect("it is ours"),
             None,
