@@ -83,7 +83,7 @@ pub(crate) struct GatewaySecurity {
     pub(crate) users: Option<LocalUsers>,
 }
 
-/// What a node adds to the options of its gateway.
+/// The settings that a gateway gets from its node, in addition to its `GatewayOptions`.
 #[derive(Debug, Default)]
 pub(crate) struct GatewaySetup {
     pub(crate) security: GatewaySecurity,

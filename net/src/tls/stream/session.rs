@@ -32,7 +32,7 @@ impl std::fmt::Debug for Session {
     }
 }
 
-/// What a call of [`Session::advance`] is for.
+/// The work that a caller wants from [`Session::advance`].
 pub(super) enum Task<'a> {
     /// Only TLS's own messages are exchanged.
     Protocol,

@@ -46,7 +46,7 @@ pub(super) async fn read_checked<T>(
     Ok(None)
 }
 
-/// What a job does about a root or a page that is missing or damaged.
+/// A job's reaction when the root or a page of the manifest is missing or damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnDamage {
     /// It rebuilds the content in memory.

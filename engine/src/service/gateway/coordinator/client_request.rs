@@ -27,7 +27,7 @@ use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 use crate::service::gateway::shapes::shape_of;
 
-/// What happens next to a client request.
+/// The next step that the coordinator must take for a client request.
 pub(super) enum RequestStep {
     /// It enters this phase, and sends these sub-requests.
     Enter(Phase, Vec<PlannedRequest>),

@@ -1,4 +1,4 @@
-//! What a coordinator knows about its clients' sessions, which the groups store.
+//! The coordinator's cache of client sessions. The sessions themselves are stored in the groups.
 
 use std::sync::Arc;
 

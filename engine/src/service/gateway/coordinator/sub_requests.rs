@@ -350,7 +350,7 @@ impl SubRequests {
         }
     }
 
-    /// Returns the sub-requests whose last try has timed out. The timeout starts anew at `confirmed_at`.
+    /// Returns the sub-requests that have timed out. `confirmed_at` gives the time at which a timeout was restarted.
     pub(super) fn late(&self, confirmed_at: impl Fn(u64) -> Time, now: Time) -> Vec<u64> {
         let is_late = |id: u64, sub_request: &SubRequest| match sub_request.state {
             SubRequestState::Sent(_, at) => {

@@ -4,7 +4,7 @@
 //! - Locks use compliance mode, which no permission overrides. An existing longer lock is kept.
 //! - The bucket's lock configuration is checked first. A server without Object Lock might otherwise
 //!   store the body of the lock request as the object's new content.
-//! - Only a clear response counts as "no locks", because an object then stays unlocked for good.
+//! - A bucket is taken to have no object lock only if it says so, or objects would stay unlocked.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
