@@ -19,7 +19,6 @@ use self::twin::Twin;
 use crate::chance::Chance;
 use crate::faults::{Kind, Undo};
 use crate::health_judge::HealthJudge;
-use crate::machine::Workload;
 use crate::node::Ending;
 use crate::verdict::Broken;
 use crate::world::World;
@@ -158,11 +157,14 @@ impl World {
     }
 
     /// Returns the level with which the clusters of this run were formatted. It is an older one in
-    /// half of the runs that replace disks and have no membership change that sets a level.
+    /// runs with reservations, and in half of the runs that replace disks and keep their nodes.
     pub(crate) fn founding_level(&self) -> u8 {
         let plan = &self.plan;
+        if plan.has_reservations() {
+            return raft::levels::SPARSE_LEVEL;
+        }
         let is_older = self.allows(Action::ReplaceDisks)
-            && plan.asked.workload != Workload::Chains
+            && !plan.has_stack()
             && !plan.swarm.kinds.iter().any(|kind| kind.is_of_nodes())
             && Chance::named(plan.seed, "founding level").permille(500);
         LEVEL - u8::from(is_older)

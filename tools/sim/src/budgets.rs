@@ -27,7 +27,7 @@ const STATE_BYTES_PER_BYTE: u64 = 3;
 
 /// Returns the budget of a state machine whose group has committed `agreed_bytes` of commands.
 const fn of_state(plan: &Plan, agreed_bytes: u64) -> u64 {
-    // An event of a cross-group transaction is stored twice: as a reservation, and as the transfer
+    // At level 4, an event of a cross-group transaction is stored twice: as a reservation, and as the transfer
     // that ends it.
     let rows = match plan.asked.workload {
         Workload::Chains => 2,

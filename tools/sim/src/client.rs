@@ -81,8 +81,6 @@ pub struct Client {
     /// The open connections, by cluster, node and core.
     wires: BTreeMap<(usize, usize, u16), Wire>,
     leaders: BTreeMap<Scope, usize>,
-    /// The nodes of all clusters, if they are regions.
-    pub(crate) regions: Vec<Vec<Machine>>,
     /// The random stream for consistency options, if the client uses them.
     pub(crate) demands: Option<Chance>,
     /// The consistency option that the last answer must meet. It is kept until it has been
@@ -143,7 +141,6 @@ impl Client {
             workload,
             wires: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            regions: Vec::new(),
             demands: None,
             granted: None,
             successor: None,
@@ -406,7 +403,7 @@ impl Client {
         };
         let scope = current.request.scope;
         let core = placement::core_of(scope.group, self.setup.cores);
-        let nodes = self.regions.get(scope.cluster).unwrap_or(&self.setup.nodes);
+        let nodes = &self.setup.nodes;
         if current.node.is_none() {
             if now < current.until {
                 return;

@@ -22,7 +22,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-use crate::chain_judge;
 use crate::chronicle::{Applied, Chronicle};
 use crate::clocks::Clocks;
 use crate::history::{Done, History};
@@ -41,15 +40,8 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
     }
     chronicle.read(|groups| {
         let none = BTreeMap::new();
-        let mut books: BTreeMap<usize, chain_judge::Books> = BTreeMap::new();
         for (scope, group) in groups {
-            if let Machine::Ledger(ledger) = redo(model, *scope, group)? {
-                let books = books.entry(scope.cluster).or_default();
-                books.insert(scope.group, *ledger);
-            }
-        }
-        if model.workload == Workload::Chains {
-            chain_judge::judge(books, groups)?;
+            redo(model, *scope, group)?;
         }
         for (scope, done) in &mut done {
             let group = groups.get(scope).unwrap_or(&none);
@@ -60,9 +52,8 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
     })
 }
 
-/// Replays a group's log from the beginning, checks that it gives the same states and replies, and
-/// returns the resulting state machine.
-fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<Machine, Broken> {
+/// Replays a group's log from the beginning, and checks that it gives the same states and replies.
+fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<(), Broken> {
     let mut machine = Machine::new(model, scope.group);
     let (mut reply, mut clocks) = (Vec::new(), Clocks::default());
     for (index, applied) in group {
@@ -76,7 +67,7 @@ fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<Ma
         }
     }
     let Some(ledger) = machine.ledger() else {
-        return Ok(machine);
+        return Ok(());
     };
     if !ledger.audit().conserves() {
         return Err(Broken::NotConserved {
@@ -87,7 +78,7 @@ fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<Ma
     if model.workload == Workload::Bank {
         reckoning::judge(scope, group, ledger)?;
     }
-    Ok(machine)
+    Ok(())
 }
 
 fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u8>) {

@@ -165,7 +165,18 @@ impl Plan {
     /// Returns whether clients pay through the production gateways and sessions.
     #[must_use]
     pub fn has_stack(&self) -> bool {
-        self.asked.workload == Workload::Chains && self.seed >= crate::stack::FIRST_SEED
+        self.asked.workload == Workload::Chains
+    }
+
+    /// Returns whether the seed is one of those for the stack's own worlds, whose distances and loads
+    /// are known.
+    pub(crate) const fn has_stack_seed(&self) -> bool {
+        self.seed >= crate::stack::FIRST_SEED
+    }
+
+    /// Returns whether the clusters stay at level 4, where chains have reservations instead of intents.
+    pub(crate) fn has_reservations(&self) -> bool {
+        self.has_stack() && !self.has_stack_seed() && self.seed.is_multiple_of(2)
     }
 
     /// Returns whether the clusters make backups, from which the operator restores them.

@@ -15,7 +15,6 @@ use net::placement;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::{Kind::Voter, Membership, Place};
 use raft::target::{Sizes, Target};
-use shard::entry::LEVEL;
 
 use crate::coverage::sometimes;
 use crate::damage::survives;
@@ -229,7 +228,7 @@ impl World {
             .map(|node| (node.id, transport::address(node.number, 0).to_string()))
             .collect();
         self.rosters.changes_requested += 1;
-        (target.number, target.level) = (self.rosters.changes_requested, LEVEL);
+        (target.number, target.level) = (self.rosters.changes_requested, self.founding_level());
         let present = self.leader_of(scope).map(|(_, membership)| membership);
         self.rosters
             .open

@@ -154,7 +154,6 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
     if world.plan.has_store_losses() {
         return crate::stack::stores::live(world);
     }
-    world.strike_regions()?;
     world.run_until(world.plan.asked.faulty_ns)?;
     world.calm()?;
     let healed_at = world.now();

@@ -10,8 +10,12 @@
 //!
 //! A *payer* is a client of the gateways. The coordinator, the sessions and all rules are the
 //! production code. The event loops and threads around them are replaced by `process` and
-//! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. These
-//! worlds run the workload `chains` from seed [`FIRST_SEED`] on.
+//! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. Every
+//! world with the workload `chains` runs the stack.
+//!
+//! Below [`FIRST_SEED`], the stack runs on any topology, and the clusters of even seeds stay at
+//! level 4. From that seed on, a campaign has special worlds for the stack (`worlds`), in which the
+//! operator also restores clusters and changes their maps.
 //!
 //! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
 //! uploader and restore point maker. The operator then erases, restores and reconciles clusters
@@ -31,6 +35,7 @@ mod backup_judge;
 mod bank;
 mod caller;
 mod disasters;
+mod early_resolver;
 mod judge;
 mod ledger_client;
 mod mail;
@@ -38,6 +43,7 @@ mod maps;
 pub(crate) mod officers;
 mod operator;
 mod payer;
+pub(crate) mod probe;
 mod process;
 mod reconciliation;
 mod restore;
@@ -65,7 +71,7 @@ use crate::stack::process::Process;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// From this seed on the workload `chains` runs on the production stack.
+/// From this seed on a campaign runs the worlds that are made for the production stack.
 pub const FIRST_SEED: u64 = 10_000_000;
 /// From this seed on the clusters of the production stack make backups.
 pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
@@ -144,8 +150,7 @@ impl World {
                 mail.wake(payer.actor(), 0);
             }
         }
-        // The clients that talk directly to the shards generate no load here. They only probe
-        // whether the groups accept writes.
+        // The clients that talk directly to the shards send only probes.
         self.clients
             .iter_mut()
             .for_each(|client| client.is_closing = true);

@@ -1,10 +1,10 @@
 //! The requests of a client, by workload.
 
 use crate::bank::BankWorkload;
-use crate::chains::ChainsWorkload;
 use crate::history::{Done, Request};
 use crate::machine::{Model, Workload};
 use crate::object_workload::ObjectWorkload;
+use crate::stack::probe::ChainsWorkload;
 
 /// The request generator of one client.
 #[derive(Debug)]
@@ -53,8 +53,7 @@ impl RequestSource {
     pub fn next_for(&mut self, group: u64) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.next_for(group),
-            // A chain chooses its own groups.
-            Self::ChainsWorkload(workload) => workload.next_request(),
+            Self::ChainsWorkload(workload) => workload.write_to(group),
             Self::ObjectWorkload(workload) => workload.next_for(group),
         }
     }

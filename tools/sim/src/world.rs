@@ -198,7 +198,6 @@ impl World {
         };
         crate::trace::watch(world.plan.seed, &world.trace);
         world.build();
-        world.join_regions();
         world.let_clients_demand();
         world.build_stack();
         world.start_founders()?;

@@ -7,11 +7,11 @@ use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags};
 use transaction::regions::Regions;
 
+use crate::atlas::{CLUSTER_NODES, GLOBAL_CLUSTERS};
 use crate::chance::Chance;
-use crate::federation::account_id;
 use crate::node::cluster_id;
 use crate::stack::worlds::DECIDER_SITE;
-use crate::topology::Topology;
+use crate::topology::{Cluster, Topology};
 use crate::verdict::Scope;
 
 /// The number of accounts in each ledger. The first lends without a limit, and the others may not
@@ -19,6 +19,8 @@ use crate::verdict::Scope;
 pub(super) const ACCOUNTS: u64 = 4;
 /// Other regions may debit the accounts whose number is below this constant.
 const OPEN_ACCOUNTS: u64 = 2;
+/// The number of groups in a region that have such accounts, which limits the size of the map.
+const OPEN_GROUPS: u64 = 4;
 /// The number of the account that receives payments, and is occasionally emptied and closed for a
 /// second.
 pub(super) const CLOSED_ACCOUNT: u64 = ACCOUNTS - 1;
@@ -27,8 +29,7 @@ pub(super) const CLOSED_ACCOUNT: u64 = ACCOUNTS - 1;
 const SUSPENSE: u64 = ACCOUNTS;
 pub(super) const OWED_TO: u64 = SUSPENSE + 1;
 pub(super) const OWED_BY: u64 = OWED_TO + 3;
-/// The spacing of the regions' ledger numbers. It is divisible by every number of groups used here,
-/// so a region's first ledger is in group 0.
+/// The spacing of the regions' ledger numbers.
 const LEDGERS_APART: u64 = 720_720;
 /// The largest amount of a transfer that is meant to test its account's limit. Balances are of this
 /// size, so that many such transfers fail, and their results depend on open chains.
@@ -59,11 +60,13 @@ pub(super) struct Bank {
 
 impl Bank {
     pub(super) fn new(topology: &Topology, settles: bool, has_owners: bool) -> Self {
-        let decides = |site: usize| topology.sites[site].starts_with(DECIDER_SITE);
-        let clusters = topology
-            .clusters
-            .iter()
-            .map(|one| (one.groups, decides(one.sites[0])));
+        let count = topology.clusters.len();
+        let cluster = |(at, one): (usize, &Cluster)| {
+            let is_global = count > CLUSTER_NODES && at + GLOBAL_CLUSTERS >= count;
+            let decides = is_global || topology.sites[one.sites[0]].starts_with(DECIDER_SITE);
+            (one.groups, decides)
+        };
+        let clusters = topology.clusters.iter().enumerate().map(cluster);
         let mut bank = Self {
             clusters: clusters.collect(),
             numbers: (0..topology.clusters.len())
@@ -122,7 +125,7 @@ impl Bank {
                 text += "decides = true\n";
                 continue;
             }
-            let first = ledger(Scope {
+            let first = self.ledger(Scope {
                 cluster: owner(cluster),
                 group: 0,
             });
@@ -136,7 +139,7 @@ impl Bank {
     /// Returns the lines of a map of this many regions that name the accounts of `cluster`.
     fn account_lines(&self, cluster: usize, regions: usize) -> String {
         let ids = |first: u64, count: u64| {
-            let groups = 0..self.clusters[cluster].0;
+            let groups = 0..self.clusters[cluster].0.min(OPEN_GROUPS);
             let ids = groups
                 .flat_map(|group| (first..first + count).map(move |at| account_id(group, at)));
             format!("{:?}", Vec::from_iter(ids.map(|id| id.to_string())))
@@ -174,7 +177,7 @@ impl Bank {
     pub(super) fn accounts(&self, cluster: usize) -> Vec<Account> {
         let account = |group, number| Account {
             id: account_id(group, number).into(),
-            ledger: ledger(Scope { cluster, group }).into(),
+            ledger: self.ledger(Scope { cluster, group }).into(),
             user_data_128: (u128::from(self.has_owners) * account_id(group, number)).into(),
             code: 3.into(),
             flags: (u16::from((1..ACCOUNTS).contains(&number))
@@ -199,7 +202,7 @@ impl Bank {
         chance: &mut Chance,
     ) -> Events {
         let mut events = match chance.below(12) {
-            0 => closing(self.group_in(local_cluster, chance)),
+            0 => self.closing(self.group_in(local_cluster, chance)),
             1 => vec![self.transfer(local_cluster, local_cluster, chance)],
             2..=6 => {
                 let mut events = self.pattern(local_cluster, number, pendings, chance);
@@ -256,9 +259,9 @@ impl Bank {
             self.group_in(local_cluster, chance),
             self.group_in(local_cluster, chance),
         );
-        let (first, second) = (spending(here, chance), spending(there, chance));
+        let (first, second) = (self.spending(here, chance), self.spending(there, chance));
         match chance.below(13) {
-            0 => [closing(here), closing(there)].concat(),
+            0 => [self.closing(here), self.closing(there)].concat(),
             1 => {
                 let sweep = |one: Transfer| one.with_flags(TransferFlags::BALANCING_DEBIT);
                 vec![(here, sweep(first)), (there, sweep(second))]
@@ -271,7 +274,7 @@ impl Bank {
             }
             // The chain succeeds only if an account has a certain balance.
             3 => {
-                let void = Transfer::new(0, ledger(here), 0).voiding(transfer_id(number, 0));
+                let void = Transfer::new(0, self.ledger(here), 0).voiding(transfer_id(number, 0));
                 vec![(here, first.pending(0)), (here, void), (there, second)]
             }
             4 | 5 => {
@@ -328,8 +331,46 @@ impl Bank {
         let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;
         (
             scope,
-            transfer(scope, from, to, 1 + u128::from(chance.below(100))),
+            self.transfer_in(scope, from, to, 1 + u128::from(chance.below(100))),
         )
+    }
+
+    /// Draws a transfer from an account that has a limit and is never closed.
+    fn spending(&self, scope: Scope, chance: &mut Chance) -> Transfer {
+        let from = chance.between(1, CLOSED_ACCOUNT - 1);
+        let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;
+        self.transfer_in(scope, from, to, chance.between(1, SPENDING_MAX).into())
+    }
+
+    /// Returns the chain that empties an account and closes it, until the closing transfer expires.
+    fn closing(&self, scope: Scope) -> Events {
+        let sweep = Transfer {
+            flags: TransferFlags::BALANCING_DEBIT.0.into(),
+            ..self.transfer_in(scope, CLOSED_ACCOUNT, 0, u64::MAX.into())
+        };
+        let close = Transfer {
+            flags: (TransferFlags::PENDING | TransferFlags::CLOSING_DEBIT)
+                .0
+                .into(),
+            timeout: 1.into(),
+            ..self.transfer_in(scope, CLOSED_ACCOUNT, 0, 0)
+        };
+        vec![(scope, sweep), (scope, close)]
+    }
+
+    fn transfer_in(&self, scope: Scope, from: u64, to: u64, amount: u128) -> Transfer {
+        Transfer {
+            debit_account_id: account_id(scope.group, from).into(),
+            credit_account_id: account_id(scope.group, to).into(),
+            amount: amount.into(),
+            ledger: self.ledger(scope).into(),
+            code: PAYMENT_CODE.into(),
+            ..Transfer::default()
+        }
+    }
+
+    pub(super) fn ledger(&self, scope: Scope) -> u32 {
+        ledger(scope, self.clusters[scope.cluster].0)
     }
 }
 
@@ -353,13 +394,6 @@ pub(super) const fn account_number(id: u128) -> usize {
     (id as u64 - 1) as usize
 }
 
-/// Draws a transfer from an account that has a limit and is never closed.
-fn spending(scope: Scope, chance: &mut Chance) -> Transfer {
-    let from = chance.between(1, CLOSED_ACCOUNT - 1);
-    let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;
-    transfer(scope, from, to, chance.between(1, SPENDING_MAX).into())
-}
-
 /// Draws a post or a void. It may omit the ledger if the pending transfer is already stored, because
 /// otherwise two requests could send it to different groups.
 fn resolution(pending: &Transfer, chance: &mut Chance) -> Transfer {
@@ -373,33 +407,14 @@ fn resolution(pending: &Transfer, chance: &mut Chance) -> Transfer {
     }
 }
 
-/// Returns the chain that empties an account and closes it, until the closing transfer expires.
-fn closing(scope: Scope) -> Events {
-    let sweep = Transfer {
-        flags: TransferFlags::BALANCING_DEBIT.0.into(),
-        ..transfer(scope, CLOSED_ACCOUNT, 0, u64::MAX.into())
-    };
-    let close = Transfer {
-        flags: (TransferFlags::PENDING | TransferFlags::CLOSING_DEBIT)
-            .0
-            .into(),
-        timeout: 1.into(),
-        ..transfer(scope, CLOSED_ACCOUNT, 0, 0)
-    };
-    vec![(scope, sweep), (scope, close)]
+/// Returns the ledger of a group in a cluster that has this many groups.
+pub(super) fn ledger(scope: Scope, groups: u64) -> u32 {
+    // A ledger belongs to the group with its number modulo the number of groups.
+    let first = ((scope.cluster as u64 + 1) * LEDGERS_APART).next_multiple_of(groups);
+    (first + scope.group) as u32
 }
 
-fn transfer(scope: Scope, from: u64, to: u64, amount: u128) -> Transfer {
-    Transfer {
-        debit_account_id: account_id(scope.group, from).into(),
-        credit_account_id: account_id(scope.group, to).into(),
-        amount: amount.into(),
-        ledger: ledger(scope).into(),
-        code: PAYMENT_CODE.into(),
-        ..Transfer::default()
-    }
-}
-
-pub(super) fn ledger(scope: Scope) -> u32 {
-    ((scope.cluster as u64 + 1) * LEDGERS_APART + scope.group) as u32
+/// Returns the id of a group's account with this number.
+pub(super) fn account_id(group: u64, number: u64) -> u128 {
+    u128::from(group + 1) << 64 | u128::from(number + 1)
 }

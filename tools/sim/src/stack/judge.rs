@@ -5,19 +5,23 @@
 //! - Without faults no payment expires, and none waits for a decision cluster that was dead before
 //!   the payment began. The same holds from a few seconds after a site has gone dark.
 //! - A closed account has no balance, and no reservation stays open.
+//! - No two groups of a cluster assign the same timestamp.
 //! - A region reports a partner that lacks one of its payments, and reports none unless a cluster
 //!   was restored.
 //!
 //! A restore excuses only the payments that it has lost: in the restored region if that was a
 //! payee, and everywhere if the decision was lost. In worlds with backups, `restored` checks those
 //! payments too. `isolation` checks the reasons for refusals, and the order within a request.
+//!
+//! Level 4 promises only that a payment is whole or absent, and that it ends. Its reservations are
+//! visible, and a repeated payment may be refused while the first is still open.
 
 mod balances;
 mod compliance;
 mod isolation;
 mod restored;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use engine::changes::Cursor;
@@ -37,10 +41,9 @@ use zerocopy::FromBytes;
 use self::compliance::Compliance;
 use self::isolation::Requests;
 use crate::chance::Chance;
-use crate::federation::account_id;
 use crate::ledger_reads::{changes, open_transactions, read};
 use crate::node::cluster_id;
-use crate::stack::bank::{CLOSED_ACCOUNT, Events, payment_of};
+use crate::stack::bank::{CLOSED_ACCOUNT, Events, account_id, payment_of};
 use crate::stack::{MILLISECOND, SECOND, Stack, worlds};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
@@ -55,6 +58,8 @@ const CHECKED_NS: u64 = 4 * SECOND;
 const FAILOVER_NS: u64 = 8 * SECOND;
 /// The time after which a dark site must no longer disturb any request.
 const DARK_NS: u64 = 5 * SECOND;
+/// An upper bound on how far a timestamp is ahead of the latest wall-clock time in any entry.
+const AHEAD_NS: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PaymentAnswer {
@@ -113,6 +118,11 @@ impl Payments {
         self.all.len() - 1
     }
 
+    /// Returns whether the run has as many payments as its limit on requests allows.
+    pub(super) fn are_enough(&self, world: &World) -> bool {
+        (world.plan.asked.requests_max).is_some_and(|most| self.all.len() as u64 >= most)
+    }
+
     /// Picks an earlier payment at random, and returns it if it originates in the region `local_cluster`.
     /// Only worlds with a horizon reach further back than the latest payments.
     pub(super) fn earlier(
@@ -168,9 +178,12 @@ impl Payments {
         (!holds.is_empty()).then(|| chance.pick(&holds))
     }
 
-    /// Returns whether a request that was sent at this time may be slow or expire because of a fault.
+    /// Returns whether a request that was sent at this time may be slow or expire, because of a
+    /// fault or of the world's distances and load.
     pub(super) fn is_excused(&self, world: &World, sent_at: u64) -> bool {
-        !world.plan.asked.faults.is_empty() || self.dark_at.is_some_and(|at| sent_at < at + DARK_NS)
+        !world.plan.asked.faults.is_empty()
+            || !world.plan.has_stack_seed()
+            || self.dark_at.is_some_and(|at| sent_at < at + DARK_NS)
     }
 
     /// Returns the transfer of a payment that has this id.
@@ -255,7 +268,9 @@ impl Payments {
             attempt.answer = Some(answer);
             let sent_at = attempt.sent_at;
             let is_late = world.now - sent_at > FAILOVER_NS && !awaits_failovers;
-            let is_untrue = answer == PaymentAnswer::Refused && attempt.had_happened;
+            let is_untrue = answer == PaymentAnswer::Refused
+                && attempt.had_happened
+                && !world.plan.has_reservations();
             if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
                 return Err(
                     payment.broken(number, "it was refused, although it had happened before")
@@ -531,14 +546,40 @@ impl World {
         if stack.payments.restored.is_empty() {
             self.judge_contested_accounts()?;
         }
+        if stack.payments.restored.is_empty() && !self.plan.has_backup() {
+            self.judge_timestamps()?;
+        }
         stack.payments.judge_readers(self)?;
-        stack.payments.judge_isolation(self, &stack.bank)?;
+        if !self.plan.has_reservations() {
+            stack.payments.judge_isolation(self, &stack.bank)?;
+        }
         stack.payments.judge_compliance(self, &stack.bank)?;
         if !self.plan.has_backup() {
             return stack.judge_reports(self);
         }
         stack.judge_settlement(self)?;
         self.judge_last_restore_points()
+    }
+
+    /// Checks that no two changes in a cluster have the same timestamp once all its groups use lanes.
+    fn judge_timestamps(&self) -> Result<(), Broken> {
+        let since = self.chronicle.read(|groups| {
+            let all = groups.values().flat_map(BTreeMap::values);
+            let earlier = all.filter(|applied| !Features::of(applied.level).lanes);
+            earlier.map(|applied| applied.time + AHEAD_NS).max()
+        });
+        let mut seen = BTreeSet::new();
+        for scope in self.scopes() {
+            let times = self
+                .changes(scope)
+                .into_iter()
+                .map(|one| one.event.timestamp.get());
+            let mut times = times.filter(|time| *time > since.unwrap_or(0));
+            if let Some(timestamp) = times.find(|time| !seen.insert((scope.cluster, *time))) {
+                return Err(Broken::TimestampTwice { scope, timestamp });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the number of answers that payers got, and of those that were refusals.

@@ -107,7 +107,7 @@ impl LedgerClient {
             return;
         };
         for group in [(); 2].map(|()| self.chance.below(groups)) {
-            let account = Account::new(id, ledger(Scope { cluster, group }), 3);
+            let account = Account::new(id, ledger(Scope { cluster, group }, groups), 3);
             drop(
                 self.dispatcher
                     .call(CREATE_ACCOUNTS, account.as_bytes().to_vec()),
@@ -319,11 +319,13 @@ impl Stack {
         }
         if call.is_none() && now >= *since + BYSTANDER_PAUSE_NS {
             // The transfer has no accounts, so it fails and leaves no row.
-            let group = client
-                .chance
-                .below(world.plan.asked.topology.clusters[cluster].groups);
-            let transfer =
-                Transfer::new(u128::from(now) << 64, ledger(Scope { cluster, group }), 0);
+            let groups = world.plan.asked.topology.clusters[cluster].groups;
+            let group = client.chance.below(groups);
+            let transfer = Transfer::new(
+                u128::from(now) << 64,
+                ledger(Scope { cluster, group }, groups),
+                0,
+            );
             (*since, *call) = (
                 now,
                 Some(

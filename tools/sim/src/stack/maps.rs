@@ -10,7 +10,6 @@ use transaction::routes::{Route, Routes};
 use crate::chance::Chance;
 use crate::stack::Stack;
 use crate::stack::backup_judge::broken;
-use crate::stack::bank::ledger;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -73,7 +72,7 @@ impl Stack {
         // The judge below looks at the map that is in force afterwards, not at this answer.
         let _ = process.offer_map(world, &wrong, &mut self.chance);
         let map = process.services.map().expect("it has had a map");
-        let owner = |cluster| map.keeper_of(ledger(Scope { cluster, group: 0 }));
+        let owner = |cluster| map.keeper_of(self.bank.ledger(Scope { cluster, group: 0 }));
         match (0..self.bank.ledger_clusters())
             .find(|cluster| owner(*cluster).is_some_and(|found| found != *cluster))
         {

@@ -22,9 +22,8 @@ use zerocopy::IntoBytes;
 
 use crate::chance::Chance;
 use crate::clock::WALL_START_NS;
-use crate::federation::account_id;
 use crate::plan::Plan;
-use crate::stack::bank::{CLOSED_ACCOUNT, PAYMENT_CODE, ledger};
+use crate::stack::bank::{CLOSED_ACCOUNT, PAYMENT_CODE, account_id, ledger};
 use crate::stack::{FIRST_OWNERS_SEED, SECOND, Stack, worlds};
 use crate::verdict::Scope;
 use crate::world::World;
@@ -130,10 +129,14 @@ fn draw_version(world: &World, cluster: usize, number: u64, chance: &mut Chance)
         text += "[residency]\nsites = ['site 1', 'site 3']\n";
     }
     if !is_calm && chance.permille(300) {
-        let last = ledger(Scope {
-            cluster,
-            group: plan.asked.topology.clusters[cluster].groups - 1,
-        });
+        let groups = plan.asked.topology.clusters[cluster].groups;
+        let last = ledger(
+            Scope {
+                cluster,
+                group: groups - 1,
+            },
+            groups,
+        );
         let pay = format!("['1..{}', '{}..{}']", last - 1, last + 1, u32::MAX);
         _ = writeln!(
             text,
@@ -198,7 +201,7 @@ impl Stack {
             .below(world.plan.asked.topology.clusters[cluster].groups);
         let account = (
             account_id(group, self.chance.below(CLOSED_ACCOUNT)),
-            ledger(Scope { cluster, group }),
+            self.bank.ledger(Scope { cluster, group }),
         );
         let subject = self
             .chance

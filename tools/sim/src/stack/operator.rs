@@ -9,10 +9,12 @@
 //! | `map-changed` | One node gets a map that adds a region and the decision clusters. |
 //! | `wrong-map-given` | One running node is given a map that moves ledgers. |
 //! | `region-cut` | A cluster and its clients are cut off for some seconds. |
+//! | `region-lost` | A cluster loses its power and all links until the faults end. |
 //! | `site-dark` | In a world without faults, a cluster's first node stops answering, and closes no connection. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 //!
-//! In worlds with backups, the actions of `disasters` take the place of the first four.
+//! In worlds with backups, the actions of `disasters` take the place of the first four. Below the
+//! seeds of the stack's own worlds, the operator only cuts regions off and loses them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +22,7 @@ use wal::archive::memory::MemoryStore;
 
 use crate::chance::Chance;
 use crate::damage::Disk;
-use crate::faults::Undo;
+use crate::faults::{Kind, Undo};
 use crate::node::Ending;
 use crate::stack::bank::Bank;
 use crate::stack::{Actor, MILLISECOND, SECOND, Stack, worlds};
@@ -38,6 +40,7 @@ pub(super) enum Action {
     FoundAgain,
     ChangeMap,
     CutRegion,
+    LoseRegion,
     /// Erases a cluster, and restores it from its backup.
     Erase,
     TrialRestore,
@@ -88,11 +91,21 @@ impl Operator {
         if world.plan.has_backup() {
             drawn.retain(|action| *action == Action::CutRegion);
             drawn.extend([Action::Erase, Action::TrialRestore]);
+        } else if !world.plan.has_stack_seed() {
+            let outages = [
+                (Kind::Partition, Action::CutRegion),
+                (Kind::Partition, Action::CutRegion),
+                (Kind::Blackout, Action::LoseRegion),
+            ];
+            let allowed = outages
+                .iter()
+                .filter(|(kind, _)| clusters > 1 && options.faults.contains(kind));
+            drawn = allowed.map(|(_, action)| *action).collect();
         }
         let actions =
             worlds::focus(&options.planted).map_or(drawn, |(_, actions)| actions.to_vec());
-        let may_darken =
-            world.plan.has_ledger_clients() && options.faults.is_empty() && ledger_clusters > 1;
+        let is_faultless = options.faults.is_empty() && world.plan.has_stack_seed();
+        let may_darken = world.plan.has_ledger_clients() && is_faultless && ledger_clusters > 1;
         let dark_cluster = (may_darken && chance.permille(500))
             .then(|| chance.pick(&[0, ledger_clusters - 1, clusters - 1]));
         let outdated = world
@@ -106,7 +119,7 @@ impl Operator {
             odds: chance.pick(&[30, 80]),
             backups: BTreeMap::new(),
             restoring: BTreeSet::new(),
-            dead_decider: (options.faults.is_empty() && clusters >= ledger_clusters + 2)
+            dead_decider: (is_faultless && clusters >= ledger_clusters + 2)
                 .then_some(ledger_clusters),
             dark_cluster,
             is_closing: false,
@@ -121,7 +134,9 @@ impl Operator {
 impl Stack {
     pub(super) fn operate(&mut self, world: &mut World) -> Result<(), Broken> {
         self.mail.wake(Actor::Operator, world.now + LOOK_NS);
-        world.judge_closed_accounts(self.bank.ledger_clusters())?;
+        if !world.plan.has_reservations() {
+            world.judge_closed_accounts(self.bank.ledger_clusters())?;
+        }
         let recovered = self
             .operator
             .restoring
@@ -168,6 +183,11 @@ impl Stack {
         {
             return Ok(());
         }
+        self.take_action(world)
+    }
+
+    /// Takes one of the allowed actions on a random cluster.
+    fn take_action(&mut self, world: &mut World) -> Result<(), Broken> {
         let cluster = self.chance.place(world.plan.asked.topology.clusters.len());
         match self.chance.pick(&self.operator.actions) {
             Action::Restore => self.restore(world, cluster),
@@ -181,6 +201,7 @@ impl Stack {
                 "region-cut",
                 self.chance.between(SECOND / 2, 8 * SECOND),
             ),
+            Action::LoseRegion => world.lose_region(cluster),
         }
         Ok(())
     }
@@ -338,5 +359,29 @@ impl World {
         let nodes = self.nodes_of(cluster)[0].members.clone();
         self.note_action(nodes[0], name);
         self.cut_region(&nodes, false, lasts);
+    }
+
+    /// Takes a cluster's power and all its links until the faults end.
+    fn lose_region(&mut self, cluster: usize) {
+        let nodes = self.nodes_of(cluster)[0].members.clone();
+        self.note_action(nodes[0], "region-lost");
+        self.cut_region(&nodes, true, self.plan.asked.faulty_ns);
+        for node in nodes {
+            self.end(node, Ending::PowerLoss, "is lost with its region");
+        }
+    }
+
+    /// Cuts these nodes and their clients off from all others for a while, or also from each other.
+    fn cut_region(&mut self, nodes: &[usize], also_within: bool, lasts: u64) {
+        let own = Vec::from_iter(self.clients_of(nodes[0]).chain(nodes.iter().copied()));
+        let others = (0..self.nodes.len() + self.clients.len())
+            .filter(|other| also_within || !own.contains(other));
+        let both_ways = |other| {
+            own.iter()
+                .flat_map(move |&one| [(one, other), (other, one)])
+        };
+        let pairs = Vec::from_iter(others.flat_map(both_ways));
+        self.cut(&pairs);
+        self.later(lasts, Undo::Heal(pairs));
     }
 }

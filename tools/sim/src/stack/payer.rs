@@ -172,7 +172,8 @@ impl Stack {
     /// Makes the payer's next request. Returns false if it has nothing more to do.
     fn begin_request(&mut self, world: &World, number: usize) -> bool {
         let payer = &mut self.payers[number];
-        if payer.payments.is_empty() && self.operator.is_closing {
+        let is_closing = self.operator.is_closing || self.payments.are_enough(world);
+        if payer.payments.is_empty() && is_closing {
             return false;
         }
         if payer.session == 0 {

@@ -17,6 +17,7 @@ use transaction::regions::harm::Harm;
 
 use crate::chance::Chance;
 use crate::clock::WALL_START_NS;
+use crate::stack::early_resolver::EarlyResolver;
 use crate::stack::mail::{Letter, Mail};
 use crate::stack::reconciliation::Reconciliation;
 use crate::stack::restore_points::RestorePointMaker;
@@ -43,6 +44,7 @@ pub(super) struct Process {
     pub(super) restore_points: Option<RestorePointMaker>,
     /// The reconciliation that the operator runs on this node's machine.
     pub(super) reconciliation: Option<Reconciliation>,
+    early_resolver: Option<EarlyResolver>,
     sweep_at: u64,
 }
 
@@ -72,6 +74,7 @@ impl Process {
             services,
             restore_points: node.uploader.is_some().then(RestorePointMaker::default),
             reconciliation: None,
+            early_resolver: EarlyResolver::of(world, number, start),
             sweep_at: 0,
         };
         if let Some(map) = &map {
@@ -155,6 +158,9 @@ impl Process {
         }
         if let Some(reconciliation) = &mut self.reconciliation {
             reconciliation.turn(now.0);
+        }
+        if let Some(resolver) = &mut self.early_resolver {
+            resolver.turn(world);
         }
     }
 

@@ -22,11 +22,10 @@ use transaction::address;
 use transaction::reconcile::{Case, Outcome};
 
 use super::{Payment, Payments};
-use crate::federation::account_id;
 use crate::ledger_reads::{open_transactions, read, state_of};
 use crate::stack::Stack;
 use crate::stack::backup_judge::broken;
-use crate::stack::bank::{Bank, OWED_BY, OWED_TO};
+use crate::stack::bank::{Bank, OWED_BY, OWED_TO, account_id};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
