@@ -4,6 +4,8 @@
 //! log that grows fast enough earns more. A few tokens are reserved for a load that has paused, so
 //! that a single transfer need not wait for the long period.
 
+use foundation::token_bucket::TokenBucket;
+
 /// The number of tokens that can be saved.
 const TOKENS_MAX: u64 = 8;
 /// The number of tokens that a continuous load must leave in the bucket.
@@ -14,7 +16,7 @@ const TOKEN_BYTES: u64 = 32 << 10;
 pub(super) struct Pace {
     /// The long period in nanoseconds, which is also the worth of a token.
     period: u64,
-    credit: u64,
+    credit: TokenBucket,
     /// The monotonic time of the last barriers.
     spent_at: u64,
     /// The monotonic time, the stored bytes and the sum of the changes' indexes at the last update.
@@ -26,7 +28,7 @@ impl Pace {
     pub(super) const fn new(period: u64) -> Self {
         Self {
             period,
-            credit: period.saturating_mul(TOKENS_MAX),
+            credit: TokenBucket::of_time(period.saturating_mul(TOKENS_MAX)),
             spent_at: 0,
             seen: (0, 0, 0),
             has_paused: false,
@@ -37,18 +39,20 @@ impl Pace {
     pub(super) fn look(&mut self, now: u64, bytes: u64, changes: u64) {
         let seen = std::mem::replace(&mut self.seen, (now, bytes, changes));
         let of_bytes = (bytes - seen.1).saturating_mul(self.period / TOKEN_BYTES);
-        let credit = self.credit.saturating_add(of_bytes.max(now - seen.0));
-        self.credit = credit.min(self.period.saturating_mul(TOKENS_MAX));
+        self.credit.give_back(of_bytes.saturating_sub(now - seen.0));
+        self.credit.available(now);
         self.has_paused = changes == seen.2;
     }
 
     /// Returns whether barriers may be written at the time of the last update, and spends a token if so.
     pub(super) fn spend(&mut self) -> bool {
         let (now, tokens) = (self.seen.0, if self.has_paused { 1 } else { 1 + RESERVED });
+        let credit = u64::try_from(self.credit.available(now)).unwrap_or(u64::MAX);
         let is_due =
-            now - self.spent_at >= self.period || self.credit >= self.period.saturating_mul(tokens);
+            now - self.spent_at >= self.period || credit >= self.period.saturating_mul(tokens);
         if is_due {
-            (self.credit, self.spent_at) = (self.credit.saturating_sub(self.period), now);
+            self.credit.spend(self.period.min(credit), now);
+            self.spent_at = now;
         }
         is_due
     }
