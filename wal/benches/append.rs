@@ -48,7 +48,6 @@ fn cpu_ns() -> u64 {
 struct Sleeper(OwnedFd);
 
 impl Sleeper {
-    /// Sleeps until something has completed.
     fn sleep(&self) {
         let mut bytes = [0_u8; 256];
         rustix::net::recv(&self.0, &mut bytes[..], RecvFlags::empty()).expect("the device speaks");

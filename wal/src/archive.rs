@@ -9,8 +9,8 @@
 //!   from its first piece.
 //! - The caller submits work and polls for completions. The queue is bounded, and work beyond the
 //!   limit is refused (backpressure).
-//! - A file that is *retired* is no longer listed, so that a start takes no longer with millions of
-//!   them. It can still be read and opened under its name.
+//! - A *retired* file is left out of listings, so that millions of old files do not slow down a
+//!   start. It can still be read and opened under its name.
 //! - Functions whose names end in `now` block on the disk. Use them only before the first turn.
 //!
 //! | implementation | where the files are |

@@ -94,7 +94,6 @@ impl BlockHeader {
         (BLOCK_HEADER_BYTES + self.body_bytes.get() as usize).next_multiple_of(ALIGNMENT)
     }
 
-    /// Returns the sequence number of the next block.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.sequence.get().saturating_add(1)
     }
@@ -138,7 +137,6 @@ impl BlockHeader {
         hasher.finalize()
     }
 
-    /// Returns the checksum seeds for the segment and incarnation in this header.
     pub(crate) fn seeds(&self, life: &Life) -> Seeds {
         life.seeds(self.segment.get(), self.incarnation.get())
     }

@@ -50,7 +50,6 @@ pub(crate) enum Written {
     Failed(Buffer, DeviceError),
 }
 
-/// The queue of blocks in flight.
 #[derive(Debug)]
 pub(crate) struct Flight {
     blocks: VecDeque<Block>,

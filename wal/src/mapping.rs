@@ -239,7 +239,8 @@ impl Drop for Mapping {
 #[derive(Debug)]
 pub struct Watch {
     owner: usize,
-    /// The process-wide count of lost pages at the last check that found none of this owner's.
+    /// The process-wide count of lost pages at the last check that found this owner's mappings
+    /// intact.
     seen: u64,
     /// The count of lost pages in writable mappings when this watch was created.
     before: u64,

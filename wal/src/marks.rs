@@ -43,8 +43,8 @@ pub trait MarkStore: Send {
     /// Starts to write the stored bytes to the disk, without waiting.
     fn write_back(&mut self);
 
-    /// Returns the machine's boot id. Settled watermarks cannot be lost as long as the boot id
-    /// stays the same.
+    /// Returns the machine's boot id. After `settle`, watermarks cannot be lost as long as the boot
+    /// id stays the same.
     fn epoch(&self) -> u128;
 
     /// Returns the creation time for a new log. A later log on this machine must get a greater
@@ -149,7 +149,6 @@ pub enum Trust {
     New,
 }
 
-/// The watermarks of one log.
 #[derive(Default)]
 pub(crate) struct Watermarks {
     store: Option<Box<dyn MarkStore>>,
@@ -227,7 +226,6 @@ impl Watermarks {
         self.was_settled
     }
 
-    /// Returns the creation time for a new log.
     pub(crate) fn birth(&self, now_ns: u64) -> u64 {
         (self.store.as_ref()).map_or(now_ns, |store| store.birth(now_ns))
     }
@@ -238,7 +236,6 @@ impl Watermarks {
         watermark.epoch == self.epoch && self.epoch != 0 && self.is_original()
     }
 
-    /// Returns whether the watermarks are the original file and not a copy.
     pub(crate) fn is_original(&self) -> bool {
         self.store.as_ref().is_none_or(|store| store.is_original())
     }

@@ -208,7 +208,6 @@ impl ReadQueue {
     }
 }
 
-/// Returns whether the record at this position is durable.
 fn is_durable(sight: &LogView<'_>, position: Position) -> bool {
     let Some(segment) = sight.space.segment(position.segment) else {
         return false;

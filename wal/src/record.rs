@@ -196,7 +196,6 @@ pub(crate) fn encode_header(
     crc
 }
 
-/// Returns whether the record at the start of `from` has an encrypted payload.
 pub(crate) fn is_encrypted(from: &[u8]) -> bool {
     RecordHeader::ref_from_prefix(from).is_ok_and(|(header, _)| header.flags & FLAG_ENCRYPTED != 0)
 }

@@ -64,7 +64,6 @@ pub(crate) struct Seen {
     pub(crate) gaps: Vec<(u32, u32, u32)>,
 }
 
-/// A repair in progress.
 #[derive(Debug)]
 struct Job {
     corrupt: CorruptBlock,
@@ -83,7 +82,6 @@ enum RepairStage {
     Writing,
 }
 
-/// The repair state of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
     pub(crate) seen: VecDeque<Seen>,
@@ -255,8 +253,8 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &LogView<'_>, cipher: &LogCipher) -
         let known = record::decode(&bytes[from..], seeds, offset).map(|found| found.flags());
         offsets.push((record, offset, from, known));
     }
-    // The flags of records with lost headers are unknown. Only the first of them is assumed to have
-    // a flag, and each value is tried.
+    // The restart and supersede flags of records with lost headers are unknown. Assume that only
+    // the first such record has one, and try each value until the block's checksums match.
     let nameless = offsets.iter().position(|(.., known)| known.is_none());
     for first in [0, FLAG_SUPERSEDES, FLAG_RESTART] {
         for (nth, &(record, offset, from, known)) in offsets.iter().enumerate() {

@@ -28,7 +28,6 @@ pub(crate) const SCRUB_TOKEN: u64 = u64::MAX;
 /// The maximum number of damage reports that wait to be collected. Further ones are only counted.
 const FOUND_MAX: usize = 1024;
 
-/// The scrubber of a log.
 #[derive(Debug)]
 pub(crate) struct Scrub {
     buffer: Option<Buffer>,
@@ -72,7 +71,6 @@ impl Scrub {
         }
     }
 
-    /// Returns whether scrubbing is enabled.
     pub(crate) const fn is_on(&self) -> bool {
         self.bytes_per_second > 0
     }
@@ -85,7 +83,6 @@ impl Scrub {
         }
     }
 
-    /// Returns the next damage report.
     pub(crate) fn next_found(&mut self) -> Option<Damage> {
         self.found.pop_front()
     }

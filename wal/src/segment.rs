@@ -80,7 +80,6 @@ pub(crate) enum Read {
 }
 
 impl SegmentHeader {
-    /// Returns the identity and creation time of the log that this segment belongs to.
     pub(crate) fn life(&self) -> Life {
         let identity = Identity {
             cluster: self.cluster.get(),

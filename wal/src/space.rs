@@ -121,7 +121,6 @@ impl Space {
         self.used.front().map_or(0, |segment| segment.sequence)
     }
 
-    /// Returns the number of existing segment files.
     pub(crate) const fn files(&self) -> u32 {
         self.files
     }
@@ -276,7 +275,6 @@ impl Space {
         device.create(now_ns, self.next_slot);
     }
 
-    /// Handles the result of creating a file.
     pub(crate) fn made(&mut self, slot: u32, result: Result<(), DeviceError>, now_ns: u64) {
         self.creating = false;
         self.shortage = result.err().and_then(DeviceError::shortage);
@@ -286,7 +284,6 @@ impl Space {
         }
     }
 
-    /// Adds a newly created file to the free files.
     pub(crate) fn add_file(&mut self, slot: u32) {
         self.free.push_back(slot);
         self.files += 1;
@@ -295,12 +292,12 @@ impl Space {
         self.refused_ns = None;
     }
 
-    /// Returns the number that the next new file gets.
     pub(crate) const fn next_slot(&self) -> u32 {
         self.next_slot
     }
 
-    /// Returns the shortage that keeps a file from being made while one is needed.
+    /// Returns the resource, such as descriptors, whose lack prevents the creation of a segment
+    /// file that is needed.
     pub(crate) fn shortage(&self) -> Option<Shortage> {
         let ready = self.free.len() + self.retired.len();
         self.shortage.filter(|_| ready < READY + RESERVED)

@@ -744,8 +744,9 @@ impl<D: Device> Wal<D> {
         true
     }
 
-    /// Queues an end marker if appends wait for a retired file and no write is in flight. The file
-    /// can be reused only after a durable block has declared it unneeded.
+    /// Queues an end marker (an empty block) if appends wait for a retired segment's file and no
+    /// write is in flight. The file can be reused only after a durable block has declared it
+    /// unneeded.
     fn close_end_marker(&mut self) -> bool {
         let waits =
             self.starved && self.flight.is_empty() && self.confirmed_live < self.space.oldest();

@@ -62,7 +62,6 @@ fn sample() -> (MemoryDisk, BTreeMap<u64, Made>, Locations) {
     (disk, appended, locations)
 }
 
-/// Returns the slot and offset of each record's payload, by LSN.
 fn payload_locations(
     disk: &MemoryDisk,
     appended: &BTreeMap<u64, Made>,
@@ -264,7 +263,8 @@ fn every_pair_of_pages_exchanged() {
         .keys()
         .flat_map(|&slot| (0..SEGMENT_BYTES as usize / PAGE).map(move |nth| (slot, nth * PAGE)))
         .collect();
-    // The end marker is spared. Without it, a damaged last record would look like a torn write.
+    // The end marker, the empty block after the last record, is left undamaged. Without it, a
+    // damaged last record would look like a torn write.
     let (slot, offset) = locations[appended.keys().next_back().expect("records were appended")];
     let write_end_marker = (slot, offset as usize / PAGE * PAGE + PAGE);
     let pages: Vec<_> = pages

@@ -177,7 +177,6 @@ fn append(
     }
 }
 
-/// Returns the index of the next entry of each group.
 fn next_indexes(wal: &Wal<MemoryDevice>) -> [u64; 3] {
     [0, 1, 2].map(|group| wal.entries(group).map_or(1, |(first, count)| first + count))
 }

@@ -11,7 +11,6 @@ use crate::support::{
 
 const BYTES: usize = 2_000;
 const COUNT: u64 = 60;
-/// Bytes of a record's header.
 const HEADER: usize = 40;
 
 fn made(index: u64) -> Made {
@@ -34,12 +33,10 @@ fn filled(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     opened
 }
 
-/// Returns the slot and offset of a record's payload.
 fn location_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
     payload_location(&disk.image(), made)
 }
 
-/// Returns the slot and offset of a record's header.
 fn record_of(disk: &MemoryDisk, made: &Made) -> (u32, u64) {
     let (slot, payload) = location_of(disk, made);
     let before = HEADER + made.head.len().next_multiple_of(8);

@@ -33,7 +33,7 @@ pub(crate) fn options() -> Options {
     Options::small(identity(), 11 << 10)
 }
 
-/// A disk that can be opened again and again.
+/// A disk that can be reopened.
 pub(crate) trait Disk {
     type Device: Device + 'static;
     fn device(&self) -> Result<Self::Device, DeviceError>;

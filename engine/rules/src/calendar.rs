@@ -27,7 +27,8 @@ pub enum Every {
     /// A period begins on the same day of each week.
     #[doc(hidden)]
     Week,
-    /// A sum covers a fixed length of time up to now. Each period is one step of that length.
+    /// The sum covers a sliding window that ends now. The window moves in steps, and each step is
+    /// one period.
     #[doc(hidden)]
     Rolling,
 }
@@ -76,7 +77,8 @@ impl Period {
 }
 
 impl Calendar {
-    /// Returns the calendar whose periods begin at midnight UTC, on the first day that they can.
+    /// Returns the calendar whose periods begin at midnight UTC. Weeks begin on Monday, months on
+    /// their first day, and years in January.
     #[must_use]
     pub const fn new(every: Every) -> Self {
         Self {
@@ -188,14 +190,16 @@ impl Calendar {
                 });
             (seconds.max(0) as u64).saturating_mul(SECOND)
         };
-        // Around a change of the clocks, the offset at this time is not that of the period's start.
+        // Around a change of the clocks, the UTC offset at `time` differs from the offset at the
+        // period's start, so `first` may be off by one period.
         if start_of(first) > time {
             first -= length;
         } else if zone.is_some() && start_of(first + length) <= time {
             first += length;
         }
         Period {
-            // The first period may begin a year before the epoch.
+            // The first period may begin a year before the epoch, so 1,000 is added to keep its
+            // number positive.
             number: (days_since_epoch(first) + 1_000) as u32,
             start: start_of(first),
             end: start_of(first + length),

@@ -44,7 +44,8 @@ pub struct Party {
     pub ledger: u32,
     /// The account's code.
     pub code: u16,
-    /// The marks of the account and of its owner. Bit `n` is the `n`-th mark that the region's versions have named.
+    /// The marks of the account and of its owner. Bit `n` is the `n`-th mark that any version of
+    /// the region's rules has named.
     pub marks: u32,
 }
 

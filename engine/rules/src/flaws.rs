@@ -26,7 +26,7 @@ pub enum Flaw {
     /// The rule with this index is invalid.
     #[error("{1}")]
     Rule(usize, RuleFlaw),
-    /// The policy has values that no file of rules compiles to.
+    /// The policy has values that the compiler of rule files never produces.
     #[error("the compiled rules are malformed")]
     Malformed,
 }
@@ -41,7 +41,7 @@ pub enum RuleFlaw {
     /// The rule demands nothing.
     #[error("it demands nothing; add refuse, total, filled, empty, released_by, report or sites")]
     NoDemand,
-    /// The rule refuses, and has another demand.
+    /// The rule refuses every matching transfer, but also makes another demand.
     #[error(
         "it refuses every transfer that it matches, so its other demands mean nothing; move them to a rule of their own"
     )]
@@ -52,7 +52,8 @@ pub enum RuleFlaw {
     /// A field must be both filled and empty.
     #[error("it wants {0} both filled and empty; remove one of the two")]
     FilledAndEmpty(&'static str),
-    /// An outgoing rule has a key that needs an account or a pending transfer in a remote region.
+    /// A rule for outgoing transfers uses a setting that would need to see an account or a pending
+    /// transfer in the remote region.
     #[error(
         "`{0}` cannot apply to outgoing transfers, whose accounts are in another region; remove it"
     )]
@@ -178,8 +179,9 @@ impl Policy {
             && self.rules.iter().all(Rule::is_well_formed)
     }
 
-    /// Returns the index of the first rule whose total would be kept in more than one of a cluster's
-    /// groups. Groups share nothing, so a customer could use such a total once in each.
+    /// Returns the index of the first rule whose total would be kept in more than one of a
+    /// cluster's groups. Groups share nothing, so a customer could spend up to the total's limit in
+    /// each of them.
     #[must_use]
     pub fn total_over_groups(&self, groups: u64) -> Option<usize> {
         let is_split = |rule: &Rule| {

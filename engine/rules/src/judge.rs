@@ -46,10 +46,12 @@ pub enum Cause {
     NotReleaser,
     /// The client lacks a right in a ledger. The ledger 0 stands for all of them.
     NoRight(Right, u32),
-    /// The post would raise this field, which the rule's total has counted with the pending transfer.
+    /// The post would raise this field above the value that the rule's total counted for the
+    /// pending transfer.
     #[doc(hidden)]
     Raised(Field),
-    /// The rule holds the transfer for release, and its chain would pay another region at once.
+    /// The rule keeps the transfer pending until a client releases it, but the transfer's chain
+    /// would pay another region at once.
     #[doc(hidden)]
     HeldAbroad,
 }
@@ -230,7 +232,8 @@ impl Judge {
         if facts.foreign_debit.is_none() {
             return self.apply(self.matching(memo, caller, facts), facts, used);
         }
-        // The copy lets the compiler keep the facts of all other transfers in registers.
+        // Only a copy is borrowed here, so that the compiler can keep `facts` in registers for
+        // local transfers.
         let (all, copy) = (0..self.policy.rules.len(), *facts);
         let matching = all.filter(|rule| self.matches(*rule, Some(caller), &copy));
         self.apply(matching, facts, used)
@@ -302,8 +305,8 @@ impl Judge {
     /// describes the pending transfer with the new data.
     ///
     /// # Errors
-    /// Returns the refusal of the first rule that forbids a new value, or whose total has counted a
-    /// lower one that is being posted.
+    /// Returns the refusal of the first rule that forbids a new value, or whose total sums a field
+    /// that the post raises.
     #[doc(hidden)]
     pub fn replacement(
         &self,
@@ -349,7 +352,8 @@ impl Judge {
         (self.holding_rule(facts)).map_or(Ok(()), |rule| Err(Objection { rule, cause }))
     }
 
-    /// Erases from a refusal the user data that `empty` forbids in its transfer.
+    /// Zeroes those fields of user data in a refused transfer that a rule's `empty` forbids, so
+    /// that the record of the refusal does not contain them.
     #[doc(hidden)]
     pub fn erase_forbidden(&self, refusal: &mut Refusal) {
         for (at, rule) in self.policy.rules.iter().enumerate() {

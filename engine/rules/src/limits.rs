@@ -17,7 +17,7 @@ pub const MARKS_MAX: usize = u32::BITS as usize;
 pub const NAME_BYTES_MAX: usize = 64;
 /// The highest limit of a total. A row of the table of totals has 96 bits for its sum.
 pub const TOTAL_MAX: u128 = (1 << 96) - 2;
-/// The number of steps in which a rolling sum moves over its length.
+/// The number of steps into which the window of a rolling sum is divided.
 #[doc(hidden)]
 pub const ROLLING_STEPS: u32 = 30;
 /// The shortest and the longest rolling sum in seconds, which are five minutes and ten years.
@@ -26,7 +26,8 @@ pub const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 86_400;
 
 /// The number of approvers who must sign a version.
 pub const SIGNATURES_NEEDED: usize = 2;
-/// The minimum number of approvers. It allows for one lost key, which nothing can replace.
+/// The minimum number of approvers. One is spare, because the rules could never be changed again if
+/// too few keys were left.
 pub const APPROVERS_MIN: usize = SIGNATURES_NEEDED + 1;
 /// The maximum number of approvers, and of signatures under a version.
 pub const APPROVERS_MAX: usize = 32;

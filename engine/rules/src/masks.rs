@@ -88,7 +88,8 @@ impl Codes {
     }
 }
 
-/// The masks for the marks of one account: the conditions without marks, and those that each mark meets.
+/// The masks for the marks of one account. `unmarked` has the rules that ask for no mark, and
+/// `by_mark` has, for each mark, the rules that ask for it.
 struct Marks {
     unmarked: Met,
     by_mark: [Met; 32],
@@ -137,7 +138,8 @@ pub(crate) struct Masks {
     /// none, one, two and so on of them.
     thresholds: Vec<u128>,
     above: Vec<Met>,
-    /// The number of thresholds that are shorter than each length in bits, where a search begins.
+    /// For each bit length, the number of thresholds with fewer bits. The search for an amount of
+    /// that length starts at this index.
     shorter: [u8; 129],
     names_clients: bool,
 }

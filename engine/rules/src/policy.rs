@@ -23,13 +23,13 @@ use crate::zone::Zone;
 const FORMAT: u8 = 1;
 const LEVEL_6_FORMAT: u8 = 2;
 
-/// The content of one version of a region's file.
+/// The content of one version of a region's file of rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Policy {
     /// The number of the cluster that the file is for.
     pub cluster: u64,
-    /// The number of the version. Each version has the number after that of the one before.
+    /// The number of the version, which is one higher than that of the previous version.
     pub version: u64,
     /// The time from which the version is valid, in nanoseconds since the Unix epoch.
     pub from: u64,
@@ -202,7 +202,8 @@ impl Per {
         }
     }
 
-    /// Returns the account of a transfer for whose customer it counts.
+    /// Returns the transfer's debit or credit account, whichever identifies the customer whose sum
+    /// it adds to.
     #[inline(always)]
     #[must_use]
     #[doc(hidden)]
@@ -321,7 +322,8 @@ impl Rule {
         self.total.iter_mut().chain(reported)
     }
 
-    /// Returns whether the rule's total keeps the sums of a rule of an earlier version.
+    /// Returns whether the rule's total takes over the sums accumulated under `earlier`, a rule of
+    /// an earlier version.
     #[must_use]
     #[doc(hidden)]
     pub fn continues(&self, earlier: &Self) -> bool {
@@ -398,14 +400,16 @@ impl Policy {
         self.sums().any(Sum::needs_level_6)
     }
 
-    /// Appends the marks that the rules name to those of earlier versions, unless they are among them.
+    /// Appends each mark that the rules name to `marks`, the list from earlier versions, unless it
+    /// is already there.
     pub fn add_marks(&self, marks: &mut Vec<String>) {
         let conditions = self.rules.iter().flat_map(Rule::conditions);
         for name in conditions.flat_map(|all| all.debit_marks.iter().chain(&all.credit_marks)) {
             if !marks.contains(name) {
                 marks.push(name.clone());
             }
-            // The list is refused at this length, and searching a longer one would be slow.
+            // With this many marks the policy is refused anyway, so stop before the linear search
+            // gets slow.
             if marks.len() > crate::limits::MARKS_MAX {
                 return;
             }

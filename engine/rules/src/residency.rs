@@ -38,8 +38,8 @@ impl Site {
     }
 }
 
-/// The part of the residency that concerns a copy outside of the cluster. Whoever may read the data may
-/// learn it, unlike the rest of the rules.
+/// The residency requirements for a copy of the data outside the cluster. Unlike the rest of the
+/// rules, they are shown to every client that may read the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(hidden)]
@@ -179,8 +179,9 @@ impl Residency {
             let (prefix, wanted) = split(listed);
             let rest = path.strip_prefix(prefix);
             let is_below = |rest: &str| rest.starts_with('/') && !may_climb(rest);
-            // An endpoint decides where the bytes go, so one that is not listed is not permitted. A second
-            // value would replace a listed one, and a name with escapes could stand for any other.
+            // Extra parameters are refused if they could redirect the data: an `endpoint`, a second
+            // value that would override a listed one, or a name with escapes, which could decode to
+            // any other name.
             let is_stray = |one: &&str| {
                 let name = name_of(one);
                 let is_fixed = name == "endpoint" || wanted.iter().any(|one| name_of(one) == name);

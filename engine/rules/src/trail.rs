@@ -46,11 +46,11 @@ pub struct Head {
     pub position: U64,
     /// The position of the previous record, or 0.
     pub previous: U64,
-    /// The position of the newest earlier record that has a version, or 0.
+    /// The position of the newest earlier record that contains a version of the rules, or 0.
     pub previous_version: U64,
     /// The time of the record, in nanoseconds since the Unix epoch.
     pub time: U64,
-    /// The number of the version that judged the event, or that the record is about.
+    /// The number of the version of the rules that judged the event, or that the record is about.
     pub version: U64,
     /// The hash of the previous record.
     pub previous_hash: Hash,

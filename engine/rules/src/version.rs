@@ -1,4 +1,5 @@
-//! A version of a region's file with its signatures, and the rule by which it succeeds another.
+//! A version of a region's file of rules with its signatures, and the check that it may follow the
+//! previous version.
 //!
 //! ```text
 //! bytes  field
@@ -19,7 +20,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::limits::{APPROVERS_MAX, POLICY_BYTES_MAX, SIGNATURES_NEEDED, TEXT_BYTES_MAX};
 use crate::policy::{Approver, Policy};
 
-/// The context of BLAKE3's key derivation, which keeps a signature from meaning anything else.
+/// The context of BLAKE3's key derivation. It separates domains, so that a version's signature is
+/// valid for no other kind of message.
 const CONTEXT: &str = "quorate 2026-12 version of a file of rules";
 
 /// One approver's signature.
@@ -172,7 +174,7 @@ impl Version {
         self.signatures.push(signature);
     }
 
-    /// Returns whether a signature is one of exactly this version.
+    /// Returns whether a signature is valid for exactly this version.
     #[must_use]
     pub fn is_signed_by(&self, signature: &Signature) -> bool {
         verifies(signature, &self.hash())
@@ -211,8 +213,9 @@ impl Version {
         }
     }
 
-    /// Acts as [`Self::follows`] with the demands of level 6: a weak key neither signs nor approves, and
-    /// every approver that the newest version lacks has signed too.
+    /// Acts as [`Self::follows`] with the extra checks of level 6. Signatures by weak keys are
+    /// ignored, and no approver may have a weak key. Every newly added approver must have signed
+    /// too, which proves possession of the key.
     ///
     /// # Errors
     /// Fails as `follows` does, or for the first approver whose key is not proven.

@@ -156,8 +156,9 @@ impl Chores {
         }
     }
 
-    /// Lets only those of a group's segments expire that end at or below `upto`, and never the
-    /// newest one, with which a leader compares its log. `None` removes this limit.
+    /// Limits the expiry of a group's segments to those that end at or below `upto`. The newest
+    /// segment is then always kept, because a leader compares its log with it. `None` removes this
+    /// limit.
     pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
         match upto {
             Some(upto) => self.state.expiry_limits.insert(group, upto),
@@ -218,7 +219,6 @@ impl Chores {
     }
 }
 
-/// The workflow of one run of a group's store maintenance.
 struct GroupMaintenance {
     scope: Scope,
     state: Shared<MaintenanceState>,
@@ -229,7 +229,7 @@ impl GroupMaintenance {
     async fn run(self) -> Result<(), JobError> {
         let merge_bytes = self.state.lock().plan.merge_bytes;
         let grace = self.state.lock().plan.grace;
-        // The first index of the segments that this run has merged.
+        // The lowest log index in the segments that this run has merged.
         let mut merged: Option<u64> = None;
         for merges in 0..MERGES_PER_RUN {
             let mut manifest = self
@@ -263,7 +263,8 @@ impl GroupMaintenance {
         Ok(())
     }
 
-    /// Removes the expired segments from the manifest, which has `named` segments before that.
+    /// Removes the expired segments from the manifest. `named` is its number of segments before the
+    /// removal.
     async fn expire(&self, named: u64, merge_bytes: u64) -> Result<Manifest, JobError> {
         let start = |context: &mut Context| {
             let known = context.known.manifest(self.group);

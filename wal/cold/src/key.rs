@@ -203,7 +203,6 @@ fn parse_line(line: &str) -> Option<(&str, [u8; 32])> {
     Some((name, key))
 }
 
-/// Returns the AES-256-GCM cipher for a key.
 pub(crate) fn cipher(key: &[u8; 32]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"))
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::object::{HEAD_BYTES_MAX, read_head};
 use crate::store::{Busy, Ended, ObjectStore, StoreError, Task};
 
-/// The part of a directory that stands for a group's number in 16 hexadecimal digits.
+/// The placeholder in a directory's name for a group's number in 16 hexadecimal digits.
 const GROUP: &str = "{group}";
 
 /// A kind of object.
@@ -38,7 +38,8 @@ pub enum Kind {
     Page,
     /// A restore point, which states that all groups can be restored to one time.
     Moment,
-    /// An empty object that names a span of the ledger's time which no node saw pass.
+    /// An empty object whose name records a forward jump of the ledger's time: a span that no node
+    /// saw pass.
     Leap,
     /// The table of the blocks of a snapshot and its chapters.
     State,
@@ -46,7 +47,7 @@ pub enum Kind {
     Block,
     /// A block of a chapter.
     Chapter,
-    /// A block of a file of a volume.
+    /// A block of a file of an index volume.
     Volume,
 }
 
@@ -54,7 +55,8 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Content {
-    /// It has nothing of accounts or transfers, and no envelope.
+    /// The object has no data of accounts or transfers, and is stored as is, without the header and
+    /// chunks of `crate::object`.
     Plain,
     /// It has data of the ledger in an [envelope](crate::object), with a key if the node has keys.
     Ledger,
@@ -96,8 +98,8 @@ pub enum Check {
     Reader,
     /// `quorate backup verify` reads it as well.
     Verify,
-    /// The nodes scrub it as well. They store a lost one again as a later copy, which supersedes the
-    /// earlier ones.
+    /// The nodes also scrub the object. If it is lost, they store it again under a higher copy
+    /// number, which supersedes the earlier copies.
     Scrub,
 }
 
@@ -105,7 +107,7 @@ pub enum Check {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Move {
-    /// The old ones stay behind, and the new store gets its own.
+    /// The objects stay in the old store, and new ones are created in the new store.
     Anew,
     /// The nodes copy them, because the old store may have the only copy.
     Copied,

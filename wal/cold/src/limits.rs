@@ -19,8 +19,8 @@ pub const GET_BYTES: u64 = 8 << 20;
 /// The maximum size in bytes of a wrapped data key.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 512;
 
-/// The maximum number of segments in a manifest that may not have pages, which is the most that
-/// older versions can read.
+/// The maximum number of segments in a manifest for which pages are not allowed. Older releases
+/// cannot read more.
 pub const MANIFEST_SEGMENTS_MAX: usize = 1 << 16;
 
 /// The number of segments in a full leaf of a manifest.
@@ -32,8 +32,8 @@ pub(crate) const BRANCH_LINKS: usize = 64;
 /// The number of damaged responses after which a page itself counts as damaged.
 pub(crate) const PAGE_READS_MAX: u32 = 3;
 
-/// The number of segments to remove after which an edit opens no further page. Another edit removes
-/// the rest.
+/// Once an edit has found this many segments to remove, it opens no further page of the manifest.
+/// Another edit removes the rest.
 pub(crate) const GONE_PER_EDIT: usize = 1_024;
 
 /// The number of referenced objects after which a partial sweep ends one of its passes.

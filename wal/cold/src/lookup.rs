@@ -27,7 +27,6 @@ use crate::store::{ObjectStore, StoreError};
 use crate::tier::Ending;
 use crate::workflow::{Scope, Workflow};
 
-/// The number of seconds in an hour.
 const HOUR: u64 = 3_600;
 /// The number of seconds before the start of an hour at which the segments that are usually read in
 /// that hour are prefetched.
@@ -60,7 +59,8 @@ pub enum Answer {
 /// The downloads that lookups share.
 struct Downloads {
     reader: Reader,
-    /// The results of this turn. Lookups get a file from here even if it is larger than the cache.
+    /// The downloads that ended in this turn. Lookups get a file from here even if it is too large
+    /// for the cache.
     ended: BTreeMap<Segment, Result<Bytes, JobError>>,
 }
 
@@ -150,7 +150,6 @@ impl Lookups {
     }
 }
 
-/// The workflow of one lookup.
 async fn look_up(
     scope: Scope,
     downloads: Shared<Downloads>,

@@ -108,7 +108,8 @@ pub struct Manifest {
     links: Vec<Link>,
     /// The number of the newest edit that named a root, or 0.
     checkpoint: u64,
-    /// The same manifest before pages were opened only to be read.
+    /// This manifest as it was before pages were opened for a reader. Writers start from that form,
+    /// so that they do not rewrite unchanged pages.
     closed: Option<Arc<Manifest>>,
     /// The names of the pages that could not be read.
     damaged: Vec<String>,
@@ -158,7 +159,7 @@ pub enum ManifestError {
         /// The last index of the refused segment.
         last: u64,
     },
-    /// The manifest has the most segments that older versions can read, and may not have pages.
+    /// The manifest has as many segments as older releases can read, and pages are not allowed.
     #[error("the manifest is full; finish the upgrade of all nodes, which removes its limit")]
     Full,
     /// A sweep released the object before an edit could reference it, so the file must be stored

@@ -5,16 +5,17 @@ use std::mem::discriminant;
 use crate::limits::{MERGE_MAX, MERGE_MIN, MERGE_STAY_SPREAD};
 use crate::manifest::{Manifest, Stored};
 
-/// The fraction of the limit on merged files below which rewriting a segment costs less than the
-/// requests for it.
+/// A segment is negligible if it is this many times smaller than the size limit for merged files.
+/// Rewriting it then costs less than the requests for it.
 const NEGLIGIBLE: u64 = 1_024;
 
-/// Returns the lowest limit on merged files under which these segments are merged. They must fit
-/// into it together, and each may take a quarter of it. Returns `None` if they are not adjacent or
-/// their retentions differ too much.
+/// Returns the lowest size limit for merged files that allows these segments to be merged. Together
+/// they must fit the limit, and none may exceed a quarter of it. Returns `None` if they are not
+/// adjacent or their retentions differ too much.
 ///
-/// A segment that is larger than all the others together must be negligible. So a merge at least
-/// doubles the segment that holds an entry, and the entry is rewritten only a few times.
+/// A segment that is larger than all the others together is merged only if it is tiny (see
+/// `NEGLIGIBLE`). Otherwise a merge at least doubles the segment that holds an entry, and the entry
+/// is rewritten only a few times.
 pub(crate) fn bytes_needed(run: &[Stored]) -> Option<u64> {
     let retention = run.first()?.retention;
     let (mut sum, mut largest, mut next) = (0_u64, 0, Some(run[0].segment.first));

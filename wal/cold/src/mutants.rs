@@ -13,7 +13,7 @@ pub enum Mutant {
     /// All objects are encrypted with the first object's key, so the same pairs of key and nonce
     /// are reused.
     NonceOfIndexAlone,
-    /// The rotation and the check of keys leave out the volumes.
+    /// The rotation and the check of keys leave out the index volumes.
     #[doc(hidden)]
     RotationSkipsVolumes,
 }
@@ -57,13 +57,11 @@ pub use planted::plant;
 #[cfg(feature = "mutants")]
 pub(crate) use planted::{of_object, skips_volumes};
 
-/// Returns false, because no fault is planted.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn skips_volumes() -> bool {
     false
 }
 
-/// Returns an object's own key.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn of_object(key: DataKey, wrapped: WrappedKey) -> (DataKey, WrappedKey) {
     (key, wrapped)

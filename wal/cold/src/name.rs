@@ -205,7 +205,6 @@ pub fn snapshot(group: u64, number: u64) -> String {
     format!("{}{number:020}", snapshots_of(group))
 }
 
-/// Returns the name prefix of all roots of a group's manifest.
 pub(crate) fn roots_of(group: u64) -> String {
     Kind::Root.prefix(group)
 }

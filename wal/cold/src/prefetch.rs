@@ -20,8 +20,8 @@ const AHEAD_MAX: u32 = 8;
 const RUNS_MAX: usize = 1_024;
 /// The maximum number of segments whose hours of use are tracked.
 const HABITS_MAX: usize = 4_096;
-/// The number of the last eight weeks in which a segment must have been read in an hour to be
-/// prefetched for that hour.
+/// A segment is prefetched for an hour of the week if it was read in that hour in at least this
+/// many of the last eight weeks.
 const HABIT_WEEKS: u32 = 2;
 /// The number of bytes that are prefetched before waste can pause prefetching.
 const WARM_UP_BYTES: u64 = 256 << 20;
@@ -98,7 +98,8 @@ impl Prefetch {
         }
         let segments = manifest.segments();
         let behind = segments.partition_point(|stored| stored.segment.first <= segment.last);
-        // The segments that follow an unread page are not the next ones.
+        // Stop at the first unread page of the manifest, because the segments listed after it are
+        // not the next ones in the log.
         let unread = manifest.link_in(segment.first, u64::MAX);
         segments[behind..]
             .iter()

@@ -104,8 +104,9 @@ pub fn check(perform: Perform<'_>) -> Result<Objects, StoreError> {
     each_key(perform, &mut |_, _, _, _| Ok(()))
 }
 
-/// Stores the key of every object under the provider's newest key. A rewrapped key is locked as
-/// long as its object and as the store's owner, unless those locks end by the Unix time `second`.
+/// Stores the key of every object under the provider's newest key. A rewrapped key stays locked as
+/// long as its object or the store's `Kind::Owner` object, whichever is longer. Locks that end by
+/// the Unix time `second` are ignored.
 ///
 /// # Errors
 /// Fails if the store or the key provider cannot be reached or refuses a request.
@@ -114,7 +115,8 @@ pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> 
         return Err(StoreError::Unsupported);
     };
     let under = (key, wrapped);
-    // Retention extends the locks of all rewrapped keys only when that of the owner falls short.
+    // Retention extends the locks of rewrapped keys only when the lock of the `Owner` object is too
+    // short, so each key must be locked at least as long as that object.
     let longest = lock_of(perform, Kind::Owner.row().place)?;
     each_key(perform, &mut |perform, object, key, original| {
         let bytes = encode(key, original, &under);
@@ -159,12 +161,12 @@ pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
     }
 }
 
-/// Returns the name after which a listing continues. A directory of objects without keys can have
-/// millions of them, so its rest is skipped.
+/// Returns the name after which a listing continues. It skips the rest of a directory whose objects
+/// have no keys, because there can be millions of them.
 fn continuation(last: &str) -> String {
     let plain = Kind::split(last).filter(|(kind, _)| kind.row().content == Content::Plain);
     match plain.and_then(|(_, kind_prefix)| kind_prefix.strip_suffix('/')) {
-        // This character follows the slash.
+        // `0` sorts directly after `/`, and so after every name in the directory.
         Some(directory) => format!("{directory}0"),
         None => last.to_owned(),
     }

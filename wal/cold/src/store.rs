@@ -88,7 +88,8 @@ pub enum Task {
         /// The prefix of the names to list.
         prefix: String,
         /// The name after which the listing starts, or an empty string to start at the beginning.
-        /// The prefix itself starts there too, and requests only the first few objects.
+        /// If it equals `prefix`, the listing also starts at the beginning, but returns only the
+        /// first few objects.
         after: String,
     },
     /// Deletes an object. Deleting an object that does not exist succeeds.

@@ -218,7 +218,6 @@ impl StorePort {
         }
     }
 
-    /// Returns whether an object exists.
     pub(crate) async fn exists(&self, name: String) -> Result<bool, JobError> {
         match self.perform(Task::Head { name }).await {
             Ok(Outcome::Length(..)) => Ok(true),

@@ -106,9 +106,9 @@ impl<S: ObjectStore> Tier<S> {
         }
     }
 
-    /// Lets later jobs move the lines of this group's manifest into pages, which removes its limit
-    /// of [`crate::limits::MANIFEST_SEGMENTS_MAX`] segments. This cannot be undone, and older
-    /// versions then refuse the manifest, so call it only when none of them uses the store.
+    /// Lets later jobs split this group's manifest into pages, which removes its limit of
+    /// [`crate::limits::MANIFEST_SEGMENTS_MAX`] segments. This cannot be undone, and older versions
+    /// then refuse the manifest, so call it only when none of them uses the store.
     pub fn allow_pages(&mut self, group: u64, sizes: PageSizes) {
         self.jobs.page_sizes.insert(group, sizes);
     }

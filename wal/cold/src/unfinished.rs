@@ -41,7 +41,6 @@ impl Unfinished {
         }
     }
 
-    /// Returns the unfinished upload of this segment, if there is one.
     pub(crate) fn get(&self, segment: &Segment) -> Option<&Resume> {
         self.resumes.get(segment)
     }
@@ -155,7 +154,6 @@ impl Unfinished {
         true
     }
 
-    /// Returns whether no upload is being aborted.
     pub(crate) const fn is_idle(&self) -> bool {
         self.giving_up.is_none()
     }

@@ -128,7 +128,6 @@ impl Scope {
         until(|| self.lock().result.take()).await
     }
 
-    /// Runs a job whose result is a manifest.
     pub(crate) async fn manifest(
         &self,
         start: impl FnMut(&mut Context) -> Result<JobId, TierBusy>,

@@ -47,7 +47,8 @@ pub(crate) fn keeps_the_contract(real: &mut Real) {
 #[test]
 fn a_bucket_of_google_keeps_small_and_large_objects() {
     let server = Server::start();
-    // Its multipart uploads cannot be conditional, and it has other locks.
+    // Google's multipart uploads cannot be conditional, and its locks differ from S3's, so the
+    // client must use neither.
     server.answers(|request| {
         let is_for_s3 = ["uploads", "object-lock"].map(|it| request.query.contains_key(it));
         let is_right = request.headers["authorization"] == "Bearer a-token";

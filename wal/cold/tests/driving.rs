@@ -17,7 +17,6 @@ use rand_core::{RngCore, SeedableRng};
 
 pub(crate) const GROUP: u64 = 7;
 
-/// Returns a generator of random numbers with this seed.
 pub(crate) fn seeded_random(seed: u64) -> Box<dyn FnMut() -> u64 + Send> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     Box::new(move || random.next_u64())
@@ -51,7 +50,6 @@ pub(crate) fn key_file(keys: &[u8]) -> FileKeeper {
     FileKeeper::parse(&lines.join("\n")).expect("keys")
 }
 
-/// Returns [`key_file`] as a store's key provider.
 pub(crate) fn key_provider(keys: &[u8]) -> Box<dyn KeyKeeper> {
     Box::new(key_file(keys))
 }
@@ -140,7 +138,6 @@ impl<S: ObjectStore> Driven<S> {
         self.try_offload(nth, bytes).expect("no faults")
     }
 
-    /// Downloads a segment.
     pub(crate) fn fetch(&mut self, segment: Segment) -> Result<Vec<u8>, JobError> {
         let id = self.tier.download(segment).expect("it is idle");
         match self.finish(id)? {

@@ -11,7 +11,8 @@ const CHAPTERS: &str = "v2/0000000000000001/chapters/";
 const CHAPTER: &str = "v2/0000000000000001/chapters/0/1-0-0";
 const RESTORE_POINTS: &str = "v2/moments/";
 
-/// Returns a bucket with locks, a node's client of it, and that of a restore.
+/// Returns a bucket with Object Lock and two clients of it: one as a node uses, and one as a
+/// restore uses.
 fn bucket() -> (Server, Real, Real) {
     let server = Server::start();
     server.bucket().has_locks = true;
@@ -30,7 +31,8 @@ fn store_locked(node: &mut Real, name: &str, until: u64) {
         .expect("it is locked");
 }
 
-/// Checks that a restore finds every locked object after a deletion, and a node its old history.
+/// Deletes locked objects. Checks that a restore still finds all of them, and that a node still
+/// finds the chapters of its old history.
 pub(crate) fn outlives_its_deletion(mut node: Real, mut reader: Real, until: u64) {
     let [hidden, unlocked, present] = ["1", "2", "3"].map(|name| format!("{RESTORE_POINTS}{name}"));
     node.create("owner", "").expect("it is stored");
@@ -90,7 +92,7 @@ fn what_was_deleted_after_its_lock_stays_gone_and_costs_few_requests() {
     assert_eq!(reader.read(&expired[7]), Err(StoreError::NotFound));
     server.bucket().now += 200;
     (kept.iter()).for_each(|name| node.delete(name).expect("it is hidden"));
-    // The end of the lock does not take the object away.
+    // The hidden object is still found after its lock has ended.
     server.bucket().now += 9_000;
     assert_eq!(reader.names(RESTORE_POINTS, "").expect("a listing"), kept);
 }

@@ -76,7 +76,8 @@ fn a_released_store_opens_and_goes_on_with_pages() {
             known = put(&mut tier, known, *next);
         }
         assert_eq!(read(&mut tier).segments(), lines);
-        // A snapshot does not say which edit added a line, and its lines can still be rebuilt.
+        // A lost page can be rebuilt even if its lines came from a snapshot, which does not say
+        // which edit added each line.
         let page = tier.store().names("/pages/").remove(0);
         tier.store().memory.lose(&page);
         let rebuilt = read(&mut tier);

@@ -27,7 +27,6 @@ const PAGE: usize = 3;
 /// The status with which a test's rule leaves a request unanswered.
 pub(crate) const SILENCE: u16 = 0;
 
-/// A received request.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) method: String,
@@ -162,7 +161,6 @@ impl Server {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// Returns the location of the bucket with this prefix.
     pub(crate) fn location(&self, prefix: &str) -> cold::location::Location {
         let address = format!("s3://bucket/{prefix}?endpoint={}&region=here", self.url());
         address.parse().expect("an address")

@@ -30,7 +30,6 @@ impl SharedStore {
         }
     }
 
-    /// Returns the handle of the writer with this number.
     pub(crate) fn for_writer(&self, who: u64) -> Self {
         Self {
             who,

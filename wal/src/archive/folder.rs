@@ -200,7 +200,7 @@ impl FolderState {
         self.path.join(name.to_string())
     }
 
-    /// Returns the path from which a file is read, which may be retired.
+    /// Returns the path from which a file is read, which is in a subfolder if the file is retired.
     fn found_path(&self, name: Name) -> PathBuf {
         match name.kind {
             FileKind::Chapter => retired::find(&self.path, name),
@@ -496,7 +496,8 @@ impl Archive for FolderArchive {
         piece: Vec<u8>,
         position: Place,
     ) -> Result<(), Vec<u8>> {
-        // A last piece, which is all of a small file, is not worth passing to the idle worker.
+        // The last piece, which for a small file is the only one, is not worth passing to the
+        // idle-priority worker.
         if self.state.hurries() || position.is_last {
             return self.write(now_ns, name, piece, position);
         }
@@ -716,7 +717,8 @@ fn perform(
             None
         }
         Command::Retire(name) => {
-            // A file that stays listed can still be read, and the next start retires it.
+            // Errors are ignored: the file stays listed and readable, and the next start retires
+            // it.
             let _ = state.retire(name);
             None
         }
@@ -763,7 +765,6 @@ fn partial_path(state: &FolderState, name: Name) -> PathBuf {
     state.path.join(format!("{name}.{UNFINISHED}"))
 }
 
-/// Creates a file under its temporary name.
 fn begin(state: &FolderState, name: Name, is_made: bool) -> io::Result<Partial> {
     let encryptor = state.keys.as_ref().map(|keys| Encryptor::new(keys, name));
     Ok(Partial {
@@ -783,8 +784,8 @@ fn finish(
     file: &File,
 ) -> io::Result<Contents> {
     file.sync_all()?;
-    // The steps that need a descriptor or a mapping come before the rename, so that a shortage
-    // leaves an earlier file of this name untouched.
+    // The steps that need a descriptor or a mapping come before the rename, so that running out of
+    // either leaves an earlier file of this name untouched.
     let (partial, path) = (partial_path(state, name), state.path_of(name));
     let map = state.map(&partial, name)?;
     let folder = File::open(&state.path)?;
@@ -795,7 +796,8 @@ fn finish(
     let has_second_name = fs::hard_link(&path, &out).is_ok();
     let named = rename(state, name, &map).and_then(|held| folder.sync_all().map(|()| held));
     let held = named.inspect_err(|_| {
-        // After a crash the name may lead to either file, so neither may be truncated.
+        // The rename is not durable, so after a crash the name may refer to the old or the new
+        // file. Neither may be truncated, so only remove the extra link.
         let _ = fs::remove_file(&out);
         if !is_replacing {
             let _ = fs::remove_file(&path);

@@ -25,7 +25,7 @@ const EIO: i32 = 5;
 enum Pending {
     Piece(Name, Vec<u8>, Place),
     Remove(Name),
-    /// The flag is true if the read may end with the file.
+    /// The flag is true if the read may return fewer bytes at the end of the file.
     Read(Name, u64, usize, u64, bool),
     Retire(Name),
     Evict(Name),
@@ -158,7 +158,8 @@ impl MemoryStore {
     /// Returns when the next step completes, so that a simulator can advance its clock.
     #[must_use]
     pub fn next_completion_ns(&self) -> Option<u64> {
-        // Nobody waits for a step without a completion, so it happens at the next poll.
+        // Retiring and evicting produce no completion, so the simulator need not wake up for them.
+        // They happen at the next poll.
         let is_awaited =
             |one: &&(u64, Pending)| !matches!(one.1, Pending::Retire(_) | Pending::Evict(_));
         self.lock().pending.iter().find(is_awaited).map(|one| one.0)
@@ -304,7 +305,7 @@ impl Inner {
             })
     }
 
-    /// Counts one open against a shortage.
+    /// Counts one open of a file, and fails if an injected shortage allows no more.
     fn open(&mut self) -> Result<(), ArchiveError> {
         match &mut self.shortage {
             Some((shortage, 0)) => return Err(ArchiveError::Io(shortage.errno())),

@@ -48,7 +48,8 @@ pub fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Moves a listed file among the retired ones. After a crash it is in one of the two folders.
+/// Moves a listed file into its subfolder for retired files. After a crash it is in one of the two
+/// folders.
 pub(super) fn retire(folder: &Path, name: Name) -> io::Result<()> {
     let (from, to) = (folder.join(name.to_string()), path(folder, name));
     if let Some(part) = to.parent().filter(|part| !part.is_dir() && from.exists()) {

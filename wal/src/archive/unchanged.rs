@@ -32,7 +32,8 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 /// An upper bound on the bytes that a disk may lose in a power failure although it reported them as
 /// durable.
 const FORGOTTEN_BYTES: u64 = 1 << 30;
-/// The file is compacted when it has this many records more than two per chapter.
+/// The file is compacted when its number of records exceeds twice the number of chapters by more
+/// than this.
 const SPARE_RECORDS: usize = 4_096;
 
 /// Identifies a file and its last change.
@@ -66,7 +67,6 @@ pub(super) struct Unchanged {
 }
 
 impl Unchanged {
-    /// Loads the list of this folder.
     pub(super) fn of(folder: &Path) -> Self {
         let boot = fs::read_to_string(BOOT_ID).ok();
         Self::since(folder, boot.as_deref().map(str::trim))
@@ -147,8 +147,8 @@ impl Unchanged {
         let appended = OpenOptions::new().append(true).open(&self.path);
         let appended = appended.and_then(|mut file| file.write_all(&record(name, identity)));
         if appended.is_err() {
-            // Either the file does not exist yet, or this record is missing from it and an older
-            // record must not count.
+            // The file may not exist yet. If it does, it lacks this record, and an outdated record
+            // of the chapter would count instead. Rewrite it in both cases.
             self.write_anew();
         }
     }

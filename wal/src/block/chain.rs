@@ -25,7 +25,6 @@ impl Chain {
         }
     }
 
-    /// Adds the header checksum of the next record.
     #[inline]
     pub(crate) fn add(&mut self, header_crc: u32) {
         self.gathered[self.bytes..self.bytes + 4].copy_from_slice(&header_crc.to_le_bytes());
@@ -36,7 +35,6 @@ impl Chain {
         }
     }
 
-    /// Returns the checksum over all words.
     pub(crate) fn finalize(mut self) -> u32 {
         self.hasher.update(&self.gathered[..self.bytes]);
         self.hasher.finalize()

@@ -20,7 +20,6 @@ impl Tally {
         self.turns = self.turns.wrapping_add(u16::from(is_turn));
     }
 
-    /// Returns the sum of both counts.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             metas: self.metas.wrapping_add(other.metas),

@@ -261,8 +261,8 @@ impl Decryptor {
     /// allocate.
     pub(crate) fn chunk<'a>(&self, number: u64, room: &'a mut [u8]) -> io::Result<&'a mut [u8]> {
         let (secret, trailer) = self.stored.read(number, room)?;
-        // The tag is the stronger check, but `inspect` has only the checksum. A node must detect
-        // and repair all damage that `inspect` reports.
+        // The tag is the stronger check, but `inspect` has no keys and sees only the checksum.
+        // Check it here too, so that a node detects and repairs all damage that `inspect` reports.
         if trailer.crc != self.stored.header.chunk_checksum(number, secret, &trailer) {
             return Err(damaged());
         }

@@ -20,7 +20,6 @@ pub(crate) struct Filler {
 }
 
 impl Filler {
-    /// Starts the thread, which then waits for requests.
     pub(crate) fn start(maker: Maker, waker: Option<Waker>) -> std::io::Result<Self> {
         let (requests, ordered) = mpsc::channel::<u32>();
         let (report, made) = mpsc::channel();
@@ -43,7 +42,6 @@ impl Filler {
         })
     }
 
-    /// Requests the creation of the file for `slot`.
     pub(crate) fn request(&self, slot: u32) {
         let requests = self.requests.as_ref().expect("taken only by drop");
         requests

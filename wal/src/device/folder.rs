@@ -29,11 +29,9 @@ const FILL_BYTES: usize = 1 << 20;
 /// cache.
 const FILL_SLICE_BYTES: usize = 256 << 10;
 
-/// Name of the file that is locked while the folder is in use.
 pub(crate) const LOCK_NAME: &str = "lock";
 const UNFINISHED: &str = "unfinished";
 
-/// Returns the name of a slot's file.
 pub(crate) fn file_name(slot: u32) -> String {
     format!("segment-{slot:08}.log")
 }
@@ -44,7 +42,6 @@ pub(crate) fn slot_of(name: &str) -> Option<u32> {
     (digits.len() == 8).then(|| digits.parse().ok())?
 }
 
-/// An open folder with its files.
 pub(crate) struct Folder {
     path: PathBuf,
     segment_bytes: u64,
@@ -88,15 +85,14 @@ impl Folder {
             folder.open_slot(slot)?;
         }
         folder.watermarks = match open_watermarks(path) {
-            // A log can work without its watermarks, but a temporary shortage must not make it lose
-            // them.
+            // A log can work without its watermarks. But if the process only lacks descriptors,
+            // memory or permissions, fail instead of losing them.
             Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
             opened => opened.ok(),
         };
         Ok(folder)
     }
 
-    /// Returns the size of every segment file in bytes.
     pub(crate) const fn segment_bytes(&self) -> u64 {
         self.segment_bytes
     }
@@ -149,7 +145,6 @@ impl Folder {
             .collect()
     }
 
-    /// Returns the open file of a slot.
     pub(crate) fn file(&self, slot: u32) -> Option<&Arc<File>> {
         self.files.get(slot as usize)?.as_ref()
     }
@@ -284,7 +279,6 @@ fn open_file(path: &Path, flags: OFlags, direct: bool) -> io::Result<(File, bool
     Ok((rustix::fs::open(path, flags, mode)?.into(), false))
 }
 
-/// Reads exactly `into.len()` bytes.
 pub(crate) fn read_exact(
     file: &File,
     slot: u32,

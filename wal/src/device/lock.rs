@@ -31,7 +31,6 @@ impl Lock {
         }
     }
 
-    /// Returns the descriptor of the locked file.
     pub(crate) fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }

@@ -91,7 +91,6 @@ struct Written {
 /// A range on the disk: slot, offset and length in bytes.
 type Range = (u32, u64, u64);
 
-/// Returns whether the range of `bytes` at `offset` of the file `slot` overlaps another range.
 fn overlap(slot: u32, offset: u64, bytes: u64, other: Range) -> bool {
     let (other_slot, from, length) = other;
     slot == other_slot && offset < from + length && from < offset + bytes
@@ -155,8 +154,8 @@ struct Inner {
 struct WatermarkFile {
     seen: Vec<u8>,
     on_disk: Vec<u8>,
-    /// The number of log writes that were durable when the watermarks were last settled, for the
-    /// cached and for the on-disk content.
+    /// The number of log writes that were durable at the last call of `settle`, as covered by the
+    /// cached and by the on-disk watermarks.
     seen_upto: u64,
     on_disk_upto: u64,
     power_losses: u32,

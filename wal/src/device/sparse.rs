@@ -6,7 +6,6 @@
 
 use crate::device::ALIGNMENT;
 
-/// A sparse file of fixed length.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sparse {
     len: usize,
@@ -16,7 +15,6 @@ pub(crate) struct Sparse {
 }
 
 impl Sparse {
-    /// Creates a file of `len` zeros.
     pub(crate) const fn zeros(len: usize) -> Self {
         Self {
             len,
@@ -24,7 +22,6 @@ impl Sparse {
         }
     }
 
-    /// Creates a file with this content.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         let mut file = Self::zeros(bytes.len());
         let is_written = file.write(0, bytes);
@@ -32,7 +29,6 @@ impl Sparse {
         file
     }
 
-    /// Returns the complete content, zeros included.
     pub(crate) fn to_vec(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.len];
         for (page, into) in self.pages.iter().zip(bytes.chunks_mut(ALIGNMENT)) {

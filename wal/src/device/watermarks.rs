@@ -22,7 +22,6 @@ use rustix::fs::{AtFlags, FallocateFlags, StatxFlags, fallocate, fstatfs, statx}
 use crate::mapping;
 use crate::marks::MarkStore;
 
-/// Name of the file in the log's folder.
 const FILE_NAME: &str = "marks";
 /// The offset at which the file stores its own inode number and creation time.
 const IDENTITY_AT: usize = 16;
@@ -37,7 +36,6 @@ enum Backing {
     Written(Vec<u8>, Vec<(usize, usize)>),
 }
 
-/// The watermarks of one log.
 pub(crate) struct FolderWatermarks {
     file: File,
     kept: Backing,
@@ -70,7 +68,6 @@ fn epoch() -> u128 {
 }
 
 impl FolderWatermarks {
-    /// Opens or creates the watermark file in a log's folder.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = File::options()
             .create(true)

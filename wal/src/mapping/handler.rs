@@ -2,10 +2,10 @@
 //!
 //! A process has one handler per signal, and reading an encrypted file depends on ours.
 //!
-//! - Ours stays in front. If the program installs its own, [`keep`] installs ours again, and ours
-//!   passes on every fault that is not in one of our mappings.
-//! - The displaced handler may call or restore the one that it found, which is ours. So that this
-//!   does not lead back to it, ours has several entry points, one for each displaced handler.
+//! - Our handler must run first. If the program installs its own, [`keep`] installs ours again, and
+//!   ours passes on every fault that is not in one of our mappings.
+//! - The displaced handler may call or restore the one that it found, which is ours. To avoid an
+//!   endless loop between the two, ours has a separate entry point for each displaced handler.
 //! - A SIGBUS that somebody sends is not a fault, and our handler never ends the process for it.
 //! - The kernel kills a thread that faults while it blocks SIGBUS, so each reader unblocks it.
 #![expect(unsafe_code, reason = "signal handlers have no safe form")]
@@ -25,7 +25,7 @@ type Handler = extern "C" fn(c_int, *mut siginfo_t, *mut c_void);
 
 /// The number of different handlers that ours can displace. Any further one takes the last slot.
 const SLOTS: usize = 8;
-/// The flags of a slot, above the address of its handler.
+/// The flags of a slot, which are stored in the bits above its handler's address.
 const IS_USED: u64 = 1 << 63;
 const TAKES_INFO: u64 = 1 << 62;
 /// The handler was installed with `SA_RESETHAND`, so the default action follows its first call.
@@ -46,11 +46,11 @@ thread_local! {
     static IS_UNBLOCKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Installs the handler again if the process reads encrypted files and has replaced it. This costs
-/// one system call then, and none in other processes.
+/// Reinstalls our SIGBUS handler if the host program has replaced it. The check costs one system
+/// call, and is skipped in a process that reads no encrypted files.
 ///
-/// Call it before work that may read such a file, and periodically from a thread that reads none:
-/// a thread that faults under a foreign handler repeats the fault until ours is back.
+/// Call it before work that may read an encrypted file, and periodically from a thread that reads
+/// none: a thread that faults under a foreign handler repeats the fault until ours is back.
 pub fn keep() {
     if decrypted::is_used() {
         install();
@@ -151,8 +151,9 @@ fn handle(slot: usize, info: *mut siginfo_t, context: *mut c_void) {
 fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut c_void) {
     let displaced = slot.load(SeqCst);
     let handler = (displaced & !FLAGS) as usize;
-    // A handler that also serves SIGSEGV reports crashes, as that of Rust's runtime does. It would
-    // end the process, or restore the default action while other threads are decrypting.
+    // Do not pass a SIGBUS that is no fault to a crash reporter such as Rust's, which is recognised
+    // by also handling SIGSEGV. It would end the process, or restore the default action while other
+    // threads are decrypting.
     if !is_fault && exchange(libc::SIGSEGV, None).sa_sigaction == handler {
         return;
     }
@@ -174,6 +175,6 @@ fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut
             _ => transmute::<usize, Handler>(handler)(SIGBUS, info, context),
         }
     }
-    // Many handlers remove themselves, and ours with them.
+    // Many handlers reset the signal's action when they run, which uninstalls ours.
     install();
 }

@@ -263,7 +263,8 @@ fn look<D: Source>(
             })));
         }
         Read::Blank => {
-            // A blank header may be a lost first write. The second would start in this range.
+            // The header may be blank because the segment's first write was lost. The second write
+            // would start in this range, so check all of it.
             let viewed = window.view(slot, 0, options.block_bytes_max + ALIGNMENT);
             if viewed.iter().all(|&byte| byte == 0) {
                 return Ok(FileContent::Blank);
@@ -347,7 +348,8 @@ fn salvage<D: Source>(
     }
     let chosen = match (astray, found) {
         (Some(first), Some(found)) if found.segment != first.segment => Some(found),
-        // Either the file holds that same segment and was renamed, or it holds only one candidate.
+        // Either both blocks belong to the same segment, so the file was only renamed, or at most
+        // one block was found.
         (first, found) => first.or(found),
     };
     match chosen {

@@ -52,7 +52,7 @@ pub(crate) struct Walk<'a, D: Source> {
     pub(crate) dropped: Vec<u32>,
     /// The watermark that records how far the log was durable, if there is one.
     pub(crate) watermark: Option<LogWatermark>,
-    /// True if nothing was acknowledged after `mark` was stored.
+    /// True if nothing was acknowledged after `watermark` was stored.
     pub(crate) has_seen_all: bool,
     pub(crate) visit: &'a mut dyn Visit,
 }
@@ -135,9 +135,9 @@ impl<D: Source> Walk<'_, D> {
         let (slot, segment, offset) = (candidate.slot, candidate.segment, offset as u32);
         let tail = self.space.used.back();
         if segment < self.live {
-            // A truncated block declared this segment unneeded, and a later recovery may find that
-            // block again. The log therefore continues with a segment that the block does not
-            // exclude.
+            // A block in the truncated tail declared this segment unneeded, and a later recovery
+            // may see that block again and skip the segment. So the log continues with segment
+            // `live`, the oldest that the block still allows.
             self.space.used.clear();
             self.index = Index::default();
             return BlockLocation {

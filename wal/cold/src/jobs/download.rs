@@ -71,8 +71,8 @@ pub enum Depth {
 }
 
 impl StorePort {
-    /// Reads and verifies an object. That of a known `segment` is read in ranges and must hold this
-    /// segment. Any other is read in one request.
+    /// Reads and verifies an object. If `segment` is given, the object is read in ranges and must
+    /// hold that segment. Otherwise it is read in one request.
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
@@ -97,7 +97,8 @@ impl StorePort {
         }
     }
 
-    /// Verifies the object that begins with `bytes`, which are all of it unless `segment` is known.
+    /// Verifies the object that begins with `bytes`. Unless `segment` is given, `bytes` must be the
+    /// whole object.
     ///
     /// # Errors
     /// Fails like [`Self::download`].

@@ -53,7 +53,6 @@ impl StorePort {
     }
 }
 
-/// Returns the group that an object's name belongs to.
 fn group_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("v1/")?.get(..16)?;
     u64::from_str_radix(digits, 16).ok()

@@ -143,7 +143,8 @@ impl Opener {
             None => rebuild(store, group, link).await?,
         };
         if let (Found::Page(bytes), OnDamage::Repair) = (&found, self.on_damage) {
-            // A repair that fails leaves the page as lost as it was.
+            // Errors are ignored, because these copies of the page are already lost and a failed
+            // repair makes nothing worse.
             for name in lost {
                 _ = store.delete(name.clone()).await;
                 _ = store.create(name, vec![bytes.clone()]).await;
@@ -153,7 +154,8 @@ impl Opener {
     }
 }
 
-/// Applies edits to the range of indexes of a lost page, until they yield the page.
+/// Rebuilds a lost page by replaying the manifest's edits, keeping only the segments in the page's
+/// range of indexes.
 async fn rebuild(store: &StorePort, group: u64, link: Link) -> Result<Found, JobError> {
     let mut lines = BTreeMap::<u64, Stored>::new();
     for number in link.added.from..=link.number.max(link.added.from) {
@@ -172,8 +174,8 @@ async fn rebuild(store: &StorePort, group: u64, link: Link) -> Result<Found, Job
                 lines.insert(first, put);
             }
         }
-        // From `added.to` on, the range has all lines of the page, and perhaps others that a later
-        // edit removes.
+        // From edit `added.to` on, `lines` has all segments of the page, and perhaps others that a
+        // later edit removes.
         if number >= link.added.to && lines.len() as u64 == link.segments {
             let lines: Vec<Stored> = lines.values().copied().collect();
             if link.height > 1 {

@@ -125,7 +125,7 @@ impl Change {
     }
 }
 
-/// Returns the first indexes in those names that are segments of the group.
+/// Returns the first log index of each of the group's segments among these object names.
 pub(super) fn firsts_of<'a>(
     group: u64,
     objects: impl IntoIterator<Item = &'a String>,
@@ -272,7 +272,8 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Prepares the change. It starts to move lines into pages if it has their `sizes`.
+    /// Prepares the change. If `sizes` is given, a large manifest may be split into pages of these
+    /// sizes.
     pub(crate) const fn new(
         change: Change,
         known: Manifest,
@@ -420,7 +421,8 @@ impl Publisher {
             self.known.pass_checkpoint();
         }
         if recent_root.is_some() {
-            // The unreadable root has dropped the small leaves, which a sweep will delete.
+            // The checkpoint's root was unreadable. Its writer has replaced the small leaves, and a
+            // sweep will delete them, so load their content in place of our links to them.
             let sizes = self.sizes.unwrap_or(PageSizes::USUAL);
             let small = |known: &Manifest| known.link_to_refill(sizes);
             self.opener.open(store, &mut self.known, small).await?;
@@ -487,7 +489,8 @@ impl Publisher {
         self.opener.open(store, &mut next, touched).await?;
         let applied = next.apply(edit);
         applied.map_err(|error| self.failure(edit.number, error))?;
-        // Older versions cannot read past a checkpoint anyway, so further ones need no permission.
+        // Older releases cannot read a manifest that has a checkpoint, so further checkpoints are
+        // written even if the caller has not allowed pages.
         let is_paged = next.checkpoint() > 0;
         let is_over = next.segments().len() > MANIFEST_SEGMENTS_MAX && edit.put.is_some();
         if is_over && !is_paged && self.sizes.is_none() {
@@ -506,8 +509,8 @@ impl Publisher {
             store.create(name.clone(), vec![bytes.clone()]).await?;
             let is_same = |stored: Bytes| (stored == bytes).then_some(());
             if read_checked(store, &name, is_same).await?.is_none() {
-                // Another attempt would meet the same damaged object, so the edit has no root. The
-                // pages of the next checkpoint have other names.
+                // The stored page is damaged, and a retry would find the same object. So write a
+                // plain edit instead of a checkpoint. The next checkpoint uses other object names.
                 return Ok((next, None));
             }
         }

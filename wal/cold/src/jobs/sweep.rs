@@ -76,8 +76,9 @@ impl SweepCursors {
 struct Passes {
     /// The index at which each pass starts.
     starts: [u64; 3],
-    /// The current pass, the referenced objects that it has listed, the first index of its last
-    /// object, and that of its first object that was too young to be deleted.
+    /// `nth` is the current pass, and `named` counts the referenced objects that it has listed.
+    /// `reached` is the first log index of the last object listed, and `young` that of the first
+    /// object that was too young to be deleted.
     nth: usize,
     named: u64,
     reached: u64,
@@ -138,7 +139,7 @@ impl Job for Sweep {
 pub(crate) struct Partial {
     /// The cursors that the previous sweep has left. This sweep moves them, even if it fails later.
     pub(crate) cursors: Shared<Option<SweepCursors>>,
-    /// The first index of a merge since the previous sweep.
+    /// The lowest log index in the segments that were merged since the previous sweep.
     pub(crate) merged: Option<u64>,
 }
 
@@ -288,8 +289,8 @@ impl Sweeper {
 
     /// Releases segments with an edit, and deletes those that nobody has referenced in the meantime.
     async fn release_and_delete(&mut self, mut doomed: BTreeSet<String>) -> Result<(), JobError> {
-        // Refused objects are listed in the edit again, so that the next sweep needs no new edit
-        // for them.
+        // Objects that the store refused to delete are released again by this edit, so that the
+        // next sweep can retry them without a new edit.
         let objects = doomed.union(&self.refused).cloned().collect();
         let wanted = Wanted::Holding(firsts_of(self.group, &doomed));
         self.publish(Change::Sweep(objects), wanted).await?;
@@ -329,8 +330,8 @@ impl Sweeper {
         Ok(deleted)
     }
 
-    /// Returns whether the sweep stops. So many refusals mean that the credentials may not delete,
-    /// or that everything is locked.
+    /// Returns whether the store has refused so many deletions that the sweep stops. Either the
+    /// credentials may not delete, or everything is locked.
     fn is_refused(&self) -> bool {
         self.refused.len() >= REFUSALS_MAX
     }

@@ -225,7 +225,8 @@ impl UploadPlan {
         let mut resume = progress.lock().clone();
         let is_large = pieces.iter().map(Bytes::len).sum::<usize>() > self.put_bytes_max;
         let mut in_parts = is_large || resume.is_some();
-        // Only a single request is conditional. Any failed attempt may have created the object.
+        // A multipart upload is not conditional, so it must first check whether the object exists.
+        // So must a retry, because a failed attempt may have created the object.
         let mut may_exist = is_large && resume.is_none();
         let (mut restarts, mut last_error) = (0, StoreError::NotFound);
         loop {

@@ -22,7 +22,8 @@ pub(crate) const MAGIC: &[u8; 8] = b"QRTPAGE1";
 /// The size in bytes of the magic and the hash.
 pub(crate) const HEAD_BYTES: usize = MAGIC.len() + 32;
 
-/// The range of edits that added some segments. Their lines can be rebuilt from these edits on.
+/// The range of edits that added some segments. If their page is lost, it is rebuilt by replaying
+/// the edits from the start of this range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(crate) struct Added {
     pub(crate) from: u64,
@@ -54,7 +55,8 @@ pub(crate) struct Link {
     pub(crate) unbroken_from: u64,
     /// The earliest end of a retention, or `u64::MAX` if all segments are kept.
     pub(crate) expires: u64,
-    /// The lowest limit on merged files that allows a merge within one leaf, or `u64::MAX`.
+    /// The lowest size limit for merged files at which some segments within one leaf could be
+    /// merged, or `u64::MAX`.
     pub(crate) merge_bytes: u64,
     pub(crate) added: Added,
 }
@@ -128,7 +130,6 @@ const _: () = assert!(size_of::<ArchivedContent>() == 56, "the archive's layout"
 const _: () = assert!(align_of::<ArchivedContent>() == 1, "the archive's layout");
 
 impl Content {
-    /// Returns the content of the leaf with these lines.
     pub(crate) fn leaf(group: u64, number: u64, lines: &[Stored]) -> Self {
         Self {
             group,
@@ -138,7 +139,6 @@ impl Content {
         }
     }
 
-    /// Returns the page's hash and its bytes.
     pub(crate) fn encode(&self) -> (ContentHash, Bytes) {
         let archive = rkyv::to_bytes::<Failure>(self).expect("a page is far below 2 GiB");
         let hash = ContentHash::of(&archive);

@@ -1,4 +1,5 @@
-//! The paged form of a manifest, in which links to pages stand for most of the lines.
+//! The paged form of a manifest, in which links to pages replace most of the lines. A line
+//! describes one segment.
 //!
 //! - A manifest in memory is a sorted mix of lines and links that never overlap. *Opening* a page
 //!   replaces its link with its content.
@@ -52,7 +53,8 @@ const fn finished(count: usize, size: usize) -> usize {
 }
 
 /// Returns the lowest index from which these ranges, newest first, reach `first` without a gap.
-/// Each range is given as its first index, the start of its unbroken end, and its last index.
+/// Each range is given as its first index, the index from which it has no more gaps, and its last
+/// index.
 fn reach_back(mut first: u64, ranges: impl Iterator<Item = (u64, u64, u64)>) -> u64 {
     for (begins, unbroken_from, last) in ranges {
         if last.checked_add(1) != Some(first) {
@@ -196,7 +198,8 @@ impl Manifest {
         self.added.splice(at..at, added);
     }
 
-    /// Prepares this manifest as a caller's result, with pages that were opened only to be read.
+    /// Prepares this manifest to be returned to a caller. `closed` is its form before pages were
+    /// opened for reading, which `close` restores.
     pub(crate) fn present(&mut self, closed: &Self, damaged: Vec<String>) {
         self.closed = (self.links != closed.links).then(|| Arc::new(closed.clone()));
         self.damaged = damaged;
@@ -232,7 +235,8 @@ impl Manifest {
         Checkpoint { root, objects }
     }
 
-    /// Packs all lines that lie before a link, and the finished ones among the others.
+    /// Moves lines into leaves: all that precede a link, and as many of the later ones as
+    /// `finished` allows.
     fn pack_lines(&mut self, size: usize, objects: &mut Vec<(String, Bytes)>) {
         let (mut links, mut from) = (Vec::new(), 0);
         for next in self.links.iter().map(Some).chain([None]) {
@@ -253,8 +257,8 @@ impl Manifest {
         self.links = links;
     }
 
-    /// Packs all links of this height that lie before a higher one, and the finished ones among the
-    /// others. All lower links lie after them already.
+    /// Moves links of this height into branches: all that precede a higher link, and as many of the
+    /// later ones as `finished` allows. All lower links already lie after them.
     fn pack_links(&mut self, height: u8, size: usize, objects: &mut Vec<(String, Bytes)>) {
         let higher = self.links.iter().rposition(|link| link.height > height);
         let from = higher.map_or(0, |nth| nth + 1);
@@ -283,7 +287,6 @@ impl Manifest {
         self.links.splice(..to, links);
     }
 
-    /// Encodes the manifest as a root, and returns its hash and its bytes.
     pub(super) fn encode_root(&self) -> (ContentHash, Bytes) {
         let content = Content {
             links: self.links.clone(),
@@ -320,7 +323,8 @@ impl Manifest {
     }
 }
 
-/// Adds a page to the objects of a checkpoint, and completes its summary to a link.
+/// Adds a page to the objects of a checkpoint, and returns the link to it, which is built from
+/// `summary`.
 fn written(content: &Content, summary: Link, objects: &mut Vec<(String, Bytes)>) -> Link {
     let (hash, bytes) = content.encode();
     let link = Link {

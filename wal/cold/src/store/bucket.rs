@@ -53,7 +53,8 @@ const CONCLUDED_FOR: Duration = Duration::from_secs(600);
 /// The number of received bytes that count as progress.
 const PROGRESS_BYTES: usize = 64 << 10;
 
-/// A conclusion about the server, which holds for [`CONCLUDED_FOR`].
+/// A cached conclusion about the server's behaviour, such as that it refuses checksums. It is valid
+/// for [`CONCLUDED_FOR`].
 #[derive(Default)]
 struct Conclusion(Mutex<Option<Instant>>);
 
@@ -91,14 +92,14 @@ impl Prefix {
     }
 }
 
-/// A client of one bucket.
 pub(super) struct BucketClient {
     client: Client,
     service: Service,
     prefix: Prefix,
     /// True if the bucket returns listings sorted by name.
     is_ordered: bool,
-    /// The conclusion that the bucket honours conditional puts. It is locked during the test.
+    /// The cached conclusion that the bucket honours conditional puts. The mutex is held while the
+    /// bucket is probed.
     creates_once: tokio::sync::Mutex<Conclusion>,
 }
 
@@ -175,7 +176,7 @@ impl BucketClient {
         noted::noting(deadline, perform).await
     }
 
-    /// Fails if the whole store only looks empty, because all its objects are hidden.
+    /// Fails if the store looks empty only because delete markers hide all its objects.
     async fn explain_emptiness(&self, s3: &S3, summary: &TaskSummary) -> Result<(), StoreError> {
         let Some(cause) = s3.hidden.obstacle(&s3.signed, summary).await? else {
             return Ok(());
@@ -375,7 +376,8 @@ impl BucketClient {
         let (folder, mut found, mut page_token) = (format!("{folder}/"), Vec::new(), None);
         loop {
             let options = PaginatedListOptions {
-                // A bucket may return fewer names than it has, and then gets a request for a full page.
+                // Only the first request is limited to `count`. If the bucket returns fewer names
+                // although it has more, the next request asks for a full page.
                 max_keys: page_token.is_none().then_some(count),
                 page_token,
                 ..PaginatedListOptions::default()

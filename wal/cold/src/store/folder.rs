@@ -105,7 +105,7 @@ impl Folder {
 
 impl FolderState {
     /// Performs a task. The errors `NotFound` and `AlreadyExists` are about the object only if they
-    /// have no number of the operating system. `NotConnected` means that nothing was tried.
+    /// carry no OS error code. `NotConnected` means that nothing was tried.
     fn perform(&self, task: &Task, deadline: &Deadline) -> io::Result<Outcome> {
         let Some(root) = self.root.open_for(task)? else {
             return match task {
@@ -146,7 +146,8 @@ fn encoded(name: &str) -> String {
     object_store::path::Path::from(name).into()
 }
 
-/// Returns false also if the file system does not answer in time.
+/// Returns whether a component of the path is a file instead of a directory. Returns false if the
+/// file system does not answer in time.
 fn leads_through_file(path: &Path) -> io::Result<bool> {
     if LATE_LOOKS.load(Ordering::Relaxed) > 0 {
         return Ok(false);

@@ -5,7 +5,7 @@
 //! - Older versions cannot open derived keys. These are therefore used only in a store that has the
 //!   object `identity`, which a cluster creates when all its nodes are new enough.
 //! - A rotation finds a parent key only through an object that uses it. A parent key is therefore
-//!   given up early if no object has been stored with it for some minutes.
+//!   replaced early if no object has been stored with it for some minutes.
 //! - The provider runs on a thread of its own, so a provider that hangs delays no other task.
 
 use std::sync::{Arc, Mutex};
@@ -41,7 +41,8 @@ pub(super) struct Keys {
     is_service: bool,
     opened: Opened,
     parent: Mutex<Option<Parent>>,
-    /// Held while a parent key is made. The value is true once the store has shown its identity.
+    /// Held while a parent key is made. The value is true once the object `identity` has been found
+    /// in the store, which allows derived keys.
     renewal: Turn<bool>,
 }
 
@@ -87,7 +88,8 @@ impl Keys {
             *may_derive = store.perform(Task::Head { name }).await.is_ok();
         }
         let (key, wrapped) = self.call(Cached::generate).await?;
-        // A wrapped key that leaves no room for a salt serves one object itself.
+        // If derived keys are not allowed yet, or the wrapped key leaves no room for a salt, the
+        // new key is used directly for this one object.
         let Some(first) = derived::generate(&key, &wrapped).filter(|_| *may_derive) else {
             return Ok((key, wrapped));
         };
@@ -131,7 +133,8 @@ impl Keys {
         if let Some(key) = self.opened.get(&parent, Instant::now()) {
             return Ok(derived::open(key, wrapped));
         }
-        // All forms of one rotation are under the same key, so they need fewer calls to a service.
+        // With a key service, try the rewrapped keys first. One rotation encrypts them all with the
+        // same key, so a single call to the service opens many of them.
         let mut rewrapped = None;
         if self.is_service {
             match self.open_rewrapped(store, &parent).await {

@@ -4,7 +4,6 @@ use std::fmt;
 
 use super::{StoreError, Task};
 
-/// What a task does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     Create,

@@ -158,7 +158,7 @@ impl JobTable {
     }
 
     /// Starts a sweep that lists only a part of a large group, and continues the previous one.
-    /// `merged` is the first index of a merge since then.
+    /// `merged` is the lowest log index in the segments merged since then.
     pub(crate) fn sweep_part(
         &mut self,
         group: u64,

@@ -26,7 +26,6 @@ use crate::segment::columns::{self, RECORD};
 use crate::segment::record::RecordHeader;
 use crate::segment::{Codec, Seed, checksum};
 
-/// Bytes of a block's header.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 56;
 
 const MAGIC: [u8; 4] = *b"QSBK";
@@ -39,7 +38,6 @@ const LEAD_ARRAY: u8 = 2;
 /// The minimum number of 128-byte records for which a block uses columns.
 const COLUMN_RECORDS_MIN: usize = 16;
 
-/// A block's header.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct BlockHeader {
@@ -243,7 +241,6 @@ impl BlockHeader {
         Ok((header, stored))
     }
 
-    /// Returns the checksum of the stored bytes.
     pub(crate) const fn stored_crc(&self) -> u32 {
         self.stored_crc.get()
     }

@@ -11,7 +11,7 @@
 //! | 2 | unchanged words, for wide values that repeat |
 //! | 3 | no bytes, because all values are zero |
 
-/// Bytes of a record.
+/// The size of a record in bytes.
 pub(crate) const RECORD: usize = 128;
 const WORDS: usize = RECORD / 8;
 

@@ -49,7 +49,6 @@ pub(crate) struct BlockRow {
     pub leaf: Hash,
 }
 
-/// The contents of a segment's footer.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize)]
 pub(crate) struct Footer {
     /// The group that the entries belong to.
@@ -103,7 +102,6 @@ impl ArchivedBlockRow {
     }
 }
 
-/// Serialises a footer.
 pub(crate) fn archive(footer: &Footer) -> Vec<u8> {
     let bytes = rkyv::to_bytes::<Failure>(footer);
     bytes.expect("numbers in memory can be archived").into_vec()

@@ -38,7 +38,6 @@ impl Known {
     }
 }
 
-/// Opens a segment. This implements [`SegmentReader::open`].
 pub(crate) fn open<B: AsRef<[u8]>>(bytes: B) -> Result<SegmentReader<B>, Damage> {
     let file = bytes.as_ref();
     let (header, mut spec) = Header::check(file)?;

@@ -60,7 +60,6 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         &self.spec
     }
 
-    /// Returns the validated footer.
     pub(crate) fn footer(&self) -> &ArchivedFooter {
         self.footer.get()
     }

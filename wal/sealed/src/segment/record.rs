@@ -13,7 +13,6 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::limits::{ENTRY_HEAD_MAX, ENTRY_PAYLOAD_MAX};
 
-/// Bytes of a record's header.
 pub(crate) const RECORD_BYTES: usize = 40;
 
 /// An entry to append to a segment. It borrows its bytes.
@@ -66,7 +65,6 @@ impl OwnedEntry {
     }
 }
 
-/// A record's header.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct RecordHeader {
@@ -105,7 +103,6 @@ impl RecordHeader {
         Some((header, head))
     }
 
-    /// Returns the length of the payload in bytes.
     pub(crate) const fn payload(&self) -> usize {
         self.payload_bytes.get() as usize
     }

@@ -23,7 +23,6 @@ const PIECE_BYTES: usize = PIECE_BYTES_MAX;
 /// The maximum number of pieces in flight to the disk.
 const PIECES: usize = 3;
 
-/// A request to the producer thread.
 pub(super) enum ProducerCommand {
     Make(Arc<FolderState>, Name, Maker),
     Abandon(Arc<FolderState>, Name),
@@ -42,7 +41,6 @@ impl Drop for Piece {
     }
 }
 
-/// A file that is being produced.
 struct FileInProgress {
     state: Arc<FolderState>,
     name: Name,
@@ -144,7 +142,6 @@ impl GroupQueues {
     }
 }
 
-/// Runs the producer thread until the channel of requests closes.
 pub(super) fn work(commands: &Receiver<ProducerCommand>, disk: &Sender<Job>, idle: &mut Idle) {
     let (back, free) = channel();
     for _ in 0..PIECES {

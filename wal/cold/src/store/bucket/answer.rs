@@ -53,7 +53,8 @@ pub(super) fn answered(
     let is_creating = matches!(summary.verb, Verb::Create | Verb::Upload);
     match status {
         StatusCode::NOT_FOUND if body.code != "NoSuchBucket" => StoreError::NotFound,
-        // Only an object that exists can be protected.
+        // The create was refused because a retention policy or a hold protects the object, so the
+        // object exists.
         _ if is_creating && body.is_protected() => StoreError::Exists,
         StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED if is_creating => {
             StoreError::Exists
@@ -184,7 +185,6 @@ pub(super) fn is_form_refused(error: &Error) -> bool {
     }
 }
 
-/// The code and the message in the body of an error response.
 pub(super) struct ErrorBody<'a> {
     pub(super) code: &'a str,
     message: &'a str,

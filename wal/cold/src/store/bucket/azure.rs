@@ -34,7 +34,8 @@ impl Azure {
         for (name, value) in variables {
             match key_of(&name) {
                 Some(AzureConfigKey::Client(key)) => options = options.with_config(key, value),
-                // The address alone says where the objects go, and every request is authorized.
+                // These settings are ignored, so that only the address decides where objects go and
+                // every request is signed.
                 Some(AzureConfigKey::UseEmulator | AzureConfigKey::SkipSignature) | None => {}
                 Some(key) => builder = builder.with_config(key, value),
             }
@@ -75,7 +76,8 @@ impl Azure {
     }
 }
 
-/// Returns the setting that a variable stands for. An unknown one is meant for other programs.
+/// Returns the setting for an environment variable. Unknown variables are meant for other programs,
+/// and give `None`.
 fn key_of(variable: &str) -> Option<AzureConfigKey> {
     match variable {
         // Azure's own tools have these two names.

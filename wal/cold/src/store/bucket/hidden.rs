@@ -3,7 +3,8 @@
 //! S3 accepts a plain `DELETE` of a locked object, and hides the locked version behind a *delete
 //! marker*. Such an object still counts as present, and is listed, read and locked by its version.
 //!
-//! - The marker must be older than the end of the lock. What retention deleted after that stays gone.
+//! - The marker must be older than the end of the lock. An object that retention deleted after its
+//!   lock had ended counts as deleted.
 //! - The marker must be younger than the store. A prefix that was emptied and used again does not get
 //!   the objects of its former cluster back.
 //! - A node looks only for the kinds of objects that it never deletes, so that its listings need not
@@ -27,8 +28,9 @@ use crate::store::{IDENTITY, Listed, OWNER, StoreError, Task};
 /// The number of locks that are read at the same time.
 const AT_ONCE: usize = 16;
 
-/// Objects are deleted by the thousand. Of more than this many that were hidden in the same minute,
-/// evenly spaced samples are checked first, and the rest only if the samples disagree.
+/// Reading the lock of each of thousands of deleted objects is slow. If more than this many were
+/// hidden in the same minute, evenly spaced samples are checked first, and the rest only if the
+/// samples disagree.
 const SAMPLED_FROM: usize = 64;
 const SAMPLES: usize = 8;
 
@@ -147,11 +149,13 @@ impl Hidden {
 
     /// Returns whether hidden versions are sought for the name or prefix of a task.
     async fn is_sought(&self, signed: &Signed, summary: &TaskSummary) -> Result<bool, StoreError> {
-        // With the added letter a prefix has its kind too, and `owner` and `identity` have none. A
-        // node must notice their loss.
+        // Appending a letter turns a listing's prefix into a name of its kind. It also keeps
+        // `owner` and `identity` from matching any kind, which is intended: a node must notice when
+        // they are deleted.
         let row = Kind::of(&format!("{}x", summary.name)).map(Kind::row);
         let stays = row.is_some_and(|row| row.deleter == Deleter::Nobody && row.lock != Lock::None);
-        // A standby requests an edit that does not exist every few seconds.
+        // Skip the kinds that are never locked. Otherwise a standby, which polls for the next
+        // manifest edit every few seconds, would search for a hidden version each time.
         let is_unlocked = row.is_some_and(|row| row.lock == Lock::None);
         let finds_all = self.finds_all.load(Ordering::Relaxed) && !is_unlocked;
         if !(stays || finds_all) || self.is_blind.holds() {
@@ -159,7 +163,8 @@ impl Hidden {
         }
         let has_locks = lock::require_locks(signed, summary).await;
         if has_locks.as_ref().is_err_and(StoreError::is_passing) {
-            // A server without versions may fail this query for ever, and hides nothing.
+            // A server without versioning may always fail the query for locks with a temporary
+            // error. It cannot hide objects, so check whether its responses have version headers.
             let probe = signed.head(summary, &self.prefix.path(PROBE), None).await?;
             let signs = ["x-amz-version-id", "x-amz-delete-marker"].map(|it| probe.header(it));
             let has_answered = probe.status.is_success() || probe.status == StatusCode::NOT_FOUND;
@@ -239,8 +244,8 @@ impl Hidden {
         Ok(kept)
     }
 
-    /// Returns the time at which the present store began. Either of its two first objects may have
-    /// been created again alone.
+    /// Returns the time at which this store was created. That is the earlier write time of `owner`
+    /// and `identity`, because either may have been recreated later.
     async fn founded_ms(
         &self,
         signed: &Signed,

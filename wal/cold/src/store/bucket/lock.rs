@@ -4,7 +4,8 @@
 //! - Locks use compliance mode, which no permission overrides. An existing longer lock is kept.
 //! - The bucket's lock configuration is checked first. A server without Object Lock might otherwise
 //!   store the body of the lock request as the object's new content.
-//! - A bucket is taken to have no object lock only if it says so, or objects would stay unlocked.
+//! - A bucket counts as lacking Object Lock only if it says so, because a wrong guess would leave
+//!   objects unlocked.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -65,7 +66,6 @@ pub(super) async fn lock(
     }
 }
 
-/// Returns the end of the lock of a version of an object.
 pub(super) async fn lock_of(
     signed: &Signed,
     summary: &TaskSummary,

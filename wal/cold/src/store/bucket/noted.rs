@@ -33,7 +33,8 @@ pub(super) enum LastResponse {
     NoContainer,
     /// The last request was for credentials, which were refused or have never been available.
     NoCredentials,
-    /// The last request was for credentials, whose service is busy or has answered before.
+    /// The last request was for credentials. A retry may succeed, because their service is only
+    /// busy or has answered before.
     CredentialsLater,
 }
 
@@ -42,7 +43,6 @@ pub(super) async fn noting<F: Future>(deadline: Arc<Deadline>, task: F) -> F::Ou
     TASK.scope((Cell::default(), deadline), task).await
 }
 
-/// Returns the outcome of the current task's last request.
 pub(super) fn last() -> LastResponse {
     TASK.try_with(|task| task.0.get()).unwrap_or_default()
 }
@@ -81,7 +81,8 @@ impl RecordingConnector {
         let query = request.uri().query().unwrap_or_default();
         match self.service {
             None => true,
-            // The header alone does not show this, because credential services may require it too.
+            // Credential services may require an `Authorization` header too, so look for an AWS
+            // signature.
             Some(Service::S3) => {
                 authorization.is_some_and(|value| value.as_bytes().starts_with(b"AWS4-"))
                     || query.contains("X-Amz-Signature=")

@@ -73,8 +73,9 @@ impl S3 {
         if is_plain { &self.plain } else { &self.checked }
     }
 
-    /// Sends a request in the form that worked last, and in the other form if that one is refused.
-    /// Some servers refuse checksums, and buckets that lock all objects require them.
+    /// Sends a request with or without checksums, whichever worked last, and tries the other way if
+    /// it is refused. Some servers refuse checksums, and buckets that lock all objects require
+    /// them.
     async fn in_either_form<'a, T, F: Future<Output = Result<T, Error>>>(
         &'a self,
         plain: &Conclusion,
@@ -107,7 +108,8 @@ impl S3 {
     /// Performs a step of a multipart upload.
     pub(super) async fn in_parts(&self, path: &Path, task: Task) -> Result<Outcome, Error> {
         let plain = &self.parts_are_plain;
-        // An upload keeps the form in which it began, even if that conclusion has expired.
+        // A multipart upload that began without checksums continues without them, even if the
+        // conclusion that the server refuses them has expired.
         let client = self.client(plain.was_drawn());
         match task {
             Task::Begin { .. } => {

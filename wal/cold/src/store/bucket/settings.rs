@@ -15,7 +15,6 @@ use object_store::{ClientOptions, RetryConfig};
 use crate::location::Bucket;
 use crate::store::remote::OpenError;
 
-/// The settings from which a bucket's client is built.
 pub(super) struct Settings {
     pub(super) builder: AmazonS3Builder,
     pub(super) options: ClientOptions,
@@ -78,7 +77,6 @@ pub(crate) fn endpoint_of(
 }
 
 impl Settings {
-    /// Builds the settings for this bucket from these environment variables.
     pub(super) fn of(
         bucket: &Bucket,
         variables: impl IntoIterator<Item = (String, String)>,

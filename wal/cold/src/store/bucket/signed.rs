@@ -38,7 +38,6 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Returns the error that this response stands for.
     pub(super) fn error(&self, summary: &TaskSummary) -> StoreError {
         let text = format!("{summary}: {}: {}", self.status, self.text);
         answer::answered(Service::S3, summary, self.status, text)

@@ -64,10 +64,12 @@ impl Files {
         let temporary = format!("{file}#{}", u64::from_le_bytes(random.expose()));
         let written = write(directory, &temporary, pieces, deadline);
         let is_new = written.and_then(|()| publish(directory, &temporary, file));
-        // This fails after a rename. A file that stays behind only takes space.
+        // This fails if the file was published by a rename instead of a link. Other errors are
+        // ignored too, because a leftover file only takes space.
         let _ = fs::unlinkat(directory, &temporary, AtFlags::empty());
         let is_new = is_new?;
-        // An existing object may come from an attempt that ended before this step.
+        // Sync even if the object already existed, because the attempt that created it may have
+        // ended before this step.
         deadline.extend(SYNCING);
         sync_directory(directory)?;
         match is_new {
@@ -204,7 +206,8 @@ pub(super) fn delete(root: BorrowedFd<'_>, name: &str, deadline: &Deadline) -> i
     if let Some((directory, _)) = name.rsplit_once('/')
         && directory.starts_with(HOURLY)
     {
-        // Listings need not enter an empty directory. This fails as long as it has other objects.
+        // Remove the directory once it is empty, so that listings need not enter it. The call fails
+        // while it has other objects.
         let _ = fs::unlinkat(root, directory, AtFlags::REMOVEDIR);
     }
     Ok(())
