@@ -63,11 +63,11 @@ impl Packer {
     }
 }
 
-/// The smallest bulk that adaptive compression tries to compress, in bytes. It is the size of one
-/// transfer.
+/// The smallest payload that adaptive compression tries to compress, in bytes. It is the size of
+/// one transfer.
 const THRIFTY_BYTES_MIN: usize = 128;
-/// The backoff of adaptive compression. After a bulk that hardly shrank, this multiple of its size
-/// is sent uncompressed.
+/// The backoff of adaptive compression. After a payload that hardly shrank, this multiple of its
+/// size is sent uncompressed.
 const SPARED: usize = 32;
 
 /// Adaptive compression for long-distance links, which compresses only while that saves at least a

@@ -39,7 +39,6 @@ impl ConnectionCounts {
         }
     }
 
-    /// Returns the number of connections from `identity`.
     pub(crate) fn count(&self, identity: ClientIdentity) -> usize {
         self.counts.get(&identity).copied().unwrap_or_default()
     }

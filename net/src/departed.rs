@@ -1,19 +1,20 @@
 //! Remembers the certificates of removed connections until their last frames have been handled.
 //!
 //! A connection may end before the shard sees its last requests. Those requests must still count as
-//! the holder's, and not as requests of a connection without TLS, on which everything is allowed.
+//! the certificate holder's, and not as requests of a connection without TLS, on which everything
+//! is allowed.
 
 use std::collections::BTreeMap;
 
 use crate::tls::name::Holder;
 use crate::transport::ConnectionId;
 
-/// The holders of the connections that were removed recently.
+/// The certificate holders of the connections that were removed recently.
 #[derive(Debug, Default)]
 pub(crate) struct Departed {
     /// The connections that were removed since the events were last drained.
     new: BTreeMap<ConnectionId, Holder>,
-    /// The connections whose last events were handed out by that drain.
+    /// The connections whose final events were handed out by the latest drain.
     drained: BTreeMap<ConnectionId, Holder>,
 }
 

@@ -247,7 +247,7 @@ impl Endpoint {
         self.remove(id);
     }
 
-    /// The other end's certificate was verified. Call it before the first decrypted byte. The
+    /// Records the other end's verified certificate. Call it before the first decrypted byte. The
     /// certificate of a removed node has no rights, so its connection is closed.
     pub fn certified(&mut self, id: ConnectionId, pass: Pass) {
         if let Some(entry) = living(&mut self.slots, id) {
@@ -359,7 +359,7 @@ impl Endpoint {
                 if !self.demands.removed.contains(&node) {
                     self.demands.removed.push(node);
                 }
-                // The node's gateway, and anybody else with its certificate, connects as a client.
+                // Also close client connections with the node's certificate, such as its gateway's.
                 let is_his = |entry: &Entry| entry.connection.holder() == Some(Holder::Node(node));
                 let his = self.slots.iter().filter(|(_, entry)| is_his(entry));
                 let his: Vec<_> = his.map(|(id, _)| id).chain(self.peer(node)).collect();
@@ -735,7 +735,7 @@ impl Endpoint {
             // Schedule the next attempt only once the old socket is gone, so that dialling a peer
             // never takes more than one slot.
             Some(node) => self.dialer.lost(node, self.now),
-            // An incoming connection counts in `strangers` at this point, even if it was open
+            // An incoming connection counts in `handshakes` while it closes, even if it was open
             // before.
             None => self.stranger_left(entry.from),
         }
@@ -822,7 +822,8 @@ impl Endpoint {
             }
             Remote::Peer { node, .. } => {
                 if self.own_address == OwnAddress::Unverified {
-                    // The peer has dialled this process, so its operator gave it the new address.
+                    // A peer has dialled this process, so an operator has given that peer this
+                    // address.
                     self.own_address = OwnAddress::Accepted;
                 }
                 self.dialer.opened(node);

@@ -32,7 +32,7 @@ pub const LEVEL_MAX: u8 = 6;
 pub const LEVEL_OF_MEMBERS: u8 = 2;
 
 /// The first format level whose nodes accept a caller's name after the head of a request. A client
-/// offers it as its newest version, so that the WELCOME says whether the node has it.
+/// offers this level as its newest version, and learns from the WELCOME if the node supports it.
 pub const LEVEL_OF_NAMES: u8 = 5;
 
 /// The conditions for accepting a peer that change while a core runs.

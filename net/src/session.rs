@@ -149,8 +149,9 @@ impl Session {
         self.send(Kind::REQUEST, &head.encode(), bulk, bulk_crc)
     }
 
-    /// Acts as [`Self::request`] for the caller with this name. An older node gets the request without
-    /// the name, which is right because its cluster can have no rules. An empty name names nobody.
+    /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty.
+    /// An older node gets no name. Only the ledger's rules need it, and such a cluster can have
+    /// none.
     pub fn request_for(
         &mut self,
         caller: &str,

@@ -6,7 +6,7 @@
 //!   measured pairs, half are between 0.84 and 1.34 times the model.
 
 const EARTH_RADIUS_KM: f64 = 6_371.0;
-/// The constant part of a modelled round trip, and below it the part per kilometre.
+/// The constant part of a modelled round trip. The next constant is the part per kilometre.
 const MODEL_BASE_MS: f64 = 1.0;
 const MODEL_MS_PER_KM: f64 = 0.0206;
 
@@ -143,7 +143,7 @@ pub const BANK20X5_COUNTRIES: [&str; 20] = [
     "sg", "au", "za", "ng",
 ];
 
-/// The continent of each of those countries.
+/// The continent of each country in `BANK20X5_COUNTRIES`.
 #[rustfmt::skip]
 pub const BANK20X5_CONTINENTS: [&str; 20] = [
     "North America", "North America", "North America", "South America", "South America",

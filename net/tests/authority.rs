@@ -11,7 +11,6 @@ use rcgen::{
 
 use crate::world::CLUSTER;
 
-/// A certificate authority.
 pub(crate) struct Authority {
     certificate: Certificate,
     issuer: Issuer<'static, KeyPair>,
@@ -97,7 +96,6 @@ impl Authority {
     }
 }
 
-/// The two authorities of a cluster.
 pub(crate) struct Authorities {
     pub(crate) nodes: Authority,
     pub(crate) clients: Authority,

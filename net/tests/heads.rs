@@ -127,7 +127,8 @@ fn handshake_messages_are_read_alike_however_they_are_split() {
     ];
     TestRunner::new(cases(2000))
         .run(&proptest::collection::vec(piece, 0..5), |pieces| {
-            // The comparison is one of the assertions in this function.
+            // `check_certificate` itself asserts that further bytes do not change the detection of
+            // TLS.
             assert!(!check_certificate(&pieces.concat()));
             Ok(())
         })

@@ -113,7 +113,6 @@ impl Nodes {
         panic!("never happened: {what}");
     }
 
-    /// Polls until nodes 1 and 2 are connected.
     pub(crate) fn until_pair_is_open(&mut self) {
         self.until("the pair is open", |nodes| {
             nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()

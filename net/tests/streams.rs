@@ -44,7 +44,6 @@ fn outbound(codec: Codec) -> Outbound {
     outbound
 }
 
-/// Returns a send queue that holds these frames.
 fn queued(codec: Codec, frames: &[Outgoing]) -> Outbound {
     let mut queue = outbound(codec);
     for frame in frames {

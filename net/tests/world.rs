@@ -111,7 +111,6 @@ pub(crate) fn bytes_of(cluster: u64, frame: Outgoing) -> Vec<u8> {
     bytes
 }
 
-/// Returns the bytes of a client's HELLO.
 pub(crate) fn client_hello() -> Vec<u8> {
     bytes_of(CLUSTER, Hello::from_client(CLUSTER, Codec::None).encode())
 }
@@ -165,7 +164,6 @@ impl World {
         self.nodes.push(Some(transport));
     }
 
-    /// Starts a node again that has stopped.
     pub(crate) fn restart(&mut self, config: TransportConfig) {
         let at = config.node as usize - 1;
         self.nodes[at] = Some(self.network.join(config).expect("a good configuration"));
@@ -183,7 +181,6 @@ impl World {
             .expect("the node runs")
     }
 
-    /// Returns the counters of a running node's endpoint.
     pub(crate) fn counters(&mut self, node: u32) -> &Counters {
         self.node(node).endpoint().counters()
     }

@@ -3,8 +3,8 @@
 //! - It never writes to the store.
 //! - It does not rely on the order in which objects arrive, because a bucket may be the replica of
 //!   another. A *route*, which is the list of objects that a restore reads, has only objects that
-//!   the store lists. It reads restore points, stored snapshots and manifests, and leaves blocks
-//!   and segments to the restore, which passes those that turn out damaged to [`route_avoiding`].
+//!   the store lists. The catalog reads restore points, stored snapshots and manifests. Only the
+//!   restore reads blocks and segments, and it passes the damaged ones to [`route_avoiding`].
 //! - A lost restore point is passed over for the next one, and a lost stored snapshot for an older one.
 //! - It does not look at the old history, because its size has no bound. A verification and a
 //!   replay do, and pass the chapters that are lost to [`route_avoiding`] too.
@@ -204,7 +204,6 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Returns the objects of the first `count` groups.
     fn groups(&mut self, count: usize) -> &mut [GroupObjects<'a>] {
         let (store, lost) = (self.store, self.lost);
         let more = (self.groups.len()..count).map(|nth| GroupObjects::new(store, lost, nth as u64));
@@ -324,7 +323,8 @@ impl<'a> Survey<'a> {
                 Err(error) => error.into(),
             };
             match obstacle.into_loss()? {
-                // The object can still be read with the right keys, so the error only suggests an older time.
+                // The right keys would decrypt the object, so the search fails instead of falling
+                // back to an older time. The error suggests that time.
                 Some(cause) if cause.is_of_keys() => {
                     let nearest = self.periods().await?.last().map(|period| period.last);
                     return Err(RouteError::unusable(cause, nearest));

@@ -18,10 +18,9 @@ const READ_EVERY_NS: u64 = 1_800 * SECOND;
 const LAG_MAX: u64 = 2;
 /// The seconds by which the store's clock may gain between two readings without having jumped.
 const GAIN_MAX: u64 = 60;
-/// The number of probes after which one that keeps vanishing is an error.
+/// The number of attempts to read the clock, if the probe object keeps vanishing.
 const PROBES_MAX: u32 = 3;
 
-/// A reading of the store's clock.
 #[derive(Clone, Copy)]
 pub(crate) struct ClockReading {
     /// The store's Unix time in seconds.
@@ -38,8 +37,8 @@ impl ClockReading {
         (self.second).saturating_add(now.saturating_sub(self.now) / SECOND)
     }
 
-    /// Returns whether the reading is recent, and the node's clock has kept pace since. After a step
-    /// of that clock, it may be the monotonic time that has stood still.
+    /// Returns whether the reading is recent, and the node's wall clock and monotonic clock have
+    /// advanced equally since. If they disagree, the monotonic clock may have stood still.
     const fn holds(&self, now: u64, wall: u64) -> bool {
         let elapsed = now.saturating_sub(self.now);
         elapsed < READ_EVERY_NS
@@ -76,7 +75,7 @@ impl Store {
         let mut probes = 1;
         let written = loop {
             match self.probe(probes).await {
-                // Another writer has chosen the same name, and has deleted it.
+                // Another writer has used the same name for its probe, and has deleted the object.
                 Err(ObjectError::Missing(_)) if probes < PROBES_MAX => probes += 1,
                 written => break written?,
             }

@@ -1,8 +1,9 @@
 //! The rule that decides which entries of a group's log belong to a time.
 //!
 //! A group's part of the time T ends before the first entry whose [`first_timestamp`] is above T.
-//! The ledger begins a decision after its reservations and a post after its decision, so the parts
-//! of all groups contain no effect without its cause.
+//! In a cross-group transaction, the decision gets a later timestamp than the reservations, and
+//! each post a later one than the decision. So the parts of all groups contain no effect without
+//! its cause.
 
 use ledger::Ledger;
 use raft::state_machine::{Asker, Command};

@@ -23,7 +23,7 @@ const DELETE_LEASE_NS: u64 = 1_000_000_000;
 const REFUSAL_NS: u64 = 500_000_000;
 
 /// The object store, which the guard's checks share with the guard's owner. The lowest bit of a
-/// token is 1 in their requests, and 0 in those of the guard's owner.
+/// token is 1 in the requests of checks, and 0 in those of the guard's owner.
 struct SharedStore<S> {
     objects: S,
     /// The answers for the guard's owner.
@@ -122,7 +122,7 @@ impl<S: ObjectStore> Guard<S> {
         &mut self.runner.objects().objects
     }
 
-    /// Returns whether answers wait that the store itself will not announce.
+    /// Returns whether the guard has queued answers, for which the store will not wake the owner.
     pub(crate) fn has_answers(&mut self) -> bool {
         !self.runner.objects().ended.is_empty()
     }
@@ -131,7 +131,7 @@ impl<S: ObjectStore> Guard<S> {
         self.check.is_some()
     }
 
-    /// Checks the store, unless a check is in progress.
+    /// Starts a check of the store's identity, unless one is in progress.
     pub(crate) fn check_now(&mut self) {
         if self.check.is_none() {
             // The callers repeat a request that fails, and that repeats the check.
@@ -153,7 +153,7 @@ impl<S: ObjectStore> Guard<S> {
         }
     }
 
-    /// Returns whether the last check decides what happens to a request.
+    /// Returns whether the last identity check suffices to allow or refuse this request.
     fn has_verdict_for(&self, task: &Task) -> bool {
         self.checked
             .as_ref()
@@ -176,7 +176,7 @@ impl<S: ObjectStore> Guard<S> {
         None
     }
 
-    /// Continues the check, and ends the wait of the requests that it decides.
+    /// Continues the identity check, and submits or refuses the requests that waited for it.
     fn advance(&mut self) {
         let (now, wall) = (self.now, self.wall);
         if let Some(check) = &mut self.check

@@ -5,7 +5,8 @@
 //! store itself. The leader of group 0 creates it, once it has found the stored log to be its own.
 //!
 //! A node remembers what it has found at an address. If both objects and the log are gone from
-//! there, it leads to an unmounted share or an emptied bucket, and no new store is created there.
+//! there, the address leads to an unmounted share or an emptied bucket, and no new store is created
+//! there.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -114,7 +115,7 @@ struct Knowledge {
     since: u64,
 }
 
-/// Everything that a node knows about the store that it must have. Its threads share it as clones.
+/// The facts by which a node recognizes its own store. The node's threads share them as clones.
 #[derive(Clone, Debug, Default)]
 pub struct Expectation(Arc<Mutex<Knowledge>>);
 
@@ -149,7 +150,8 @@ impl Expectation {
         self.known().cluster = Some(cluster);
     }
 
-    /// Records group 0's origin and whether its survey has passed. Returns true if the store must be checked again.
+    /// Records the origin of group 0's timeline, and whether this node as its leader has found the
+    /// stored log to be its own. Returns true if the store must be checked again.
     pub(crate) fn set_timeline(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
         let mut known = self.known();
         // A replica that installs a snapshot knows no origin meanwhile.
@@ -162,7 +164,7 @@ impl Expectation {
         origin != before.0 || is_surveyed && !before.1 && !is_complete
     }
 
-    /// Returns whether none of the node's threads has checked the store for too long.
+    /// Returns whether the last check of the store, by any of the node's threads, is too old.
     pub(crate) fn is_check_due(&self, now: u64) -> bool {
         let known = self.known();
         known.checked.as_ref().is_none_or(|(at, verdict)| {
@@ -180,7 +182,6 @@ impl Expectation {
         })
     }
 
-    /// Returns the state of the store, as the cores report it.
     pub(crate) fn standing(&self, now: u64) -> Standing {
         let (known, mut standing) = (self.known(), Standing::default());
         let Some((at, verdict)) = &known.checked else {

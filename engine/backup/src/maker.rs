@@ -10,7 +10,7 @@
 //! - Every barrier of a restore point has been found in the stored log, so the restore point is of
 //!   the store's timeline.
 //! - A barrier in group 0 that the maker has not written requests a restore point at once.
-//! - The maker removes nothing before the store has taken one of its restore points.
+//! - The maker removes nothing before it has stored one of its restore points.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each restore point is correct by itself.
 
@@ -197,7 +197,8 @@ async fn tend(shared: &MakerState<'_>) -> Infallible {
 }
 
 /// Applies the retention, if the store still has this maker's restore point at the time `own`. That
-/// restore point proves that the store has this cluster's timeline, which its number alone does not.
+/// restore point proves that the store has this cluster's timeline, which the cluster's number
+/// alone does not prove.
 async fn retain(shared: &MakerState<'_>, own: u64) -> Result<(), ObjectError> {
     let (store, policy) = (&shared.store, shared.settings.policy);
     StoredMoment::get(store, own).await?;

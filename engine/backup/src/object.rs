@@ -71,8 +71,8 @@ impl Store {
         self.read_back(name, &pieces, content).await
     }
 
-    /// Checks that an object has this content. Damage counts as the object's only if two reads in a row
-    /// show the same, because a series of bad reads would otherwise use up a block's copy numbers.
+    /// Checks that an object has this content. It counts as damaged only if two reads in a row show
+    /// the same damage. Otherwise errors in transit could use up a block's copy numbers.
     async fn read_back(
         &self,
         name: &str,
@@ -82,7 +82,8 @@ impl Store {
         let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
         let mut before = None;
         for _ in 0..READS_BACK_MAX {
-            // Comparing bytes is far cheaper than decoding. They differ if another node was faster.
+            // Comparing bytes is far cheaper than decoding. They differ if another node stored it
+            // first.
             let stored = self.read_range(name, 0..most).await?;
             if consists_of(&stored, pieces) {
                 return Ok(());
@@ -105,7 +106,7 @@ impl Store {
     }
 
     /// Returns the verified content of an object. A damaged object is read a second time, because
-    /// the damage may have happened on the way.
+    /// the damage may have happened in transit.
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
@@ -203,7 +204,6 @@ impl Store {
         Ok(missing)
     }
 
-    /// Returns whether an object exists.
     pub(crate) async fn has(&self, name: &str) -> Result<bool, ObjectError> {
         let head = Task::Head {
             name: name.to_owned(),

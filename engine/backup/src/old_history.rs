@@ -1,8 +1,9 @@
 //! Stores the files of a group's old history, and reads parts of them.
 //!
-//! These files are cut into blocks like those of a stored snapshot, and a chapter has the same objects in both
-//! roles. They are never rewritten and never expire. A block that is damaged, is another one or has lost its
-//! key is stored again under the next copy number, and readers take the highest copy that they can open.
+//! These files are cut into blocks like those of a stored snapshot, and a chapter has the same
+//! objects in both roles. They are never rewritten and never expire. A block that is damaged, has
+//! the wrong content or has lost its key is stored again under the next copy number, and readers
+//! take the highest copy that they can open.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -40,7 +41,7 @@ pub async fn put(
     for (part, bytes) in (0..).zip(content.chunks(BLOCK_BYTES)) {
         let block = Block::put(store, group, (Owner::Chapter(file), part), bytes).await?;
         if let Policy::Lock(period) = policy {
-            // That is as long as a stored snapshot locks its chapters.
+            // The upload of a stored snapshot also locks chapters for twice the period.
             let name = block.object(group, Owner::Chapter(file));
             store.lock_for(&name, period.saturating_mul(2)).await?;
         }
@@ -180,7 +181,7 @@ impl PartReader {
         }
         self.headers.borrow_mut().remove(&block);
         match self.read_highest_copy(block, offset, bytes).await {
-            // The damage may have happened on the way.
+            // The damage may have happened in transit.
             Err(ObjectError::Damaged { .. }) => self.read_highest_copy(block, offset, bytes).await,
             // The file may end exactly with the block before.
             Err(ObjectError::Missing(_)) if part > 0 && offset == 0 => Ok(Vec::new()),

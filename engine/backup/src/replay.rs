@@ -188,11 +188,11 @@ pub struct Replay<M> {
     groups: u64,
     /// The state, which is `None` until it is needed.
     machine: Option<M>,
-    /// The highest level that was passed to `machine`.
+    /// The highest format level that was passed to `machine`.
     level: u8,
     /// The index of the last entry of the old cluster that the state includes.
     applied: u64,
-    /// The time whose cut includes all entries up to `applied`.
+    /// The time to which the group was replayed. All entries up to `applied` belong to that time.
     time: u64,
     /// The chapters that the archive is known to have.
     chapters: Vec<FileId>,
@@ -202,7 +202,7 @@ pub struct Replay<M> {
     last_chapter: u64,
     /// True once the store was found to have the old history that stays there.
     is_store_checked: bool,
-    /// The number of the first old chapter that was not compared with the store's, once one was.
+    /// The next old chapter to compare with the store's copy, or `None` before the first trimming.
     trimmed: Option<u64>,
 }
 
@@ -279,7 +279,7 @@ impl<M: Machine> Replay<M> {
         self.time <= time && (base..=route.mark.index).contains(&self.applied)
     }
 
-    /// Returns the bytes of which [`Self::advance`] and [`Self::verify`] report the progress at most.
+    /// Returns the most bytes that [`Self::advance`] and [`Self::verify`] will report as progress.
     ///
     /// # Errors
     /// Fails if the route's base cannot be read.
@@ -297,8 +297,8 @@ impl<M: Machine> Replay<M> {
         Ok(bytes + after(route, applied).map(|one| one.bytes).sum::<u64>())
     }
 
-    /// Brings the group to its cut at `time`, which may also be earlier than that of the last call.
-    /// After an error it can be called again with another route.
+    /// Replays the log up to the cut: the last entry that belongs to `time`. The time may be
+    /// earlier than in the last call. After an error it can be called again with another route.
     ///
     /// # Errors
     /// Fails if an object of the route or the archive cannot be used.
@@ -533,7 +533,8 @@ impl<M: Machine> Replay<M> {
         self.load_saved(files, machine)?;
         let (time, machine) = (self.time, self.loaded());
         let digest_at_cut = machine.sessions().inner().digest();
-        // The cut may lie before the upgrade that turned the backup on. The new cluster needs one too.
+        // The restored state may predate the level that allows backups, which the new cluster
+        // needs.
         machine.raise(BACKUP_LEVEL);
         // Later transfers get timestamps after the cut, even if the new nodes' clocks are behind.
         let close = Command {

@@ -77,7 +77,7 @@ async fn horizon(
                 }));
             }
             Err(error) if error.is_loss() => from = found.checked_add(1),
-            // Millions of later restore points may have the same key, so none of them is tried.
+            // Millions of later restore points may need the same unavailable key, so none is tried.
             Err(error) if error.is_of_keys() => break,
             Err(error) => return Err(error),
         }

@@ -22,19 +22,19 @@ use crate::runner::{InOrder, Store};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The least and the most time between two listings. A cluster stores its restore points as often
-/// when it is busy and when it is idle.
+/// The least and the most time between two listings. They equal the times between the restore
+/// points of a busy and of an idle cluster.
 const LIST_NS_MIN: u64 = 2 * SECOND;
 const LIST_NS_MAX: u64 = 60 * SECOND;
 
-/// The time between two probes for an edit. They go to the group that has changed last, and after a
-/// quiet minute to the groups in turn.
+/// The time between two probes for a new manifest edit. Probes go to the group that has changed
+/// last, and after a quiet minute to the groups in turn.
 const PROBE_NS: u64 = 4 * SECOND;
 
 /// The most by which a ledger's time after an entry can be before the time in the entry's head.
 const ROUNDING_NS: u64 = 1_000_000;
 
-/// The bytes of a group's log beyond which a newer state is probably the faster way.
+/// The bytes of log to replay beyond which loading a newer stored snapshot is probably faster.
 const LOG_BYTES_MAX: u64 = 256 << 20;
 
 /// The number of manifests that are read concurrently.
@@ -152,7 +152,7 @@ impl Pace {
         is_due
     }
 
-    /// Takes note of the route that the last look has found.
+    /// Records the route that the last search for a restore point has found.
     pub fn saw(&mut self, route: &Route) {
         let barriers = Vec::from_iter(route.groups.iter().map(|group| group.mark));
         let has_changed = |group: &usize| self.barriers.get(*group) != barriers.get(*group);
@@ -163,8 +163,8 @@ impl Pace {
     }
 }
 
-/// Returns whether a manifest has changed, and brings it up to date. The next listing reports a
-/// store that fails.
+/// Returns whether a manifest has changed, and brings it up to date. Errors of the store are
+/// ignored, because the next listing reports them.
 async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
     let name = cold::name::edit(manifest.group, manifest.number + 1);
     if store.with_attempts(1).has(&name).await != Ok(true) {

@@ -25,7 +25,7 @@ pub(crate) async fn entry_near_end(
 ) -> Result<OwnedEntry, ObjectError> {
     match from_tail(store, segment, index).await {
         Ok(Some(entry)) => Ok(entry),
-        // A download tells damage in the store from damage on the way.
+        // A full download shows whether the damage is in the store or happened in transit.
         Ok(None) | Err(ObjectError::Damaged { .. }) => stored_entry(store, segment, index).await,
         Err(error) => Err(error),
     }

@@ -64,7 +64,7 @@ pub struct Settings {
     pub page_sizes: PageSizes,
     /// The multipart uploads that an earlier process left unfinished.
     pub resumes: Vec<(Segment, Resume)>,
-    /// The node's knowledge of the store that it must have.
+    /// The facts by which the node recognizes its own store.
     #[doc(hidden)]
     pub expectation: Option<Expectation>,
 }
@@ -302,7 +302,8 @@ impl<S: ObjectStore> Uploader<S> {
     fn uploaded(&mut self, group: u64, result: &Result<cold::offload::Receipt, JobError>) {
         self.refusals.remove(&(group, Work::Segment));
         match result {
-            // Somebody else has stored entries, and the leader's next survey shows whose they are.
+            // An overlap is no refusal: another node has stored these entries. The leader's next
+            // survey of the stored log shows whether they match its own.
             Ok(_)
             | Err(JobError::Manifest {
                 error: ManifestError::Overlap { .. },

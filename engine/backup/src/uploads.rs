@@ -27,7 +27,7 @@ const BLOCKS_AT_ONCE: usize = 4;
 /// The number of concurrent reads of one block's pieces, and of concurrent requests for locks.
 const REQUESTS_AT_ONCE: usize = 8;
 /// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports.
-/// That is 64 full batches in the widest lane.
+/// That is 64 full batches when the number of timestamp lanes is at its maximum.
 const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;
 const DAY_SECONDS: u64 = 86_400;
 
@@ -274,8 +274,8 @@ async fn store_block(
     Ok((block, bytes))
 }
 
-/// Returns the Unix time in seconds until which a new stored snapshot is locked. A stored snapshot is the
-/// base of the times that follow it, so its lock outlasts the period. Retention extends it if need be.
+/// Returns the Unix time in seconds until which a new stored snapshot is locked. Later times are
+/// restored from it, so its lock outlasts the retention period. Retention extends it if need be.
 fn lock_end(store: &Store, period: u64) -> u64 {
     let margin = period.div_ceil(2).min(DAY_SECONDS);
     (store.second() + margin).saturating_add(period)

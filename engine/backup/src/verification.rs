@@ -58,7 +58,7 @@ pub struct Verification<'a> {
 pub struct OldHistory {
     /// The chapters that the store lists, including those that stored snapshots have.
     pub chapters: u64,
-    /// The files of volumes that the store lists.
+    /// The files of index volumes that the store lists.
     pub volume_files: u64,
     /// The files of both kinds that are missing. Only the first ones are among the defects.
     pub missing_files: u64,

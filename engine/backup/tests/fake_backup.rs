@@ -204,7 +204,6 @@ impl FakeBackup {
         Vec::from_iter(periods.unwrap().iter().map(|one| (one.first, one.last)))
     }
 
-    /// Returns the names of all objects that begin with this prefix.
     pub(crate) fn names(&mut self, prefix: &str) -> Vec<String> {
         let names = self.runner.objects().objects().map(|(name, _)| name);
         Vec::from_iter(

@@ -117,7 +117,8 @@ fn times_rise_over_a_change_of_leader_and_when_clocks_step() {
     cluster.pass(10, &[1]);
     assert!(cluster.report().newest > before);
 
-    // The age admits that the changes of a group far ahead are missing, until the others follow.
+    // The reported age includes the changes of a group whose clock is far ahead, because restore
+    // points lack them until the other groups' times catch up.
     cluster.groups[1].borrow_mut().skew = 30 * DAY;
     let change = cluster.write(1, 0);
     assert!(cluster.pass(10, &[0]) > 8 * SECOND);

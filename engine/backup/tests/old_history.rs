@@ -160,7 +160,7 @@ impl Aged {
         name
     }
 
-    /// Returns the numbers of an old chapter, and of a table and a head at both heights.
+    /// Returns five file numbers: an old chapter, and an index volume's table and head per height.
     fn samples(&self) -> [u64; 5] {
         let file = |height: u64, kind: u64, ordinal: u64| {
             1 << 63 | height << 59 | kind << 57 | ordinal << (3 * height + 6)
@@ -229,7 +229,7 @@ impl Aged {
 enum Harm {
     Lost,
     Damaged,
-    /// The name has a copy of the next object.
+    /// The object is overwritten with a copy of the next one.
     Swapped,
     KeyDestroyed,
 }
@@ -244,7 +244,7 @@ fn a_restore_makes_any_file_of_the_old_history_again() {
     let whole = aged.objects();
     let (expected, findings) = aged.restore(&MemoryStore::new(0), IN_FULL).unwrap();
     assert_eq!(findings, []);
-    // The log gives chapter 2 from the empty ledger, and chapter 40 from a stored snapshot.
+    // Chapter 2 is rebuilt from the empty ledger, and chapter 40 from a stored snapshot.
     for file in aged.samples().into_iter().chain([40]) {
         for harm in HARMS {
             let (name, disk) = (aged.harm(&whole, file, harm), MemoryStore::new(file));
@@ -380,7 +380,7 @@ fn a_verification_names_exactly_the_harmed_file_and_a_listing_a_missing_one() {
     for (nth, file) in aged.samples().into_iter().enumerate() {
         for harm in HARMS {
             let name = aged.harm(&whole, file, harm);
-            // Nothing says that the newest volume of a height above 1 was ever stored.
+            // No file refers to the newest index volume above height 1, so its loss goes unnoticed.
             let is_noticed = (nth, harm) != (4, Harm::Lost);
             let expected = Vec::from_iter(is_noticed.then(|| name.clone()));
             assert_eq!(aged.defects(true, true), expected, "{harm:?}");

@@ -99,7 +99,7 @@ impl Cluster {
     pub(crate) fn second(&mut self) -> u64 {
         self.fixture.wall += SECOND;
         self.pay(0);
-        // A receipt's bytes must not reach the ledger, whatever they look like.
+        // An upload receipt's bytes must not reach the ledger, whatever they look like.
         let account = Account::new(self.fixture.wall.into(), 1, 1);
         self.append(
             EntryKind::Receipt,

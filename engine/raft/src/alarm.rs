@@ -12,7 +12,6 @@ impl Alarm {
     /// An alarm that is not set.
     pub(crate) const NEVER: Self = Self(Time(u64::MAX));
 
-    /// Returns an alarm that expires at `time`.
     #[inline]
     pub(crate) const fn at(time: Time) -> Self {
         Self(time)
@@ -53,7 +52,6 @@ impl Alarms {
         check_at: Alarm::NEVER,
     };
 
-    /// Returns timers that start an election at `time`.
     pub(crate) const fn campaign(time: Time) -> Self {
         Self {
             campaign_at: Alarm::at(time),

@@ -53,7 +53,6 @@ impl ElectionState {
         }
     }
 
-    /// Returns a pseudo-random number below `bound`.
     fn random(&mut self, bound: u64) -> u64 {
         self.random.next_u64() % bound.max(1)
     }

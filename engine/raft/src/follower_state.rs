@@ -39,7 +39,6 @@ impl FollowerState {
         };
     }
 
-    /// Records that the leader has sent a message.
     pub(crate) fn hear(&mut self, now: Time) {
         self.last_message_at = now;
         self.unconfirmed = false;

@@ -15,7 +15,6 @@ use crate::quorum::{VOTERS_MAX, committed};
 use crate::reads::Reads;
 use crate::tail::Tail;
 
-/// A transfer of leadership in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
@@ -156,10 +155,10 @@ impl LeaderState {
         }
     }
 
-    /// Returns the highest index that a commit quorum stores with the help of damaged voters, and that a
-    /// majority stores without them. The majority meets every election quorum, so forgotten votes cannot
-    /// undo the entry. A group whose commit quorum is larger than a majority could otherwise never commit
-    /// the entry that ends a repair.
+    /// Returns the highest index that a commit quorum stores if damaged voters count, and that a
+    /// majority stores even if they do not. That majority intersects every election quorum, so
+    /// forgotten votes cannot undo the entry. Without this rule, a group whose commit quorum
+    /// exceeds a majority could never commit the entry that ends a repair.
     #[cold]
     fn committed_with_damaged(&self) -> Index {
         let majority = self.reached(|_, progress| progress.held(), |voters, _| voters / 2 + 1);

@@ -40,7 +40,6 @@ impl Mail {
         &mut self.items
     }
 
-    /// Queues a message for the next drain.
     pub(crate) fn post(&mut self, to: NodeId, message: Message) {
         self.open().outbox.push((to, message));
     }

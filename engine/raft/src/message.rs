@@ -272,7 +272,6 @@ impl Runs {
         usize::from(self.len) == RUNS_MAX
     }
 
-    /// Removes all runs.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }

@@ -133,7 +133,6 @@ impl Progress {
         }
     }
 
-    /// Returns the mode of replication to this member.
     pub(crate) fn flow(&self) -> Flow {
         match self.mode {
             Mode::Probe => Flow::Probe,
@@ -192,7 +191,6 @@ impl Progress {
         self.inflight.len() > 0 && outcome == AppendOutcome::Accepted { matched }
     }
 
-    /// Returns the member's progress in its public form.
     pub(crate) fn status(&self) -> PeerStatus {
         PeerStatus {
             node: self.node,

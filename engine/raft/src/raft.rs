@@ -324,7 +324,6 @@ impl Raft {
         effects.wake = self.wake();
     }
 
-    /// Reports a changed role, term, leader or configuration in `effects`.
     #[cold]
     fn report_changes(&mut self, effects: &mut Effects) {
         self.notable = false;

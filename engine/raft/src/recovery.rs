@@ -43,9 +43,9 @@ pub(crate) struct Recovery {
     last_on_lost_timeline: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
-    /// True if no `Append` has matched since a loss was suspected. Rejections then report damage,
-    /// because the log may lack entries that it had acknowledged, and the leader never probes below
-    /// its match index otherwise.
+    /// True if no `Append` has matched since a loss was suspected. The log may lack entries that
+    /// the replica had acknowledged. Rejections therefore report damage, which makes the leader
+    /// probe below its match index.
     pub(crate) is_unmatched: bool,
 }
 

@@ -65,7 +65,6 @@ impl Storage {
         }
     }
 
-    /// Returns the last index that is known to be durable.
     pub(crate) fn durable(&self) -> Index {
         self.durable
     }

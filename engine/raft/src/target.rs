@@ -39,9 +39,9 @@ pub enum Sizes {
     /// Every quorum is a majority of the voters.
     #[default]
     Majority,
-    /// While all voters keep up and the leader sees a gain in it, a commit needs one voter fewer than a
-    /// majority, but at least two, and an election needs correspondingly more. Otherwise every quorum is
-    /// a majority.
+    /// While all voters keep up and the leader expects a benefit, a commit needs one voter fewer
+    /// than a majority, but at least two, and an election needs correspondingly more. Otherwise
+    /// every quorum is a majority.
     Auto,
     /// The operator has chosen the sizes.
     Fixed {
@@ -62,7 +62,7 @@ pub enum TargetError {
         "a list of nodes is invalid: it has node 0, a repeated node, too many nodes, too long an address, or a resting node that is not a voter"
     )]
     Malformed,
-    /// Every voter is resting, so no node would be left to lead.
+    /// Every voter is drained of leadership (`resting`), so no node would be left to lead.
     #[error("every node would rest, and none lead; keep at least one voter available as a leader")]
     AllRest,
     /// The quorum sizes are invalid for the number of voters.
@@ -89,7 +89,7 @@ impl Target {
         Quorum::new(voters, election, commit, election)
     }
 
-    /// Returns whether the node is a voter of the target and is not resting.
+    /// Returns whether the node is a voter of the target and is not drained of leadership.
     #[must_use]
     pub fn lets_lead(&self, node: NodeId) -> bool {
         self.voters.contains(&node) && !self.resting.contains(&node)

@@ -64,7 +64,6 @@ impl TermLog {
         Ok(log)
     }
 
-    /// Caches the newest run.
     fn note_newest(&mut self) {
         let newest = self.runs.last();
         self.last_term = newest.map_or(self.snapshot.term, |run| run.term);
@@ -215,7 +214,6 @@ impl TermLog {
         None
     }
 
-    /// Returns the last index of the run that contains `index`.
     fn run_end(&self, index: Index) -> Index {
         if index == self.snapshot.index {
             return index;

@@ -497,7 +497,6 @@ impl Cluster {
         }
     }
 
-    /// Delivers the packet at position `at`.
     pub(crate) fn deliver(&mut self, at: usize) {
         let Some(packet) = self.network.remove(at) else {
             return;
@@ -505,7 +504,6 @@ impl Cluster {
         self.arrive(packet);
     }
 
-    /// Delivers the packets in flight that `is_wanted` selects.
     pub(crate) fn deliver_where(&mut self, mut is_wanted: impl FnMut(&Packet) -> bool) {
         for packet in std::mem::take(&mut self.network) {
             if is_wanted(&packet) {
@@ -657,7 +655,6 @@ impl Cluster {
         self.closed_timestamps.push_back(statement);
     }
 
-    /// Delivers the closed timestamp at position `at`.
     pub(crate) fn deliver_closed_timestamp(&mut self, at: usize) {
         let Some(ClosedTimestampMessage {
             from,
@@ -772,7 +769,6 @@ impl Cluster {
         text
     }
 
-    /// Proposes one command on a node.
     pub(crate) fn try_propose(&mut self, id: NodeId) -> Result<u64, ProposeError> {
         let command = self.next_command;
         let node = self.nodes.get_mut(&id).expect("known");

@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 
-/// One directive of a file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Directive {
     pub(crate) line: usize,
@@ -43,7 +42,6 @@ impl Directive {
         listed.into_iter().flatten().collect()
     }
 
-    /// Returns the argument `key` as a number.
     pub(crate) fn number(&self, key: &str) -> Option<usize> {
         self.get(key)?.parse().ok()
     }

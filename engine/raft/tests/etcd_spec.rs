@@ -68,11 +68,10 @@ struct Server {
     granted: BTreeSet<String>,
     matched: BTreeMap<String, u64>,
     pending: Vec<Sent>,
-    /// The server's previous event, which some events need in order to be explained.
+    /// The server's previous event, which is needed to check some events.
     before: Value,
 }
 
-/// The state of the specification.
 #[derive(Debug, Default)]
 pub(crate) struct Spec {
     servers: BTreeMap<String, Server>,

@@ -46,8 +46,8 @@ pub enum Link {
     Intermediate,
     /// The trusted authority at which the leaf's chain ends.
     Root,
-    /// The authority that ends last among those for the other role: the authorities of clients at a
-    /// node, and the authorities of nodes at a client.
+    /// The last to expire among the other role's authorities. For a node those are the authorities
+    /// of clients, and for a client those of nodes.
     OtherRoot,
 }
 

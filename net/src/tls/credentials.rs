@@ -241,7 +241,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Sets the time, in seconds since the Unix epoch, by which open connections are judged. A
+    /// Sets the time, in seconds since the Unix epoch, for the expiry checks of open connections. A
     /// connection ends once a certificate of the other side's chain has expired. Call it every few
     /// seconds.
     pub fn set_time(&self, now: u64) {
@@ -263,7 +263,8 @@ impl Credentials {
         diagnoses.iter().map(ToString::to_string).collect()
     }
 
-    /// Returns a value that changes whenever open connections may have lost their trust.
+    /// Returns a value that changes whenever an open connection's certificate may have become
+    /// invalid.
     pub(crate) fn trust_state(&self) -> (u64, u64) {
         self.trust.state()
     }
@@ -286,8 +287,8 @@ impl Credentials {
         &self.tally
     }
 
-    /// Returns the configuration for one incoming handshake, and the examiner that will hold its
-    /// verdict.
+    /// Returns the configuration for one incoming handshake, and the verifier that will hold the
+    /// result of checking the client's certificate.
     pub(super) fn server(
         &self,
         protocol: Protocol,
@@ -401,8 +402,8 @@ pub fn first_certificate(pem: &[u8]) -> Result<Certificate, CredentialsError> {
     Certificate::read(&certificates(pem, "cert.pem")?[0]).map_err(CredentialsError::Own)
 }
 
-/// Returns the time at which the last of the authorities in `pem` ends, in seconds since the Unix
-/// epoch. `file` is the name for errors.
+/// Returns the time at which the last of the authorities in `pem` expires, in seconds since the
+/// Unix epoch. `file` is the name for errors.
 ///
 /// # Errors
 /// Returns `NoCertificate` or `BadAuthority`.

@@ -14,9 +14,9 @@ use crate::tls::name::Holder;
 /// The check that a certificate or its chain has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// An authority's certificate ended at this time.
+    /// An authority's certificate expired at this time.
     AuthorityEnded(Link, u64),
-    /// An authority's certificate begins at this time.
+    /// An authority's certificate becomes valid at this time.
     AuthorityBegins(Link, u64),
     LeafIsAuthority,
     LeafMayNotSign,
@@ -38,7 +38,7 @@ pub(super) struct Diagnosis {
 }
 
 impl Cause {
-    /// Returns the cause for an authority whose period does not contain `now`.
+    /// Returns the cause for an authority whose validity period does not contain `now`.
     pub(super) fn of_period(period: Period, now: u64) -> Option<Cause> {
         if now > period.until {
             return Some(Cause::AuthorityEnded(period.link, period.until));

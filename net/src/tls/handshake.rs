@@ -1,5 +1,5 @@
-//! Provides the credentials to a server that drives rustls on its own connections, such as an
-//! HTTP server. Its clients are verified, counted and distrusted as those of every other port.
+//! Provides the credentials to a server that drives rustls on its own connections, such as an HTTP
+//! server. Its clients are verified, counted and rechecked like those of every other port.
 
 use std::io;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl Peer {
     /// Returns the holder of the client's certificate. Call it for every request.
     ///
     /// # Errors
-    /// Fails if the certificate has since been revoked, has ended, or has lost its authority.
+    /// Fails if the certificate has since been revoked, has expired, or its authority was removed.
     pub fn check(&mut self) -> io::Result<Holder> {
         self.belief.check(&self.trust)?;
         Ok(self.belief.holder)

@@ -50,7 +50,7 @@ fn serial_in(word: &str, next: Option<&str>) -> Option<Vec<u8>> {
     if let Some(digits) = word.strip_prefix("0x").or(word.strip_prefix("serial=")) {
         return bytes_of_digits(digits.trim_start_matches('-'));
     }
-    // Digits without a letter are not guessed at, because they could be decimal.
+    // A bare number without a hexadecimal letter is refused, because it could be decimal.
     let has_letter = word.bytes().any(|digit| digit.is_ascii_alphabetic());
     bytes_with_colons(word).or_else(|| bytes_of_digits(word).filter(|_| has_letter))
 }

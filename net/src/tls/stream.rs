@@ -258,8 +258,8 @@ impl<S: Socket> Wire<S> {
         }
     }
 
-    /// Returns whether the other side's certificate has been revoked, has ended or has lost its
-    /// authority since the handshake. Every read and write then fails.
+    /// Returns whether, since the handshake, the other side's certificate has been revoked or has
+    /// expired, or its authority was removed. Every read and write then fails.
     pub fn is_distrusted(&mut self) -> bool {
         match &mut self.state {
             State::Secured(secured) => secured.check().is_err(),

@@ -2,7 +2,7 @@
 //! trusted.
 //!
 //! A connection ends when the other side's certificate is revoked, when a certificate of its chain
-//! ends, or when its root is no longer trusted.
+//! expires, or when its root is no longer trusted.
 //!
 //! - The check before each read and write loads two atomic numbers. It takes a lock only after the
 //!   revocation list or the authorities have changed.
@@ -110,13 +110,12 @@ impl Trust {
         self.now.store(now, Ordering::Relaxed);
     }
 
-    /// Returns the version and the time. No connection loses its trust while both stay the same.
+    /// Returns the version and the time. No certificate becomes invalid while both stay the same.
     pub(super) fn state(&self) -> (u64, u64) {
         let version = self.version.load(Ordering::Acquire);
         (version, self.now.load(Ordering::Relaxed))
     }
 
-    /// Returns the number of revoked certificates.
     pub(super) fn revoked(&self) -> usize {
         let list = self.revoked.read().unwrap_or_else(PoisonError::into_inner);
         list.len()
@@ -131,7 +130,7 @@ impl Trust {
         }
     }
 
-    /// Returns the end of this root, or `None` if it is not trusted for this holder.
+    /// Returns when this root expires, or `None` if it is not trusted for this holder.
     fn end_of_root(&self, holder: Holder, root: &TrustAnchor<'_>) -> Option<u64> {
         let authorities = self.authorities.read();
         let authorities = authorities.unwrap_or_else(PoisonError::into_inner);
@@ -171,10 +170,10 @@ pub(super) struct Belief {
     pub(super) holder: Holder,
     serial: String,
     root: TrustAnchor<'static>,
-    /// The earliest end among the certificates that the other side has shown.
+    /// The earliest expiry among the certificates that the other side has presented.
     shown_until: u64,
-    /// The version of the trust at the last full check, and the root's end in that version. It
-    /// begins as `None`, because the trust may have changed during the handshake.
+    /// The `Trust::version` at the last full check, and the root's expiry in that version. It
+    /// begins as `None`, because revocations or authorities may have changed during the handshake.
     checked: Option<(u64, u64)>,
 }
 

@@ -118,8 +118,8 @@ impl Verifier {
             let fault = verdict.as_ref().err().map(|diagnosis| diagnosis.fault);
             matches!(fault, Some(Fault::Expired(..) | Fault::NotYetValid(..)))
         };
-        // A chain is valid until the first of its certificates ends, which need not be the leaf. So
-        // try each end within the leaf's period, beginning with the latest.
+        // A chain is valid until the first of its certificates expires, which need not be the leaf.
+        // So try each expiry within the leaf's period, beginning with the latest.
         let intermediates = shown[1..].iter().filter_map(|der| Parsed::new(der));
         let periods = intermediates.map(|parsed| parsed.period(Link::Intermediate));
         let mut ends: Vec<u64> = (periods.chain(roots.periods()))
@@ -168,7 +168,7 @@ fn has_weak_issuer(
     roots: &Roots,
 ) -> bool {
     let shown = std::iter::once(&leaf[..]).chain(intermediates.iter().map(|der| &der[..]));
-    // No chain is longer, and the other side must not choose the amount of work.
+    // No valid chain has more than 8 certificates. The limit bounds the work that a peer can cause.
     let shown: Vec<Parsed<'_>> = shown.take(8).filter_map(Parsed::new).collect();
     let is_weak = |issuer: &Parsed<'_>| shown.iter().any(|one| issuer.is_weak_issuer_of(one));
     let mut roots = roots.certificates.iter().filter_map(|der| Parsed::new(der));

@@ -116,7 +116,7 @@ fn each_defect_of_a_chain_is_refused_with_its_cause_and_its_alert() {
             "{message}"
         );
         assert_eq!(logged, [message.as_str()]);
-        // The holder itself gets the same error, at the latest when it takes the files into use.
+        // A process that uses these files itself gets the same error, on loading or reloading them.
         let own = Credentials::load(&files).and_then(|own| own.reload(&files, 1_700_000_000));
         assert_eq!(
             own.expect_err(cause).to_string(),
@@ -180,7 +180,7 @@ fn acquainted(changes: [Change; 3]) -> [Files; 2] {
 }
 
 /// Asserts that the end `at` neither reads nor writes any more, and that the other end sees a clean
-/// close. Neither is a fault, which would keep a client from connecting again.
+/// close. Neither end may report a `Fault`, because that would keep a client from connecting again.
 fn assert_ended(ends: &mut [(Wire<Pipe>, Arc<Credentials>); 2], at: usize, cause: &str) {
     let wire = &mut ends[at].0;
     assert!(wire.is_distrusted());

@@ -102,8 +102,8 @@ impl RouteError {
         }
     }
 
-    /// Replaces the cause by the one among `causes` that concerns the same object. The catalog
-    /// knows only the names of the objects that it had to avoid.
+    /// Replaces the error's cause by the one among `causes` that concerns the same object. The
+    /// catalog knows only the names of the objects that it had to avoid, and not their defects.
     #[must_use]
     #[doc(hidden)]
     pub fn with_cause_among(self, causes: &[ObjectError]) -> Self {

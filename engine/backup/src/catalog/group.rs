@@ -19,7 +19,7 @@ use crate::runner::Store;
 use crate::state::{self, StoredState};
 use crate::tail::entry_near_end;
 
-/// The reason why a restore point does not lead to a time.
+/// The reason why a time cannot be restored from a restore point.
 pub(super) enum Obstacle {
     /// The store never had a base snapshot and the log after it, or has removed them.
     NotKept,
@@ -43,7 +43,8 @@ impl Obstacle {
     }
 }
 
-/// A base snapshot and the unbroken log after it, which lead to every barrier in `first..=last`.
+/// A base snapshot and the unbroken log after it. A replay of them can reach every barrier with an
+/// index in `first..=last`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) first: u64,
@@ -54,7 +55,8 @@ pub(super) struct Span {
 
 /// A base snapshot and the unbroken log after it, from which some chapters can be made again.
 pub(crate) struct ChapterRoute {
-    /// Its barrier is a placeholder, and its segments may end before the chapters do.
+    /// The snapshot and the log to replay. The route's barrier is a placeholder, and its segments
+    /// may end before the chapters do.
     pub(crate) route: GroupRoute,
     /// The numbers of the chapters for which there is no better route.
     pub(crate) chapters: Range<u64>,
@@ -66,15 +68,15 @@ pub(crate) struct GroupObjects<'a> {
     lost: &'a BTreeSet<String>,
     group: u64,
     states: Option<Vec<StateName>>,
-    /// For each stored snapshot that was read, its cluster or the reason why it is no base.
+    /// For each stored snapshot that was read, its cluster or the reason why it is unusable.
     checked: BTreeMap<StateName, Result<u64, ObjectError>>,
     /// The names of the blocks that the store has, once they were listed.
     blocks: BTreeSet<String>,
     manifest: Manifest,
-    /// The number of an edit that is lost, before which the manifest ends, and its defect.
+    /// The number and the defect of a lost edit of the manifest. Only earlier edits are read.
     lost_edit: Option<(u64, ObjectError)>,
     listing: Option<Listing>,
-    /// The first defect for which the listing had to replace the manifest.
+    /// The first defect that forced a search for segments in a listing, instead of the manifest.
     bypassed: Option<ObjectError>,
 }
 
@@ -100,7 +102,7 @@ impl<'a> GroupObjects<'a> {
         states.chain(&self.bypassed)
     }
 
-    /// Returns the route from the newest whole base for `time` to this barrier.
+    /// Returns the route to this barrier from the newest complete base snapshot for `time`.
     pub(super) async fn route(
         &mut self,
         cluster: u64,
@@ -119,7 +121,8 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns the newest whole base for `time` and this barrier, and the defect of a newer stored snapshot.
+    /// Returns the newest complete base snapshot for `time` and this barrier. If a newer one was
+    /// skipped, it also returns that snapshot's defect.
     async fn base(
         &mut self,
         cluster: u64,
@@ -138,7 +141,8 @@ impl<'a> GroupObjects<'a> {
         Ok((None, defect))
     }
 
-    /// Returns the route from the newest whole base that is older than a chapter and than `time`.
+    /// Returns the route for rebuilding chapter `number`. It starts at the newest complete stored
+    /// snapshot that precedes the chapter and is not after `time`.
     pub(crate) async fn route_to_chapter(
         &mut self,
         cluster: Option<u64>,
@@ -304,7 +308,7 @@ impl<'a> GroupObjects<'a> {
         Ok(self.checked[&state].is_ok())
     }
 
-    /// Returns the reason why a stored snapshot is no base for this cluster, if there is one.
+    /// Returns the reason why this cluster cannot be restored from a stored snapshot, if any.
     async fn defect_of(
         &mut self,
         state: StateName,
@@ -348,8 +352,8 @@ impl<'a> GroupObjects<'a> {
         Ok(archive.cluster.to_native())
     }
 
-    /// Returns whether the manifest leads to all entries after `after` up to `last`. Other segments
-    /// do not count, because a sweep may delete them.
+    /// Returns whether the manifest's segments hold all entries after `after` up to `last`.
+    /// Unreferenced segments do not count, because store maintenance may delete them.
     pub(crate) async fn has_log(&mut self, after: u64, last: u64) -> Result<bool, ObjectError> {
         match self.referenced_log(after, last).await {
             Ok(_) => Ok(after <= last),

@@ -93,8 +93,9 @@ impl Listing {
         }
     }
 
-    /// Chooses the objects for [`Self::log`]. It prefers one after which another begins, because the
-    /// upload of a cluster's copy that lost the race for the manifest has no successor.
+    /// Chooses the objects for [`Self::log`]. It prefers a segment that another one directly
+    /// follows. A copy of the cluster may have uploaded a rival segment and lost the race to add it
+    /// to the manifest, and no segment follows that rival.
     fn chain(&self, after: u64, last: u64) -> Vec<Named> {
         let is_continued = |one: &Named| {
             let next = one.last.saturating_add(1);
@@ -117,7 +118,7 @@ impl Listing {
     }
 }
 
-/// Reads an object's header, a second time if it is damaged, since that may have happened on the way.
+/// Reads an object's header. A damaged one is read again, in case it was damaged in transit.
 async fn segment_of(store: &Store, Named { name, .. }: &Named) -> Result<Segment, ObjectError> {
     let read = async || {
         let start = store.read_range(name, 0..HEAD_BYTES_MAX as u64).await?;

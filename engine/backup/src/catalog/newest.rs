@@ -13,8 +13,8 @@ use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::runner::{InOrder, Store};
 
-/// The time after a restore point within which a barrier may still be waiting for the next one.
-/// That is twice the time between the restore points of an idle cluster.
+/// A barrier at most this long after the newest restore point does not show that a later restore
+/// point is lost. It is twice the time between the restore points of an idle cluster.
 const PENDING_NS: u64 = 120_000_000_000;
 
 impl Route {

@@ -51,9 +51,9 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// Returns the chapters of the gap that are needed whatever the order of the group's chapters.
+    /// Returns the chapters of the gap, except those that may hold an index instead of rows.
     pub(crate) fn without_indexes(&self) -> impl Iterator<Item = u64> + use<> {
-        // At most two indexes follow a chapter with rows.
+        // At most two index chapters are adjacent, so a longer gap is certain to include rows.
         let is_long = self.numbers.end - self.numbers.start > 2;
         (self.numbers.clone()).filter(move |it| is_long || !ChapterOrder::may_be_index(*it))
     }
@@ -158,7 +158,8 @@ pub(crate) async fn gaps(
     Ok(gaps)
 }
 
-/// Returns the gap from the first of these files that really lacks the block. A listing may be stale.
+/// Returns the gap that starts at the first of these files whose block is really missing. It asks
+/// the store for the block itself, because a listing may be stale.
 async fn confirmed(
     store: &Store,
     group: u64,
@@ -181,8 +182,8 @@ impl ListedFile {
             .map(move |one| name::history_block(group, self.number, one.part, one.copy))
     }
 
-    /// Returns the position of the first block that the listing lacks. Only the pages of a table
-    /// say where it ends, so a table that lacks its last block is not noticed.
+    /// Returns the position of the first block that the listing lacks. Only the content of an index
+    /// volume's table says where it ends, so a table that lacks its last block is not noticed.
     async fn missing_part(&self, store: &Store, group: u64) -> Result<Option<u32>, ObjectError> {
         if let Some((part, _)) = (0..)
             .zip(&self.blocks)

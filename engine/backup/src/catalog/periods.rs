@@ -1,9 +1,10 @@
 //! Finds the periods that can be restored, without reading all restore points.
 //!
 //! The barriers of a group do not decrease from one restore point to the next. So if two restore
-//! points have their barriers in the same spans, all restore points between them have too, and
-//! bisection finds the changes. Two makers that overlap can break this order for some seconds, and
-//! a period that ends within them may be wrong by as much. A route never relies on the order.
+//! points have their barriers in the same spans of unbroken log, all restore points between them
+//! have too, and bisection finds the changes. Two restore point makers that run at once can break
+//! this order for some seconds, and a period that ends within them may be wrong by as much. A route
+//! never relies on the order.
 
 use super::group::Span;
 use super::restore_points::{newest_moment, oldest_moment};
@@ -25,15 +26,16 @@ pub struct Period {
 #[derive(Clone)]
 struct Probe {
     time: u64,
-    /// For each group, the number of spans that begin at or before the barrier, and the time of the base
-    /// if the last of them holds the barrier. It is `None` if the restore point cannot be decrypted.
+    /// For each group, the number of spans of unbroken log that begin at or before the barrier. If
+    /// the last of those spans contains the barrier, the time of its base snapshot is given too.
+    /// The field is `None` if the restore point cannot be decrypted.
     positions: Option<Vec<(usize, Option<u64>)>>,
 }
 
 impl Survey<'_> {
     pub(super) async fn periods(&mut self) -> Result<Vec<Period>, ObjectError> {
-        // The newest restore point is read before the spans, so that a running cluster cannot make
-        // it newer than they are.
+        // The newest restore point is read before the spans of the logs. Otherwise a running
+        // cluster could meanwhile store a restore point that lies beyond those spans.
         let (mut spans, mut periods) = (Vec::new(), Vec::<Period>::new());
         let Some(newest) = self.probe(0, u64::MAX, u64::MAX, &mut spans).await? else {
             return Ok(periods);

@@ -30,7 +30,7 @@ async fn page_after(store: &Store, mut after: String) -> Result<(Vec<u64>, bool)
 /// Fails if the store fails.
 pub async fn newest_moment(store: &Store, at_or_before: u64) -> Result<Option<u64>, ObjectError> {
     let (times, _) = match at_or_before {
-        // A listing that starts after its own prefix is a short one.
+        // A listing whose start key equals its prefix requests only a short page.
         u64::MAX => page_after(store, MOMENTS.to_owned()).await?,
         _ => page(store, at_or_before).await?,
     };

@@ -1,9 +1,10 @@
 //! Writes barriers to the groups each period, and turns the barriers into drafts of restore points.
 //!
-//! A draft's time T is the earliest time among its new barriers, so those groups have nothing up to T after
-//! their barriers. Every other group keeps its old barrier, but only if a read *after* all new barriers shows
-//! that it has no change up to T since then. Otherwise it gets a new barrier too, and the rest are read again.
-//! The cause of any entry in the draft was applied before that entry, so it is found.
+//! A draft's time T is the earliest time among its new barriers, so those groups have nothing up to
+//! T after their barriers. Every other group keeps its old barrier, but only if a read *after* all
+//! new barriers shows that it has no change up to T since then. Otherwise it gets a new barrier
+//! too, and the rest are read again. If an entry in the draft depends on a change in another group,
+//! that change was applied earlier, so these reads find it.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -49,9 +50,9 @@ struct Group {
 }
 
 impl Group {
-    /// Returns whether the barrier may lack a change that began at or before `time`. That is also
-    /// so if it is not the group's newest barrier: the group may have another timeline by now, and
-    /// a leader that has lost the barrier would not upload its log.
+    /// Returns whether the known barrier may lack a change that began at or before `time`. It also
+    /// returns true if the group reports another barrier as its newest. The group may then be on
+    /// another timeline, or its leader may have forgotten the barrier and would not upload its log.
     fn has_changed_by(&self, time: u64) -> bool {
         let (barrier, barrier_status) = (self.barrier, self.barrier_status);
         let is_newest = barrier_status.marked_at == barrier.index
@@ -130,8 +131,8 @@ impl<'a> BarrierWriter<'a> {
     async fn round(&mut self, began: u64) -> Result<(), Obstacle> {
         self.read_all().await?;
         if self.is_request(self.groups[0].barrier_status) {
-            // A draft's time is that of its earliest new barrier. These barriers come before it, so
-            // that the restore point has all that they have.
+            // A draft's time is that of its earliest new barrier. An extra round of barriers goes
+            // first, so that the requested restore point includes every change up to that round.
             let due = (0..self.groups.len()).filter(|group| self.needs_barrier(*group));
             self.write_barriers(&Vec::from_iter(due)).await?;
             self.read_all().await?;
@@ -204,8 +205,8 @@ impl<'a> BarrierWriter<'a> {
     fn draft(&mut self, time: u64, began: u64) {
         let now = self.shared.store.now();
         let barriers = Vec::from_iter(self.groups.iter().map(|group| group.barrier));
-        // The changes of a group whose time is ahead are after the draft's time, although they are
-        // before its barrier.
+        // If a group's time is ahead, some changes before its barrier have timestamps after the
+        // draft's time, and the restore point lacks them.
         let ahead = barriers
             .iter()
             .map(|barrier| barrier.time.saturating_sub(time))
@@ -231,8 +232,8 @@ impl<'a> BarrierWriter<'a> {
     }
 
     fn needs_barrier(&self, group: usize) -> bool {
-        // A stored snapshot is a base only for barriers at or after it, and retention will remove
-        // older ones.
+        // A barrier before the newest stored snapshot must be replaced, because only older
+        // snapshots can be its base, and retention will remove those.
         let state = self.shared.summaries[group]
             .get()
             .and_then(|summary| summary.newest);

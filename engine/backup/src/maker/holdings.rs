@@ -1,8 +1,8 @@
 //! The maker's knowledge of the stored snapshots and the log that the store has of one group.
 //!
-//! It comes from the store itself and not from receipts. A *survey* lists the stored snapshots and
-//! reads the manifest from the base on. Between surveys only new edits are read, and only while a
-//! barrier is awaited, so an idle group costs no requests.
+//! It comes from the store itself and not from upload receipts. A *survey* lists the stored
+//! snapshots and reads the manifest from the base on. Between surveys only new edits are read, and
+//! only while a barrier is awaited, so an idle group costs no requests.
 
 use std::ops::RangeInclusive;
 
@@ -120,8 +120,8 @@ impl Holdings {
         }
     }
 
-    /// Reads from the store what may have changed, given the newest barrier with its draft's time,
-    /// and the index of the newest request for a snapshot.
+    /// Reads from the store what may have changed. `barrier` and `time` are those of the newest
+    /// draft, and `snapshot_at` is the index of the newest request for a snapshot.
     pub(super) async fn update(
         &mut self,
         store: &Store,
@@ -194,7 +194,7 @@ impl Holdings {
         index: u64,
         tag: u64,
     ) -> Result<bool, ObjectError> {
-        // A barrier without a tag is from a stored restore point, whose maker has recognized it.
+        // Tag 0 means that the barrier is from a stored restore point, whose maker has checked it.
         if tag == 0 || self.recognized == (index, tag) {
             return Ok(true);
         }

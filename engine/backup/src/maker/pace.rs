@@ -12,7 +12,7 @@ const RESERVED: u64 = 4;
 const TOKEN_BYTES: u64 = 32 << 10;
 
 pub(super) struct Pace {
-    /// The long period in nanoseconds, which is also the worth of a token.
+    /// The time in nanoseconds that earns one token. Saved tokens are counted in nanoseconds too.
     period: u64,
     credit: u64,
     /// The monotonic time of the last barriers.

@@ -35,8 +35,8 @@ pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infall
     loop {
         until(|| (!shared.drafts.borrow().is_empty()).then_some(())).await;
         let since = store.now();
-        // Without this, an emptied store would count as a backup until the next survey. The leaders
-        // are still uploading, so the request delays no restore point.
+        // Check that the last restore point still exists, or an emptied store would count as a
+        // backup until the next survey. The leaders are still uploading, so this delays nothing.
         if let Some(time) = shared.published.get()
             && let Err(StoreError::NotFound) = (store.perform(Task::Head {
                 name: name::moment(time),

@@ -1,8 +1,9 @@
 //! Makes sure that a replayed state has its whole old history, on the disk or in the store.
 //!
-//! A chapter that the store has lost is made again from the log, and a volume's files from the chapters. If volume
-//! maintenance makes no progress and reports no particular file as lost, the store's files are intact but belong to
-//! another timeline. The replay then does without the store's volumes, and after that without its chapters.
+//! A chapter that the store has lost is made again from the log, and an index volume's files from
+//! the chapters. If volume maintenance makes no progress and reports no particular file as lost,
+//! the store's files are intact but belong to another timeline. The replay then does without the
+//! store's volumes, and after that without its chapters.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -92,7 +93,8 @@ impl<M: Machine> Replay<M> {
                     return Err(ReplayError::OldHistory { group, file: 0 });
                 }
             };
-            // Reloading restarts volume maintenance, which ends its backoff and makes it forget the wrong files.
+            // Reloading restarts the maintenance of index volumes, which then ends its backoff and
+            // forgets the files of another timeline.
             self.reload(files, machine).await?;
             self.load_saved(files, machine)?;
             self.rebuild(files, machine, wanted).await?;

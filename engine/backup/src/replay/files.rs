@@ -49,7 +49,6 @@ pub enum Finding {
     },
 }
 
-/// A file that is being written.
 pub(super) struct Writer<'a, 'b> {
     files: &'b mut Files<'a>,
     name: Name,

@@ -20,14 +20,14 @@ use crate::name;
 use crate::old_history::PartReader;
 use crate::runner::Procedure;
 
-/// The bytes that the work of a file produces in one step.
+/// The bytes of a file that are produced in one step.
 const STEP_BYTES: usize = 256 << 10;
 
-/// The time that volume maintenance may spend in its pauses without progress. It begins again after
-/// a pause whenever it finds files of another timeline.
+/// The time for which the maintenance of index volumes may pause without making progress. It pauses
+/// and starts over whenever it finds files of another timeline.
 const IDLE_NS_MAX: u64 = 5_000_000_000;
 
-/// The most that one poll counts towards that time, so that a stopped process does not use it up.
+/// The most that one poll counts towards `IDLE_NS_MAX`, in case the process was suspended.
 const IDLE_NS_OF_POLL: u64 = 50_000_000;
 
 /// The store's files that volume maintenance may use.
@@ -42,7 +42,7 @@ pub(super) enum Trust {
 pub(super) enum Stop {
     /// No source has an intact copy of this file.
     Lost(u64, ObjectError),
-    /// It makes no progress, and reports no file as lost.
+    /// Volume maintenance makes no progress, and reports no file as lost.
     Stuck,
 }
 
@@ -81,7 +81,6 @@ impl FileRequests {
         }
     }
 
-    /// Takes the state machine's new requests.
     fn take(&mut self, files: &mut Files<'_>, old: &mut dyn OldHistory) {
         let (mut conditions, mut requests) = (Conditions::default(), Vec::new());
         (conditions.now, conditions.needed_chapter) = (files.store.now(), old.first_chapter());
@@ -261,7 +260,7 @@ impl Files<'_> {
         let stop = requests
             .run(self, old, |old| old.report().is_complete)
             .await?;
-        // Volume maintenance probes for volumes that need not exist, so their missing files are no defects.
+        // Maintenance probes for index volumes that need not exist, so a missing one is no defect.
         let defects = requests.defects.split_off(&INDEX_FILES).into_values();
         let defects = defects.filter(|defect| !matches!(defect, ObjectError::Missing(_)));
         self.findings.extend(defects.map(Finding::PassedOver));

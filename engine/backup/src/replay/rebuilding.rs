@@ -55,7 +55,7 @@ impl<M: Machine> Rebuilder<M> {
         }
     }
 
-    /// Prepares to make chapters in the archive of a replay that has gone past them.
+    /// Prepares to rebuild chapters that `replay` has already passed, in that replay's archive.
     pub(super) const fn beside(replay: &Replay<M>) -> Self {
         Self {
             replay: Replay::new(replay.group, replay.groups),
@@ -181,7 +181,7 @@ impl<M: Machine> Rebuilder<M> {
     }
 }
 
-/// Stores a chapter that was made again, unless its volume's head in the store has another one.
+/// Uploads a rebuilt chapter, unless its index volume in the store describes a different chapter.
 ///
 /// # Errors
 /// Fails with `Damaged` if the chapter belongs to another timeline, and otherwise if the store fails.

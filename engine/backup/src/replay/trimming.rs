@@ -38,8 +38,8 @@ impl<M: Machine> Replay<M> {
         Ok(())
     }
 
-    /// Makes volume maintenance search for the volumes when it starts again, because it would
-    /// otherwise wait for those of a later state.
+    /// Makes volume maintenance find out anew which index volumes exist when it restarts. It would
+    /// otherwise wait for volumes that belong to a later state.
     pub(super) fn forget_volumes(&self, files: &mut Files<'_>) {
         let progress = chapter_name(self.group, PROGRESS_FILE);
         files.archive.evict(files.store.now(), progress);

@@ -1,10 +1,10 @@
-//! The ages of the ledger's times, which no wrong clock can raise.
+//! Computes the age of a ledger time for retention, so that a wrong clock cannot increase it.
 //!
 //! The ledger's time follows a clock that jumps ahead, and a folder's clock may be that same clock.
-//! But the restore point maker also has a monotonic clock. Before it stores a restore point that is
-//! further ahead than that clock explains, it stores the difference as a *leap*. An age is measured
-//! from the newest restore point, and leaps do not count. A time in which no maker ran is a leap
-//! too, because nothing tells it from a jump.
+//! But the restore point maker also has a monotonic clock. If the ledger's time has advanced
+//! further than the monotonic clock, the maker stores the difference as a *leap*, before it stores
+//! the restore point. An age is measured from the newest restore point, and leaps do not count. A
+//! time in which no maker ran is a leap too, because nothing tells it from a jump.
 
 use std::ops::Range;
 
@@ -18,11 +18,11 @@ use crate::mutants::{Mutant, is_planted};
 use crate::name;
 use crate::runner::Store;
 
-/// The nanoseconds by which the ledger's time may gain without a leap. It is also the most by which
-/// the present is believed to be after the newest restore point.
+/// The nanoseconds that the ledger's time may gain on the monotonic clock before that counts as a
+/// leap. The current time is also taken to be at most this long after the newest restore point.
 const GAIN_MAX: u64 = MINUTE;
 
-/// The detector of leaps, which is the maker's comparison of the ledger's time with its monotonic clock.
+/// Detects leaps (forward jumps) of the ledger's time against the maker's monotonic clock.
 #[derive(Default)]
 pub(crate) struct LeapWatch {
     /// The least lead of the ledger's time over the monotonic time since the last leap.
@@ -75,7 +75,7 @@ pub(super) struct Ages {
 impl Ages {
     pub(super) async fn read(store: &Store) -> Result<Self, ObjectError> {
         store.read_clock().await?;
-        // A leap is stored before its restore point, so it is listed after it.
+        // A leap is stored before its restore point, so listing the leaps second misses none.
         let newest_restore_point = newest_moment(store, u64::MAX).await?;
         if is_planted(Mutant::AgesByOwnClock) {
             let (now, leaps) = (store.wall(), Vec::new());

@@ -15,7 +15,7 @@ use crate::name::{Owner, StateName, states_of};
 use crate::runner::{InOrder, Store};
 use crate::state::StoredState;
 
-/// Extends the locks that end soon among these stored snapshots and the log after the index `after`.
+/// Extends the locks that end soon on these stored snapshots and on the log after index `after`.
 pub(super) async fn extend(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -25,7 +25,7 @@ pub(super) async fn extend(
 ) -> Result<(), ObjectError> {
     let (now, margin) = (store.second(), period_seconds.min(DAY / SECOND));
     let (soon, until) = (now + margin, now + 2 * margin);
-    // The ledger's time may be ahead, so the store says which stored snapshots are old.
+    // The ledger's time may be ahead, so a snapshot's age is taken from the store's write time.
     let mut listed = match states.first() {
         Some(state) => store.list_all(&states_of(state.group)).await?,
         None => Vec::new(),
@@ -62,13 +62,14 @@ pub(super) async fn extend(
 }
 
 /// Extends the locks of the objects on which all others may depend, so that they outlast every
-/// other lock. Those end within two periods.
+/// other lock. The other locks end within two retention periods.
 pub(crate) async fn extend_longest(store: &Store, period_seconds: u64) -> Result<(), ObjectError> {
     store.read_clock().await?;
     let eighths =
         |count: u64| (store.second()).saturating_add(period_seconds.saturating_mul(count) / 8);
     let (soon, until) = (eighths(17), eighths(20));
-    // The owner comes last, because its lock stands for those in the directories.
+    // The object `owner` is locked last, because only its lock is checked to decide whether the
+    // objects in the directories need an extension.
     let owner = Kind::Owner.row().place;
     for row in TABLE.iter().rev().filter(|row| row.lock == Lock::Longest) {
         let is_single = row.rest.is_empty();
@@ -102,7 +103,7 @@ async fn ends_by(store: &Store, name: String, second: u64) -> Result<bool, Objec
     }
 }
 
-/// Locks those of `others` that exist and then `last`, whose lock thus stands for all of them.
+/// Locks those of `others` that exist and then `last`, whose lock thus proves that all are locked.
 async fn lock_all(
     store: &Store,
     last: String,

@@ -26,7 +26,7 @@ const fn interval(age: u64) -> u64 {
     }
 }
 
-/// Removes the restore points that have expired or that later ones stand in for. It keeps all of
+/// Removes the restore points that have expired or that later ones make redundant. It keeps all of
 /// the last hour, one a minute for a day, one an hour for a month and then one a day, and always
 /// the newest restore point and the newest before each gap.
 ///

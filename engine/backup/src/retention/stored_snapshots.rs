@@ -38,10 +38,11 @@ fn interval(age: u64, policy: Policy) -> u64 {
     })
 }
 
-/// Removes the stored snapshots of a group that have expired or that older ones stand in for, and then
-/// the blocks that no stored snapshot names. It keeps the newest two stored snapshots, one an hour for a
-/// day, one a day for a month and then one a month, and always the first stored snapshot after each gap.
-/// Under [`Policy::Lock`], it also extends the locks of old objects that the kept period still needs.
+/// Removes the stored snapshots of a group that have expired or that older ones make redundant, and
+/// then the blocks that no stored snapshot names. It keeps the newest two stored snapshots, one an
+/// hour for a day, one a day for a month and then one a month, and always the first stored snapshot
+/// after each gap. Under [`Policy::Lock`], it also extends the locks of old objects that the kept
+/// period still needs.
 ///
 /// Returns the highest log index that may expire, which is 0 while all log is needed.
 ///
@@ -65,7 +66,7 @@ pub async fn thin_group_with_grace(
     let (horizon, lost) = (horizon(store, &ages, policy).await?, BTreeSet::new());
     let mut objects = GroupObjects::new(store, &lost, group);
     let states = objects.states().await?;
-    // Thinning never removes the first stored snapshot of a longest interval.
+    // Thinning never removes the first stored snapshot in each `longest_interval`.
     let (mut anchors, mut seen) = (states.clone(), BTreeSet::new());
     anchors.retain(|state| seen.insert(state.time / longest_interval(policy)));
     let base = match &horizon {
@@ -100,8 +101,8 @@ pub async fn thin_group_with_grace(
     Ok(expires_upto)
 }
 
-/// Returns the newest of these stored snapshots that is a base snapshot for the horizon, and makes
-/// everything before it needless.
+/// Returns the newest of these stored snapshots from which the oldest kept time can be restored.
+/// Everything before that snapshot may expire.
 async fn base_of(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -170,8 +171,8 @@ async fn has_chapters(
     }))
 }
 
-/// Removes the blocks of snapshots that are past the grace period and that none of `states` names. An
-/// upload may continue with old blocks, so those from the newest stored snapshot's index on stay.
+/// Removes the blocks of snapshots that are past the grace period and that none of `states` names.
+/// Blocks from the newest stored snapshot's index on stay, because a resumed upload may use them.
 async fn remove_blocks(
     store: &Store,
     group: u64,
@@ -194,7 +195,8 @@ async fn remove_blocks(
     let mut doomed = Vec::new();
     for (index, mut blocks) in by_index {
         for state in states.iter().filter(|state| state.index == index) {
-            // Stray blocks at the index of a stored snapshot are rare, so its table is read only for a day.
+            // Unreferenced blocks at the index of a stored snapshot are rare. So its table of
+            // blocks is read only during the first day after their grace period.
             let day_ago = now.saturating_sub(DAY / SECOND);
             if blocks.iter().all(|block| block.written + grace < day_ago) {
                 blocks.clear();

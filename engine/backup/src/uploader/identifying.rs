@@ -6,7 +6,6 @@ use shard::history::orders::Event;
 use super::{Answer, Uploader};
 
 impl<S: ObjectStore> Uploader<S> {
-    /// Carries out the cores' commands to identify the store.
     pub(super) fn identify(&mut self, now: u64) {
         for (group, origin, is_surveyed) in std::mem::take(&mut self.identifications) {
             self.standings.entry(group).or_default();

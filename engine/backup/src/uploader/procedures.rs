@@ -22,7 +22,6 @@ use crate::uploads::{StateUpload, UploadError, store_state};
 /// The number of attempts of a survey's request, after which the store is reported as refusing.
 const SURVEY_ATTEMPTS: u32 = 5;
 
-/// The result of a procedure.
 pub(super) enum Done {
     /// A survey for the leader of this term has ended.
     Survey(u64, Result<(StoredLog, Manifest), ClaimError>),
@@ -150,7 +149,7 @@ impl<S: ObjectStore> Uploader<S> {
     /// is the Unix time.
     pub fn tend(&mut self, group: u64, second: u64) {
         let kept = self.groups.entry(group).or_default();
-        // A clock that has gone back must not suspend them.
+        // A clock that has gone back must not suspend retention and store maintenance.
         let wait = kept.maintenance_at.saturating_sub(second);
         if kept.maintenance_at == u64::MAX
             || (1..=self.maintenance_every.saturating_mul(2)).contains(&wait)
@@ -162,7 +161,7 @@ impl<S: ObjectStore> Uploader<S> {
         let grace = self.grace;
         let result = async move {
             store.read_clock().await?;
-            // After a restart, only the store shows that there is a backup until a barrier arrives.
+            // Between a restart and the next barrier, only the store shows that a backup exists.
             let has_backup = has_barriers
                 || newest_moment(&store, u64::MAX).await?.is_some()
                 || !state::list(&store, group).await?.is_empty();
@@ -176,7 +175,6 @@ impl<S: ObjectStore> Uploader<S> {
         (self.retentions).push(group, async move { Done::Retention(result.await) });
     }
 
-    /// Polls the procedures, and handles the results of those that end.
     pub(super) fn run_procedures(&mut self, now: u64, wall: u64) {
         let mut done = Vec::new();
         let queues = [

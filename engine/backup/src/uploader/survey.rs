@@ -46,7 +46,7 @@ pub(super) async fn survey(
     Ok((log, manifest))
 }
 
-/// Converts the cold tier's receipt to the one for the group's log.
+/// Converts the cold tier's upload receipt to the form that the group's log records.
 pub(super) fn receipt(receipt: &cold::offload::Receipt) -> Receipt {
     let segment = receipt.segment;
     let range = (segment.first, segment.last);

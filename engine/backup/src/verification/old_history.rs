@@ -1,7 +1,8 @@
 //! Verifies a group's old history: that the store has each file, and that each is the right one.
 //!
-//! A stored snapshot has no table of these files. Its snapshot file says which chapters there are, the heads in the
-//! store say which volumes, and the chain of checksums ties all of them to the stored snapshot's own chapters.
+//! A stored snapshot has no table of these files. Its snapshot file says which chapters there are,
+//! and the head files in the store say which index volumes there are. The chain of checksums ties
+//! all of them to the stored snapshot's own chapters.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ use crate::state::StoredState;
 /// The number of missing files of one group that are named. The rest are only counted.
 const NAMED_MAX: u64 = 1_000;
 
-/// The chapters that a group's stored snapshots have, each with its link if its last block was read.
+/// The chapters of a group's stored snapshots. Each has its link in the chain of checksums, if its
+/// last block was read.
 pub(super) type OfStates = BTreeMap<u64, Option<Link>>;
 
 /// The files of one group that the store lists.
@@ -53,8 +55,8 @@ impl Listing {
         (self.volumes.iter()).filter_map(|file| Some((Position::of_head(file.number)?, file)))
     }
 
-    /// Returns the number of volumes of each height that the store must have, the first for height
-    /// 1. They are stored in order, and each after its children.
+    /// Returns how many index volumes of each height the store must have, starting at height 1. A
+    /// listed volume implies its predecessors and its children, because those are stored first.
     fn counts(&self, of_state: u64) -> Vec<u64> {
         let mut counts = vec![of_state];
         for (position, _) in self.heads() {
@@ -84,7 +86,8 @@ impl Verification<'_> {
         group: u64,
         states: &[StateName],
     ) -> Result<Listing, ObjectError> {
-        // A head is stored last, so the chapters of every listed head have been stored by then.
+        // An index volume's head file is stored last. So the heads are listed first, and the
+        // listing of chapters then includes all chapters that they cover.
         let volumes = files(self.store, group, &name::volumes_of(group)).await?;
         let chapters = files(self.store, group, &name::chapters_of(group)).await?;
         self.old_history.chapters += chapters.len() as u64;
@@ -202,7 +205,7 @@ impl Verification<'_> {
         Ok((first, order))
     }
 
-    /// Reports a file of a volume unless the store has it.
+    /// Reports a file of an index volume as missing, unless the store has it.
     async fn expect(&mut self, listing: &Listing, file: u64) -> Result<(), ObjectError> {
         for gap in gaps(self.store, listing.group, &listing.volumes, file..file + 1).await? {
             self.note_missing(listing.group, &gap, file);
@@ -217,8 +220,9 @@ impl Verification<'_> {
         }
     }
 
-    /// Reads only the heads above height 1, which name further files, and opens the oldest chapter
-    /// and the oldest volume, which are the most likely to have a key that is gone.
+    /// Checks a sample of the old history. It reads the head files of the index volumes above
+    /// height 1, which name further files. It also opens the oldest chapter and the oldest volume,
+    /// whose keys are the most likely to be gone.
     pub(super) async fn sample_old_history(
         &mut self,
         listing: &Listing,
@@ -272,8 +276,8 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Reads the heads, and checks that the store has their tables. Unless `reads_all`, it leaves
-    /// out height 1 and reads no table.
+    /// Reads the head files of the index volumes, and checks that the store has their tables.
+    /// Unless `reads_all`, it leaves out height 1 and reads no table.
     async fn check_volumes(
         &mut self,
         listing: &Listing,
@@ -324,7 +328,7 @@ impl Verification<'_> {
             self.blocks += file.objects(group).count() as u64;
             let cause = match self.keep(content)? {
                 Some(Content::Bytes(bytes)) => take(file, bytes).err().map(str::to_owned),
-                // No two files of a timeline are equal, so one of them is a copy of the other.
+                // All files of a timeline differ, so a repeated hash means a misplaced copy.
                 Some(Content::Sealed(hash)) => (self.sealed.insert(hash, name.clone()))
                     .map(|other| format!("it has the same content as {other}")),
                 None => None,
@@ -368,7 +372,7 @@ async fn read(
     Ok(hash.map_or(Content::Bytes(bytes), Content::Sealed))
 }
 
-/// Returns the chapters and the heads that are intact, but do not belong under their names.
+/// Returns the chapters and volume heads that are intact, but do not belong under their names.
 ///
 /// It follows the chain of checksums backwards from the chapters that stored snapshots list. Where
 /// a lost chapter breaks that chain, the heads of the volumes link both sides.

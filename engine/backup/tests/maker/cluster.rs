@@ -84,7 +84,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Applies an entry. Returns the reply.
+    /// Applies an entry, and returns the reply.
     pub(super) fn apply(&mut self, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
         let first = self.ledger.first_timestamp(time, operation, payload);
         self.log.push((first, payload.to_vec()));
@@ -143,7 +143,7 @@ async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
         }
         let barrier = group.borrow().ledger.backup_mark();
         if barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(state.index)) {
-            // The snapshot is taken after an entry that changes nothing, as a receipt would be.
+            // The snapshot is taken after an entry that changes nothing, like an upload receipt.
             group.borrow_mut().apply(0, op::PULSE, &[]);
             let mut next = State::default();
             (next.cluster, next.group, next.index) = (7, number, group.borrow().log.len() as u64);

@@ -48,7 +48,7 @@ impl Node {
         node
     }
 
-    /// Returns the store's status when the last check has become too old.
+    /// Waits until the last identity check has expired, and returns the store's new status.
     fn identify(&mut self, is_surveyed: bool) -> &Standing {
         let (cluster, origin) = (CLUSTER as u64, Some(self.origin));
         self.leader.now += 11 * SECOND;

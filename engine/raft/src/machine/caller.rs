@@ -1,4 +1,4 @@
-//! The name of whoever has sent a request, and the way in which an entry carries it.
+//! The name of a request's sender, and its encoding in a log entry.
 //!
 //! A state machine requests names with [`crate::state_machine::StateMachine::needs_caller`]. The leader
 //! then replaces the request's operation with [`NAMED`], and appends this to its payload:

@@ -20,25 +20,25 @@ pub const RELAY_LEVEL: u8 = 2;
 /// are written in parts.
 pub const LONG_BOOKS_LEVEL: u8 = 2;
 
-/// The first level at which each group assigns only the timestamps of its own lane.
+/// The first level at which each of `n` groups assigns only every `n`-th nanosecond (its lane).
 pub const LANES_LEVEL: u8 = 3;
 
 /// The first level at which indexes above tier 0 are sparse.
 pub const SPARSE_LEVEL: u8 = 4;
 
-/// The first level at which cross-group transactions have intents, and a repeated event gets its true
-/// result, also after a restore.
+/// The first level at which cross-group transactions prepare events as intents, without executing
+/// them. A repeated event also gets its true result, even after a restore.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
 /// The first level at which a group's manifest in the object store may have pages.
 pub const MANIFEST_PAGES_LEVEL: u8 = 5;
 /// The first level at which a group accepts backup barriers.
 pub const BACKUP_LEVEL: u8 = 5;
-/// The first level whose nodes can compare their logs, as an accepted loss requires.
+/// The first level whose nodes can compare their logs, which accepting a data loss requires.
 pub const COMPARISONS_LEVEL: u8 = 5;
 /// The first level at which the sessions of ledger clients belong to their certificates.
 pub const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
 
-/// The first level at which a group has a horizon, below which its history is not mapped.
+/// The first level at which a group has a horizon, below which its history is not memory-mapped.
 pub const HORIZON_LEVEL: u8 = 5;
 
 /// The first level at which a group accepts rules, and its entries may name their callers.
@@ -86,7 +86,7 @@ pub struct Features {
     pub log_comparison: bool,
     /// The sessions of ledger clients belong to their certificates.
     pub certified_sessions: bool,
-    /// A group has a horizon, below which its transfers are not mapped.
+    /// A group has a horizon, below which its transfers are not memory-mapped.
     pub horizon: bool,
     /// A group accepts rules, and its entries may name their callers.
     pub rules: bool,

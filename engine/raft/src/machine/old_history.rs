@@ -16,8 +16,9 @@ use crate::machine::state_machine::{ChapterWork, QueryProgress};
 /// The lowest number of a file that is not a chapter.
 pub const INDEX_FILES: u64 = 1 << 63;
 
-/// The most bytes that one [`FileOrder::Read`] requests from a peer. A read from another source may be
-/// up to four times as long. No read crosses a multiple of its source's largest size.
+/// The most bytes that one [`FileOrder::Read`] requests from a peer. A read from another source may
+/// be up to four times as long. No read crosses a file offset that is a multiple of its source's
+/// limit.
 pub const PEER_READ_BYTES: usize = 256 << 10;
 
 /// A location from which a file can be read.
@@ -118,10 +119,11 @@ pub struct Conditions {
     /// True if this replica may replace a file that the store has lost, whether or not it leads.
     #[doc(hidden)]
     pub may_repair: bool,
-    /// The nanoseconds between two passes of the store's scrub. The value 0 turns that off.
+    /// The nanoseconds between two passes of the scrub that verifies the store's files. The value 0
+    /// turns that off.
     #[doc(hidden)]
     pub store_scrub_every: u64,
-    /// The bytes that the store's scrub may read in that time.
+    /// The bytes that the store's scrub may read per `store_scrub_every`.
     #[doc(hidden)]
     pub store_scrub_bytes: u64,
     /// The cluster's number, if this group's history must get a timeline of its own in that cluster.
@@ -150,7 +152,7 @@ pub enum Wait {
     None,
     /// It waits for this node's disk, and can continue after an answer to a file command.
     Disk,
-    /// It waits in the same way for a store or a peer, which may take long.
+    /// It waits for a file command to a store or a peer, which may take long.
     Remote,
     /// The old history that it needs is out of reach at present.
     Failed,
@@ -187,7 +189,8 @@ pub struct Report {
     pub chapters_mapped: u64,
     /// The bytes on the disk that count against [`Conditions::disk_bytes_max`].
     pub disk_bytes: u64,
-    /// The number of ids below the horizon that did not rise, and therefore have index entries.
+    /// The number of ids in the old history that are out of ascending order, and so need index
+    /// entries.
     pub random_ids: u64,
     /// The bytes in the page cache, which the groups of a core may share.
     pub cache_bytes: u64,
@@ -239,7 +242,7 @@ pub trait OldHistory {
     /// several times a second.
     fn advance(&mut self, conditions: &Conditions, commands: &mut Vec<(u64, u64, FileOrder)>);
 
-    /// Takes the answer to a file command. Commands from before a restore must get none.
+    /// Delivers the answer to a file command. Commands from before a restore must not be answered.
     fn answer(&mut self, token: u64, answer: FileAnswer);
 
     /// Returns the operation and the payload of an entry that would move the horizon now, or begin a

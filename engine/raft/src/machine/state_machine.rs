@@ -170,8 +170,9 @@ pub trait StateMachine {
         None
     }
 
-    /// Returns whether a request needs a time that [`StateMachine::confine`] would deny its sender
-    /// now, but will allow shortly. Such a request is refused as "busy", so that it is repeated.
+    /// Returns whether a request needs a timestamp that [`StateMachine::confine`] would deny its
+    /// sender now, but will allow shortly. Such a request is refused as "busy", so that it is
+    /// repeated.
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
         let _ = (sender, operation, payload);
         false
@@ -191,7 +192,7 @@ pub trait StateMachine {
         false
     }
 
-    /// Returns the part that learns of held commands, if the state machine has one.
+    /// Returns the interface that is told of commands which have to wait, if there is one.
     #[doc(hidden)]
     fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
         None
@@ -227,8 +228,8 @@ pub trait StateMachine {
         self.apply(command, reply);
     }
 
-    /// Returns the number of sites that must have the entry that was applied last before it is
-    /// answered, or 0 if a commit is enough. It is called once after each entry.
+    /// Returns how many sites must store the entry just applied before its reply is sent, or 0 if a
+    /// commit is enough. It is called once after each entry.
     fn take_sites(&mut self) -> u8 {
         0
     }
@@ -524,7 +525,7 @@ pub trait StateMachine {
 /// The capability of learning which commands have to wait; see [`StateMachine::is_held`].
 #[doc(hidden)]
 pub trait HeldCommands {
-    /// Is called instead of [`StateMachine::apply`] for a command whose events are held.
+    /// Is called instead of [`StateMachine::apply`] for a command whose events have to wait.
     fn note_held(&mut self, command: Command<'_>);
 }
 

@@ -67,9 +67,9 @@ struct Incoming {
     /// The receive buffer, which is empty and unallocated while no bytes are pending.
     bytes: Vec<u8>,
     filled: usize,
-    /// The offset in `bytes` of the first such byte.
+    /// The offset in `bytes` of the first byte that rustls has not consumed.
     next: usize,
-    /// The size of the complete records from there on that rustls is offered.
+    /// The total size of the complete records, from `next` on, that are passed to rustls.
     offered: usize,
 }
 
@@ -106,7 +106,8 @@ impl Incoming {
         &self.bytes[self.next + self.offered..self.filled]
     }
 
-    /// Offers one more record, if it has arrived completely. rustls judges its size, and sends the alert for it.
+    /// Makes one more record available to rustls, if it has arrived completely. rustls checks the
+    /// record's size, and sends the alert if it is too long.
     fn offer(&mut self) -> bool {
         let [_, _, _, high, low, body @ ..] = self.rest() else {
             return false;
@@ -224,7 +225,7 @@ impl Secured {
         Ok(())
     }
 
-    /// Fails if the other side's certificate has lost its trust since the handshake.
+    /// Fails if the other side's certificate has become invalid since the handshake.
     pub(super) fn check(&mut self) -> io::Result<()> {
         match (&self.stage, &mut self.belief) {
             (Stage::Open(_), Some(belief)) => belief.check(&self.trust),
@@ -232,7 +233,6 @@ impl Secured {
         }
     }
 
-    /// Returns true if this side may still send records.
     const fn may_send(&self) -> bool {
         matches!(self.stage, Stage::Open(_)) && !self.is_closed
     }
@@ -272,8 +272,8 @@ impl Secured {
 
     /// Returns whether the other side may still be reading after its `close_notify`.
     pub(super) fn is_heard(&mut self, socket: &mut impl Socket) -> bool {
-        // A socket that was closed looks like one that has only ended its writing, until it answers
-        // a record with a reset.
+        // A read cannot tell whether the other side has closed its socket or only its write side.
+        // So send a probe record, which a closed socket answers with a TCP reset.
         let is_due =
             self.is_half_closed() && !self.is_probed && matches!(socket.peek(&mut [0]), Ok(0));
         if is_due {
@@ -297,8 +297,8 @@ impl Secured {
         let is_distrusted = checked.is_err();
         let read = checked.and_then(|()| self.read_on(socket, space));
         if is_distrusted || matches!(&read, Err(error) if Fault::of(error).is_some()) {
-            // After an invalid record, its alert is already queued. A certificate that has lost its
-            // trust gets no error alert, so that its holder connects again with a renewed one.
+            // After an invalid record, its alert is already queued. A certificate that has become
+            // invalid gets no error alert, so that its holder connects again with a renewed one.
             let _ = self.close(socket);
             self.stage = Stage::Over;
         }

@@ -32,7 +32,7 @@ pub(super) struct Security {
     plain_next: BTreeSet<u32>,
     /// The number of handshakes that the current poll has advanced.
     handshakes: usize,
-    /// The state of the trust at which all connections were last checked.
+    /// The value of `Credentials::trust_state` when all connections were last checked.
     trust_state: (u64, u64),
     /// The clients that have sent `close_notify` and wait for replies, with the time of that alert.
     half_closed: Vec<(ConnectionId, u64)>,
@@ -94,7 +94,7 @@ impl TcpTransport {
         }
     }
 
-    /// Handles the end of the bytes that a connection receives.
+    /// Handles the end of a connection's incoming stream.
     pub(super) fn read_to_end(&mut self, id: ConnectionId, now: u64) {
         if let Some(security) = &mut self.security
             && self.endpoint.owes_replies(id)
