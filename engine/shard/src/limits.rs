@@ -15,7 +15,8 @@ pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of client requests that wait on one core to be proposed.
 pub const WAITING_REQUESTS_MAX: usize = 64 * 1024;
 
-/// The size from which a snapshot is taken again only when the log has grown by twice as much.
+/// The size in bytes from which a snapshot counts as large. After a large snapshot, the next one
+/// waits until the log has grown by twice the snapshot's size.
 pub const LARGE_SNAPSHOT_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The maximum number of writes of one group that wait for old history.
@@ -24,13 +25,14 @@ pub const RECALLS_MAX: usize = 512;
 /// The maximum total size of the writes of one group that wait for old history, in bytes.
 pub const RECALL_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The number of deferred writes of one group whose searches are kept for their next attempts.
+/// The number of a group's refused writes whose progress in searching old history is kept, so that
+/// a retry can continue the search.
 pub const DEFERRED_MAX: usize = 32;
 
-/// The nanoseconds for which the search of a deferred write is kept.
+/// The nanoseconds for which a refused write's progress in searching old history is kept.
 pub const DEFERRED_NS: u64 = 10_000_000_000;
 
-/// The number of a group's waiting writes whose search continues in one turn.
+/// The number of a group's waiting writes whose search of old history continues in one turn.
 pub const RECALL_STEPS_PER_TURN: usize = 2;
 
 /// The maximum number of unanswered requests on one client connection. Further requests are
@@ -40,8 +42,8 @@ pub const CONNECTION_REQUESTS_MAX: u32 = 4096;
 /// The maximum number of requests for reports, such as the status, that wait on one connection.
 pub const CONNECTION_REPORTS_MAX: usize = 64;
 
-/// The maximum bytes of a core's reports and replies with entries that wait to be sent. Beyond it,
-/// the client with the oldest of them is disconnected.
+/// The maximum bytes of unsent reports, such as the status, and unsent replies with log entries on
+/// one core. Beyond it, the client with the oldest of them is disconnected.
 pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The maximum bytes of the requests, and of the replies, in one queue of reads. A connection has
@@ -49,11 +51,11 @@ pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// answered with "busy", and further replies are not begun yet.
 pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum bytes of the requests in all of a core's queues of one kind. One certificate's
+/// The maximum bytes of the requests in all of a core's read queues of one kind. One certificate's
 /// holder gets half of it at most. Nodes, and each connection's first small read, may exceed it.
 pub const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum bytes of the replies in all of a core's queues of one kind. One certificate's
+/// The maximum bytes of the replies in all of a core's read queues of one kind. One certificate's
 /// holder gets half of it at most. Nodes, and each connection's first small lookup, may exceed it.
 pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -61,15 +63,14 @@ pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// in nanoseconds. It is then disconnected.
 pub const READ_DEAF_NS: u64 = 2_000_000_000;
 
-/// The time that reads get in a short turn of a core that writes, in nanoseconds. A write passes
-/// through about three turns of its leader, and may wait this long before each.
+/// The time budget for reads in a short turn while the core also handles writes, in nanoseconds. A
+/// write needs about three turns on its leader, and reads may delay each of them by this much.
 pub const READ_SLICE_NS: u64 = 50_000;
 
-/// The time that reads get in a short turn of a core that does not write, in nanoseconds.
+/// The time budget for reads in a short turn while the core handles no writes, in nanoseconds.
 pub const READ_SLICE_NS_IDLE: u64 = 200_000;
 
-/// The divisor for reads in a long turn, which may take the time of the turn's other work divided
-/// by this number.
+/// In a long turn, reads may take the duration of the turn's other work divided by this number.
 pub const READ_SHARE: u64 = 3;
 
 /// The bytes of applied and durable entries that one core keeps in memory for followers that lag
@@ -123,7 +124,8 @@ pub const CHAPTER_PIECE_BYTES: usize = 256 * 1024;
 /// The maximum bytes of snapshots, chapters and restores that one turn processes.
 pub const MAINTENANCE_BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// The bytes of relocated entries after which a turn leaves the remaining groups to the next turn.
+/// The bytes of entries that one turn rewrites at the end of the log to free its oldest segment.
+/// The remaining groups wait for the next turn.
 pub const RELOCATED_BYTES_PER_TURN: u64 = 8 << 20;
 
 /// The number of a group's newest chapters that stay in the page cache. It is twice the number of
@@ -144,8 +146,8 @@ pub(crate) const MAINTENANCE_DEFERRAL_NS: u64 = 50_000_000;
 /// The minimum time that a turn gives to pending chapters, snapshots and restores, in nanoseconds.
 pub const MAINTENANCE_NS_MIN: u64 = 20_000;
 
-/// The divisor for background work under sustained load, which may take the time of the turn's
-/// other work divided by this number.
+/// Under sustained load, background work may take the duration of the turn's other work divided by
+/// this number.
 pub const MAINTENANCE_SHARE: u64 = 4;
 
 /// The pause before a file operation that failed is retried, in nanoseconds.
@@ -183,8 +185,8 @@ pub const REPAIRS_MAX: usize = 8;
 /// entries is covered by a snapshot.
 pub const REPAIR_ENTRIES_MAX: usize = 64;
 
-/// The number of requests to peers for one corrupt entry after which its block is covered by a
-/// snapshot.
+/// The number of requests to peers for one corrupt entry after which the repair is given up, and a
+/// snapshot is taken so that the block is not needed.
 pub const REPAIR_TRIES_MAX: u32 = 8;
 
 /// The number of failed reads after which sealing skips a corrupt entry that may still be repaired.
@@ -254,7 +256,7 @@ pub const NOTICES_MAX: usize = 64;
 /// The percentage of a table's capacity from which the table is reported as nearly full.
 pub const TABLE_CROWDED_PERCENT: u64 = 90;
 
-/// The forecast horizon in nanoseconds. A table that will be full within this time at its present
+/// The forecast period in nanoseconds. A table that will be full within this time at its present
 /// growth rate is also reported as nearly full.
 pub const TABLE_FULL_WITHIN_NS: u64 = 30 * 24 * 3_600 * 1_000_000_000;
 

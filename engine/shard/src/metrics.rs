@@ -27,10 +27,11 @@ use crate::metrics::stopwatch::Stopwatch;
 /// called for each status request, and its result is included in the core's status.
 pub type StatusExtension = Box<dyn Fn() -> serde_json::Value + Send>;
 
-/// A callback that returns a document of the program, which is too large to be part of every status.
+/// A callback that returns the *annex*, an extra document from outside the shard that is too large
+/// to be part of every status.
 pub type StatusAnnex = Box<dyn Fn() -> Vec<u8> + Send>;
 
-/// The argument of a request for the status that selects the annex instead of a page of groups.
+/// The argument of a status request that selects the `StatusAnnex` instead of a page of groups.
 pub const ANNEX: u64 = u64::MAX - 1;
 
 /// The measurements and reported problems of one shard.

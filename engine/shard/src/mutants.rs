@@ -71,7 +71,7 @@ pub enum Mutant {
     FreshForEver,
     /// A write is answered as soon as it commits, even if the client demanded more copies.
     CopiesNotAwaited,
-    /// A write is answered before it is at as many sites as a rule demands.
+    /// A write is answered before it is replicated to as many sites as a residency rule demands.
     SitesNotAwaited,
     /// A node at a forbidden site receives entries and files.
     ResidencyIgnored,
@@ -100,8 +100,8 @@ pub enum Mutant {
     CopyJoinsUnchecked,
     /// A group that commits nothing is not reported as long as it has a leader.
     StallUnnoticed,
-    /// Stalls of a link give no grace, and make a leader hand over even if they come one at a time. The
-    /// released versions behave like this.
+    /// A link's usual stalls do not extend the election timeout, and a leader hands over even if
+    /// its links stall only one at a time. The released versions behave like this.
     JitterIgnored,
 }
 

@@ -7,7 +7,7 @@ macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident = $number:literal by [$($role:ident)*];)*) => {
         $($(#[$doc])* pub const $name: u8 = $number;)*
 
-        /// All numbers of this module.
+        /// All operation numbers that this module defines.
         pub const RESERVED: &[u8] = &[$($name),*];
 
         /// Returns whether a certificate's holder may send the operation, or `None` if the number

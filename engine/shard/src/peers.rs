@@ -185,12 +185,10 @@ impl Peers {
         self.get(node).is_some_and(steady)
     }
 
-    /// Returns the peer with this id for modification, if a connection to it is open.
     pub(crate) fn connected_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
         self.get_mut(node).filter(|peer| peer.connection.is_some())
     }
 
-    /// Iterates over the ids of the peers to which a connection is open.
     pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
         let peers = self.iter().filter(|peer| peer.connection.is_some());
         peers.map(|peer| peer.node)

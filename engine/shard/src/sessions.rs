@@ -25,7 +25,8 @@
 //!   events, because those clients know no status for a full table.
 //! - A request is not executed while the inner state machine says that its events must wait for
 //!   unfinished work. The client retries it later.
-//! - Once requests name their callers, a certificate's session serves no other client.
+//! - In a group whose requests carry their callers' names, a session that belongs to a
+//!   certificate's holder cannot be used by any other client.
 //! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
 //!   used one of the client identity that has the most sessions.
 
@@ -153,7 +154,7 @@ pub struct Sessions<M> {
     table: Table,
     once: &'static [Once],
     restoring: Option<Restoring>,
-    /// True if the last entry has only repeated a reply.
+    /// True if the last applied entry was a retry, which was answered with the remembered reply.
     has_repeated: bool,
 }
 
@@ -177,8 +178,8 @@ impl<M: StateMachine> Sessions<M> {
         &self.inner
     }
 
-    /// Forgets all sessions. Only the state from which a new cluster starts may do so, because a
-    /// client of the same cluster could then have a request executed twice.
+    /// Forgets all sessions. Use it only on the state from which a new cluster starts. In an
+    /// existing cluster, a client's retried request could then be executed twice.
     pub fn forget_all(&mut self) {
         self.table.clear();
     }
@@ -211,7 +212,8 @@ impl<M: StateMachine> Sessions<M> {
         }))
     }
 
-    /// Returns a request's caller if it names one, and its own operation and payload.
+    /// Splits a request into its caller's name, if it has one, and the actual operation and
+    /// payload.
     fn split<'a>(&self, operation: u8, payload: &'a [u8]) -> (Option<Caller>, u8, &'a [u8]) {
         match operation == NAMED && self.inner.needs_caller(NAMED) {
             true => caller::split(operation, payload),
@@ -229,8 +231,8 @@ impl<M: StateMachine> Sessions<M> {
         self.once(operation, payload)
     }
 
-    /// Returns whether a request uses the session of another client's certificate. A keep-alive has
-    /// the request number 0, names nobody and executes nothing.
+    /// Returns whether a request uses a session that belongs to another client's certificate. A
+    /// keep-alive (request number 0) is exempt, because it names no caller and executes nothing.
     fn is_anothers(&self, caller: Option<Caller>, requester: Asker) -> bool {
         let caller = caller.filter(|caller| caller.is_client() && requester.number as u32 != 0);
         let known = || Some((caller?, self.table.session_of(requester.client)?));
@@ -284,7 +286,8 @@ impl<M: StateMachine> Sessions<M> {
     ) -> Option<Cow<'a, [u8]>> {
         self.inner.is_unfinished().then_some(())?;
         let batches = Batches::parse(payload, once.event_bytes).ok()?;
-        // An empty event after each batch keeps a chain that is not closed from reaching into the next.
+        // An empty event after each batch keeps an unclosed chain of linked events from continuing
+        // into the next batch.
         let events = match batches.len() > 1 && Features::of(self.level()).fair_waiting {
             true => Cow::Owned(Vec::from_iter(batches.iter()).join(&vec![0; once.event_bytes][..])),
             false => Cow::Borrowed(batches.elements()),
@@ -527,7 +530,9 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn take_sites(&mut self) -> u8 {
-        // The rules that the request matched are not recorded. Its own entry lies before this one.
+        // For a retry it is unknown which rules the original request matched, so demand the most
+        // sites that any rule does. The original entry precedes this one, so a site that has this
+        // entry has the original too.
         let repeated = std::mem::take(&mut self.has_repeated).then(|| self.inner.residency());
         let most = repeated.flatten().map_or(0, Residency::sites_max);
         self.inner.take_sites().max(most)

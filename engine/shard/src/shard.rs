@@ -179,8 +179,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         NextTurn::Wait(Some(later.map_or(wake, |later| later.min(wake))))
     }
 
-    /// Sends the turn's replies. The reads get their slices only then, so that they delay none of
-    /// those. Returns `None` if the node must stop.
+    /// Sends the turn's replies, and only then runs the queued reads, so that they delay no reply.
+    /// Returns `None` if the node must stop.
     fn reply(&mut self, began: Time, clock: &impl Clock) -> Option<NextRun> {
         let (shared, io, clients) = (&mut self.shared, &mut self.io, &mut self.clients);
         send_replies(&mut shared.turn, io)?;
@@ -192,7 +192,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Some(wants)
     }
 
-    /// Ends a turn that has received only heartbeats early, by returning the time to wait until.
+    /// Ends a turn early if it has received only heartbeats, and returns the time to wait until.
     /// Returns `None` if work is left or a deadline has already passed.
     fn rest(&mut self, began: Time, now: Time, busy: bool, clock: &impl Clock) -> Option<NextTurn> {
         let (turn, reads) = (&mut self.shared.turn, &self.clients.reads);

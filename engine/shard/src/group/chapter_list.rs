@@ -1,4 +1,4 @@
-//! The list of a state's chapters, which leaves out those below the horizon.
+//! The list of a state's chapters, which leaves out those of old history (below the horizon).
 //!
 //! If chapters are left out, the list begins with a *gap*: a record with the length 0, whose hash is
 //! the number of the first chapter that follows. No chapter is empty, so a gap is unambiguous.
@@ -49,7 +49,7 @@ impl ChapterList for [FileId] {
     }
 }
 
-/// Returns the list of these chapters, the first of which has the number `first`.
+/// Builds a chapter list from `chapters`, the first of which has the number `first`.
 pub fn starting_at(first: u64, chapters: impl Iterator<Item = FileId>) -> Vec<FileId> {
     let gap = (first > 0).then_some(FileId {
         length: 0,

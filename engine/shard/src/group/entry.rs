@@ -37,7 +37,7 @@ use crate::limits;
 /// entry.
 pub const LEVEL: u8 = raft::levels::LEVEL_MAX;
 
-// The handshake needs two of the levels, and its crate does not depend on `raft`.
+// `net` does not depend on `raft`, so its handshake has its own copies of two format levels.
 const _: () = assert!(net::handshake::LEVEL_MAX == LEVEL);
 const _: () = assert!(net::handshake::LEVEL_OF_MEMBERS == raft::levels::MEMBERS_LEVEL);
 
@@ -150,7 +150,7 @@ impl EntryHead {
         self
     }
 
-    /// Clears the packing flag and the level, for readers that know neither.
+    /// Clears the packing flag and the format level, for older readers that understand neither.
     #[must_use]
     pub const fn plain(mut self) -> Self {
         self.packing = 0;

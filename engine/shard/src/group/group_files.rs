@@ -45,7 +45,7 @@ pub struct GroupFiles {
     pub is_fetching: bool,
     /// The group's sealed segments, and the ranges of entries that are in the object store.
     pub sealed: SealedSegments,
-    /// True if a receipt was applied and the shard has not reacted to it yet.
+    /// True if an upload receipt was applied and the shard has not reacted to it yet.
     pub has_receipt: bool,
     /// True while the group is queued for sealing.
     pub wants_sealing: bool,
@@ -63,8 +63,9 @@ impl GroupFiles {
         self.has_receipt = true;
     }
 
-    /// Returns true if the newest snapshot is large, and the log has not yet grown by twice its size.
-    /// A transfer takes at most 128 bytes of log, so waiting keeps snapshots at 64 bytes a transfer.
+    /// Returns true if the newest snapshot is large, and the log has not yet grown by twice its
+    /// size. A transfer takes at most 128 bytes of log, so waiting for that growth limits the cost
+    /// of writing snapshots to 64 bytes per transfer.
     pub(crate) fn is_snapshot_premature(&self) -> bool {
         let bytes = self.manifest.as_ref().map_or(0, |one| one.image.length);
         bytes >= crate::limits::LARGE_SNAPSHOT_BYTES && self.log_bytes < 2 * bytes

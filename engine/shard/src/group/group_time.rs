@@ -8,9 +8,9 @@
 //! - The group's time never goes back. While it is ahead, it is slewed to nine tenths of real
 //!   speed, so that the clocks catch up. A pending transfer is then held a ninth longer, and never
 //!   shorter.
-//! - It follows the times that leaders wrote into entries. A request may move a state machine's
-//!   time a little beyond that of its entry. If the next entry continued from there, such steps
-//!   would add up without bound.
+//! - The group's time follows the times that leaders wrote into entries. A request may move a state
+//!   machine's time a little beyond that of its entry. If the next entry continued from there, such
+//!   steps would add up without bound.
 //! - Like the wall clock, it is only a hint to the state machine, which decides by the times in the
 //!   log.
 
@@ -18,8 +18,9 @@ use raft::ids::Time;
 
 /// The speed of a group's time while it is ahead of the wall clock, in tenths of real speed.
 const TENTHS: u64 = 9;
-/// The nanoseconds by which a state machine's time may be beyond that of its entries before the
-/// group follows it. This exceeds the second by which a request can move the ledger's time.
+/// The nanoseconds by which a state machine's time may be ahead of its entries' timestamps without
+/// advancing the group's time. A request can move the ledger's time ahead by one second, so this is
+/// slightly more.
 const BEYOND_NS: u64 = 1_100_000_000;
 
 /// One replica's estimate of its group's time.
@@ -39,13 +40,14 @@ impl GroupTime {
         self.applied = self.applied.max(time);
     }
 
-    /// Returns the state machine's time without the part that requests have added to it. That part
-    /// is unknown after a restart or a restore, so the most that it can be is subtracted.
+    /// Returns the latest time that leaders wrote into the applied entries. Requests may have moved
+    /// the state machine's time, `of_machine`, beyond that. After a restart or a restore the
+    /// difference is unknown, so its maximum is subtracted from `of_machine`.
     pub(crate) fn written(&self, of_machine: u64) -> u64 {
         (self.applied).clamp(of_machine.saturating_sub(BEYOND_NS), of_machine)
     }
 
-    /// Advances the group's time to that of its state machine, as far as leaders wrote it.
+    /// Advances the group's time to that of its state machine, minus what requests added to it.
     pub(crate) fn saw(&mut self, of_machine: u64, now: Time) {
         self.adopt(self.written(of_machine), now);
     }

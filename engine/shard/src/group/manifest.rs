@@ -30,7 +30,7 @@ const VERSION: u32 = 1;
 /// The format version of a manifest whose membership includes a target configuration. Older
 /// binaries would otherwise report such a manifest as damaged.
 const VERSION_WITH_TARGET: u32 = 2;
-/// The format version of a manifest that leaves out the chapters below the horizon.
+/// The format version of a manifest that leaves out the chapters of old history.
 const VERSION_WITH_GAP: u32 = 3;
 const DIGEST_BYTES: usize = size_of::<u128>();
 

@@ -1,4 +1,5 @@
-//! The writes of a group that wait on its leader until the old rows that they may need are found.
+//! The writes that wait on a group's leader while it prefetches the rows of old history that they
+//! may need.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,13 +10,14 @@ use raft::state_machine::QueryProgress;
 use crate::group::replica::Request;
 use crate::limits;
 
-/// A write that waits until the old rows that it may need are prefetched.
+/// A write that waits until the rows of old history that it may need are prefetched.
 #[derive(Debug)]
 pub(crate) struct ParkedWrite {
     pub(crate) request: Request,
     /// Only the shard's thread uses it. The mutex keeps the public type `Replica` shareable.
     pub(crate) progress: Mutex<QueryProgress>,
-    /// True if only an old row can keep the write from being refused for a full table.
+    /// True if the state machine refused the write because a table is full. The refusal is final
+    /// unless the prefetch finds a row of old history that changes it.
     pub(crate) was_refused: bool,
 }
 
@@ -25,15 +27,16 @@ impl ParkedWrite {
     }
 }
 
-/// The writes of one group that wait for their prefetches, and its leader's knowledge of the
-/// horizon.
+/// The writes of one group that wait for rows of old history, and what the leader knows about log
+/// entries that move the horizon (the end of old history).
 #[derive(Debug, Default)]
 pub(crate) struct Prefetches {
     pub(crate) parked: VecDeque<ParkedWrite>,
     pub(crate) bytes: usize,
     /// The writes that were refused while they waited for a store or a peer, the oldest first.
     pub(crate) deferred: VecDeque<ParkedWrite>,
-    /// The term and the number of restores in which the state machine was shown the log's tail.
+    /// The term and the value of `Replica::restores` when the unapplied entries were last passed to
+    /// the state machine, so that it learns how earlier leaders moved the horizon.
     pub(crate) shown: (Term, u64),
     /// The term and the index of the entry with which this replica has last moved the horizon.
     pub(crate) moved: (Term, Index),
@@ -64,7 +67,7 @@ impl Prefetches {
         self.parked.push_back(parked);
     }
 
-    /// Keeps the search of a refused write, so that it advances from one attempt to the next.
+    /// Saves the progress of a refused write's search in old history, so that a retry continues it.
     pub(crate) fn defer(&mut self, parked: ParkedWrite) {
         if self.deferred.len() == limits::DEFERRED_MAX {
             self.deferred.pop_front();
@@ -72,7 +75,7 @@ impl Prefetches {
         self.deferred.push_back(parked);
     }
 
-    /// Returns the search that an earlier attempt at the same write has left, if there is one.
+    /// Returns the search progress that an earlier attempt at the same write has saved, if any.
     #[inline]
     pub(crate) fn resume(&mut self, request: &Request) -> QueryProgress {
         let age = |old: &Request| request.stamps.received.since(old.stamps.received);

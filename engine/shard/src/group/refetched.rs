@@ -11,7 +11,8 @@ use bytes::Bytes;
 use raft::ids::{Index, Term};
 use wal::OwnedRecord;
 
-/// The maximum bytes of fetched entries that one group keeps. Further entries are left to backfill.
+/// The maximum bytes of fetched entries that one group keeps. Further entries are fetched again
+/// later, by the backfill of the archived log.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The entries that one replica fetched to fill holes in its log, by index.

@@ -92,10 +92,11 @@ pub struct Replica<M> {
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
     pub(crate) stall: Stall,
-    /// The term of a leader that this replica may follow although a data loss was accepted before
-    /// that term, because their logs were compared or need no comparison.
+    /// The term of a leader that this replica may follow even though an operator accepted a loss of
+    /// data before that term. It is set once the two logs were compared, or need no comparison.
     pub(crate) compared_term: Term,
-    /// The group may be a new one, which rises to its level as soon as all its nodes have met.
+    /// True if the group may be newly founded. A new group raises its format level by itself as
+    /// soon as all its nodes have connected.
     pub(crate) may_be_new: bool,
     pub(crate) refetched: Refetched,
     /// The numbers of older chapters that stay in the page cache because the state machine will
@@ -208,9 +209,9 @@ impl<M: StateMachine> Replica<M> {
         (waits, most - u64::try_from(taken).unwrap_or(most))
     }
 
-    /// Returns whether chapters must be written urgently. That is so when the state that waits for
-    /// them approaches half of its limit, where a learner stops taking entries, or the lower limit
-    /// that applies before a snapshot.
+    /// Returns whether chapters must be written urgently. They must when the state that waits in
+    /// memory for them approaches either half of its limit, at which a learner stops accepting
+    /// entries, or the reduced limit that applies before a snapshot.
     pub(crate) fn needs_chapters_soon(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.machine.backlog();
         8 * waits > 3 * most || 4 * waits > 3 * self.backlog(snapshot_bytes).1

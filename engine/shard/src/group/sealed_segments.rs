@@ -140,7 +140,7 @@ impl SealedSegments {
         self.stored.insert(first, last);
     }
 
-    /// Forgets the receipts for all entries after `last`, which the present store does not have.
+    /// Forgets the upload receipts for the entries after `last`, which the present store lacks.
     pub(crate) fn forget_stored_after(&mut self, last: u64) {
         self.stored.remove(last + 1, u64::MAX);
     }
@@ -247,8 +247,8 @@ impl SealedSegments {
         gone
     }
 
-    /// Returns whether the store has entries of this file that come before `index`, so that the
-    /// file cannot be uploaded together with the entries from there on.
+    /// Returns whether a range of uploaded entries ends within this file and before `index`. The
+    /// file then cannot be uploaded together with the entries from `index` on.
     fn is_parted_before(&self, file: &SealedSegment, index: u64) -> bool {
         let mut stored = self.stored.all().iter();
         stored.any(|(_, end)| (file.first..index).contains(end))
@@ -258,7 +258,8 @@ impl SealedSegments {
     /// entries.
     ///
     /// If the store has entries from the middle of the file, the range is the part after them. The
-    /// part before them comes later, because its file will replace the whole one.
+    /// part before them is handled last, because its file has the same name as the original file
+    /// and will replace it.
     pub(crate) fn next_to_store(&self) -> Option<(&SealedSegment, (u64, u64))> {
         self.files.iter().find_map(|file| {
             let (first, last) = self.stored.rest_of(file.first, file.last)?;

@@ -79,7 +79,6 @@ impl Backfill {
         }
     }
 
-    /// Returns whether no group waits for a backfill.
     pub(crate) fn is_idle(&self) -> bool {
         self.wanted.is_empty()
     }

@@ -1,7 +1,7 @@
-//! Seals a group's log up to its state machine's newest backup barrier, so that a backup is only
-//! seconds old.
+//! Seals a group's log up to its state machine's newest backup barrier, which is an entry up to
+//! which the log must be uploaded at once. That keeps the backup only seconds old.
 //!
-//! - Only the leader seals for a barrier. Followers wait for its receipts.
+//! - Only the leader seals for a barrier. Followers wait for its upload receipts.
 //! - Receipts are not barriers, so an idle group seals nothing.
 //! - While a file waits for the store, later entries stay in the log. They are sealed together
 //!   afterwards, so an outage leaves no pile of small files.
@@ -16,7 +16,8 @@ use crate::history::offload::Offloading;
 use crate::history::orders::Order;
 
 impl Offloading {
-    /// Notices that a leader has applied the first entry of its term, or a barrier.
+    /// Schedules a check for uploads when a leader has applied the first entry of its term, or a
+    /// new backup barrier.
     #[inline]
     pub(crate) fn applied<M: StateMachine>(&mut self, slot: u32, replica: &Replica<M>) {
         if self.has_store() && replica.raft.role() == Role::Leader {
@@ -27,7 +28,7 @@ impl Offloading {
         }
     }
 
-    /// Returns whether this replica can expect its leader to store the log within seconds.
+    /// Returns whether this replica can expect its leader to upload the log within seconds.
     pub(crate) fn expects_receipts<M: StateMachine>(&self, replica: &Replica<M>) -> bool {
         self.has_store()
             && replica.raft.role() != Role::Leader
@@ -36,7 +37,7 @@ impl Offloading {
 }
 
 impl ArchivedLogs {
-    /// Schedules the sealing and the stored snapshot that a group's newest barrier demands.
+    /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands.
     pub(crate) fn follow_barrier<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -63,7 +64,8 @@ impl ArchivedLogs {
         let sealed = &replica.files.sealed;
         let log = context.io.wal.entries(replica.group.0);
         let is_sealed = log.is_some_and(|(first, _)| sealed.reach(first) >= wanted);
-        // A full file is part of a backlog, whose next file is sealed during the upload.
+        // Seal only if no file waits for its upload, or if a single full-size file does. A full
+        // file indicates a backlog, so the next file is sealed while it is uploaded.
         let mut waiting = sealed.unstored();
         let is_next = (waiting.next()).is_none_or(|file| file.bytes >= options.file_bytes)
             && waiting.next().is_none();

@@ -6,8 +6,8 @@
 //!     -> receipt applied -> local copies deleted
 //! ```
 //!
-//! - Only leaders upload. A new leader first surveys the stored log, which shows how far its
-//!   predecessor got and whether the store has another timeline.
+//! - Only leaders upload. A new leader first compares the stored log with its own (the *survey*),
+//!   which shows how far its predecessor got and whether the store has another timeline.
 //! - A leader without keys uploads nothing while a peer encrypts its objects.
 //! - A receipt is an ordinary log entry. A replica may delete its local copies only after it has
 //!   applied the receipt.
@@ -137,7 +137,8 @@ pub trait StoreClient {
     fn offer(&mut self, upload: Upload) -> Result<(), Upload>;
 
     /// Informs the client that all nodes can read a manifest with pages, so that this group's
-    /// manifest may grow without a limit. It is called before each upload from that level on.
+    /// manifest may grow without a limit. It is called before each upload once the group's format
+    /// level allows pages.
     fn allow_pages(&mut self, _group: u64) {}
 
     /// Appends the results of the uploads that have finished to `upload_results`.
@@ -209,11 +210,11 @@ pub(crate) struct Offloading {
     first_slot: u32,
     /// The groups that this core leads, by slot.
     pub(crate) led: BTreeMap<u32, LedGroup>,
-    /// The number of surveys that the store client has not answered yet.
+    /// The number of surveys (checks of a stored log) that the store client has not answered yet.
     pub(crate) surveys: usize,
-    /// The number of the last log read for a survey.
+    /// The counter for the tokens of the log reads that surveys make.
     pub(crate) last_token: u64,
-    /// The groups that must store a snapshot, by slot, each with the lowest index that it may have.
+    /// The groups that must upload a snapshot, by slot, each with the snapshot's minimum log index.
     pub(crate) states_due: BTreeMap<u32, Index>,
     /// The store client's messages about stored snapshots, each with the slot of its group.
     pub(crate) state_events: Vec<(u32, Event)>,
@@ -222,7 +223,7 @@ pub(crate) struct Offloading {
     pub(crate) standing: Standing,
     /// The number of the cluster, once it was sent to the store client.
     pub(crate) cluster: Option<u64>,
-    /// The origin and the result of the survey that were last sent to the store client.
+    /// The values of `origin` and `is_surveyed` in the last `Order::Identify` that was sent.
     identified: (Option<u64>, bool),
 }
 
@@ -329,7 +330,8 @@ impl ArchivedLogs {
         match event {
             Event::Surveyed { term, log } => self.offloading.surveyed(slot, term, log, now),
             Event::Damaged(first) => {
-                // The file would hold up all later ones, and the log still has its entries.
+                // The damaged file would block all later uploads. Delete it if the log still has
+                // its entries, so that they can be sealed again.
                 let log = context.io.wal.entries(group);
                 let is_in_log = log.is_some_and(|log| log.0 <= first);
                 if is_in_log && !self.sealing.is_sealing(slot) {
@@ -389,7 +391,8 @@ impl ArchivedLogs {
         }
     }
 
-    /// Periodically informs the store client which groups this core leads and has surveyed.
+    /// Periodically informs the store client which groups this core leads. A group is included only
+    /// after its stored log was found to match the leader's.
     pub(crate) fn tend<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         self.identify(context, now >= self.offloading.tend_at);
         let Some(store_client) = &mut self.offloading.store_client else {
@@ -456,7 +459,7 @@ impl ArchivedLogs {
             return;
         }
         if self.offloading.under_way.len() >= limits::UPLOADS_MAX {
-            // The end of any upload causes another check.
+            // This check runs again whenever an upload ends.
             return;
         }
         let upload = Upload {

@@ -61,7 +61,7 @@ pub enum Mismatch {
         /// The index of the leader's last applied entry.
         own: u64,
     },
-    /// The stored entry with this index is not the leader's.
+    /// The stored entry with this index differs from the leader's entry.
     Differs(u64),
     /// The stored entry with this index cannot be read, and no receipt confirms it.
     Unreadable(u64),
@@ -76,7 +76,7 @@ pub struct Standing {
     pub is_own: bool,
     /// A text that is equal on all nodes that have the same store, once the node is sure of it.
     pub identity: Option<Arc<str>>,
-    /// The reason why the store cannot be used, unless that has only just begun and may pass.
+    /// The reason why the store cannot be used. A new fault that may be transient is not reported.
     pub fault: Option<Arc<str>>,
     /// The seconds between two runs of the store maintenance.
     pub chores_every: u64,
@@ -93,9 +93,9 @@ pub enum Order {
         /// The leader's term, which the answer repeats.
         term: u64,
     },
-    /// The stored log, which ends at this index, is the leader's own.
+    /// Reports that the stored log, which ends at this index, matches the leader's log.
     Accept(u64),
-    /// The stored log is not the leader's own.
+    /// Reports that the stored log does not match the leader's log.
     Refuse(Mismatch),
     /// The group is being backed up, so its log may expire only when no kept restore point needs
     /// it.
@@ -151,7 +151,7 @@ pub enum Order {
         cluster: u64,
         /// The origin of the cluster's timeline, which only group 0 knows.
         origin: Option<u64>,
-        /// True if this node leads the group, and has found the stored log to be its own.
+        /// True if this node leads the group, and has found the stored log to match its own.
         is_surveyed: bool,
     },
 }
@@ -162,7 +162,7 @@ pub enum Order {
 pub enum Event {
     /// The answer to [`Order::Survey`].
     Surveyed {
-        /// The term in the command.
+        /// The term that was given in `Order::Survey`.
         term: u64,
         /// The end of the stored log, or `None` if the store failed or is another cluster's.
         log: Option<StoredLog>,

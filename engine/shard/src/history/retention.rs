@@ -63,8 +63,9 @@ impl ArchivedLogs {
         context.io.remove(name, now);
     }
 
-    /// Deletes the group's sealed segments whose entries are all held elsewhere, unless an upload
-    /// of the group is in progress or the store is not known to be the one that took them.
+    /// Deletes the group's sealed segments whose entries are all held elsewhere. Does nothing while
+    /// an upload of the group is in progress, or while the configured object store may not be the
+    /// one to which the entries were uploaded.
     pub(crate) fn remove_unneeded<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -258,7 +258,8 @@ impl ArchivedLogs {
                 if now() < self.sealing.retry_at {
                     return NextRun::Wait(Some(self.sealing.retry_at));
                 }
-                // A file that must be cut holds up the uploads, and only they can make room.
+                // A partly uploaded file may be split even if there is no room. It blocks the
+                // uploads until it is split, and only uploads can free space.
                 let has_room = self.has_room(context, &options, now());
                 let may_seal = |slot: &u32| has_room || self.cut(context, *slot).is_some();
                 let Some(at) = self.sealing.wanted.iter().position(may_seal) else {
@@ -356,7 +357,7 @@ impl ArchivedLogs {
     }
 
     /// Handles a first entry of a segment that could not be read. The read is retried several
-    /// times, and then the entry is left to backfill.
+    /// times, and then the entry is skipped, to be fetched from a peer by the backfill.
     fn pass_over<I: Interfaces>(&mut self, context: &mut Context<'_, I>, index: u64, now: Time) {
         let Some(slot) = self.sealing.builder.as_ref().map(|builder| builder.slot) else {
             return;

@@ -1,7 +1,7 @@
-//! The survey, by which a leader makes sure that the stored log is a part of its own.
+//! The survey, by which a leader checks that the log in the object store is a part of its own log.
 //!
-//! A copy of a cluster, or a cluster that lost entries, has the same number and the same indexes as
-//! the one that filled the store. If it uploaded, the store would mix two timelines.
+//! A copy of a cluster, or a cluster that lost entries, has the same cluster number and the same
+//! log indexes as the one that filled the store. If it uploaded, the store would mix two timelines.
 //!
 //! - A leader writes nothing to the store until a survey in its term has passed. A failed upload
 //!   calls for another survey, because somebody else may have stored entries.
@@ -26,16 +26,16 @@ use crate::limits;
 
 /// The bit that marks the token of a log read as belonging to a survey.
 const READ_BIT: u64 = 1 << 58;
-/// The pause before a store with another timeline is surveyed again, in nanoseconds.
+/// The pause before a stored log that did not match the leader's is checked again, in nanoseconds.
 const REFUSED_RETRY_NS: u64 = 20_000_000_000;
 
-/// The progress of a group's survey.
+/// The progress of a leader's check that the log in the object store matches its own.
 pub(crate) enum Survey {
     /// The survey begins at this time.
     Due(Time),
     /// The store client is reading the end of the stored log.
     Requested,
-    /// The leader's own entry must be found.
+    /// The end of the stored log is known, and the leader must find its own entry at that index.
     Answered(StoredLog),
     /// The leader's own entry is being read from the log, with this token.
     Reading(StoredLog, u64),
@@ -44,7 +44,7 @@ pub(crate) enum Survey {
     Passed,
 }
 
-/// A leader's knowledge of its group in the store, which lasts for one term.
+/// What a leader knows about its group's files in the object store. It is valid for one term.
 pub(crate) struct LedGroup {
     pub(crate) term: Term,
     pub(crate) survey: Survey,
@@ -54,7 +54,7 @@ pub(crate) struct LedGroup {
     pub(crate) barrier: Option<Index>,
     /// The index of the newest stored snapshot, or 0.
     pub(crate) newest_state: u64,
-    /// The index of a snapshot that waits until the stored log reaches it, or 0.
+    /// The index of a snapshot whose upload waits until the log is uploaded that far, or 0.
     pub(crate) waiting_state: u64,
 }
 
@@ -76,8 +76,8 @@ impl LedGroup {
 }
 
 impl Offloading {
-    /// Returns whether the replica leads and has applied an entry of its term, and keeps a [`LedGroup`]
-    /// for exactly that time.
+    /// Returns whether the replica leads and has applied an entry of its term. Creates the group's
+    /// [`LedGroup`] if so, and removes it otherwise.
     fn leads<M>(&mut self, slot: u32, replica: &Replica<M>) -> bool {
         let term = replica.raft.term();
         if replica.raft.role() != Role::Leader
@@ -127,7 +127,8 @@ impl Offloading {
 }
 
 impl ArchivedLogs {
-    /// Advances a group's survey. Returns true if this node leads the group and may write.
+    /// Advances the check that a group's stored log matches the leader's. Returns true if this node
+    /// leads the group and may write to the object store.
     pub(crate) fn survey<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -164,7 +165,7 @@ impl ArchivedLogs {
         })
     }
 
-    /// Looks in memory, in the log and in the sealed segments for the entry that is to be compared.
+    /// Looks for the leader's copy of the last stored entry in memory, the log and sealed segments.
     fn find_own_entry<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -218,7 +219,8 @@ impl ArchivedLogs {
         let led = self.offloading.led.get_mut(&slot).expect("it is surveyed");
         let was_beyond = std::mem::replace(&mut led.was_beyond, is_beyond);
         if is_beyond && !was_beyond {
-            // A successor may have stored these entries. This leader then steps down meanwhile.
+            // A newer leader may have uploaded the extra entries. Check once more after a pause,
+            // during which a deposed leader would step down.
             return Survey::Due(now.plus(limits::STORE_RETRY_NS));
         }
         if let Some(mismatch) = mismatch {

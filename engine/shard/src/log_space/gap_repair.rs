@@ -62,8 +62,9 @@ struct GapRepair {
     refilled_at: Option<Time>,
     /// The log position at which the rewritten entries become durable.
     rewritten: Option<Lsn>,
-    /// The first intact entry after the hole in this node's log. Requests name it as the reference
-    /// entry after a peer could not prove that its entry precedes the log's former end.
+    /// The first intact entry after the hole in this node's log. If a peer cannot prove that its
+    /// copy of a lost entry precedes `lost_end`, later requests ask it to prove that the copy
+    /// precedes this entry.
     behind_hole: Option<EntryId>,
     was_refused: bool,
     /// The index of an entry that the log lists but cannot read.
@@ -122,7 +123,6 @@ impl GapRepairs {
 }
 
 impl LogSpace {
-    /// Continues all gap repairs.
     pub(crate) fn repair_gaps<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let mut list = std::mem::take(&mut self.gap_repairs.list);
         list.retain_mut(|one| self.step_gap_repair(context, one, now));
@@ -188,8 +188,8 @@ impl LogSpace {
             let end = one.behind_hole.unwrap_or(one.lost_end);
             one.from = context.other_peer(one.from);
             one.requested_at = now;
-            // The request encodes the reference entry as a 32-bit distance. No log has more entries
-            // after a loss.
+            // The request identifies `end` by its 32-bit distance from the wanted entry. That
+            // suffices, because no log has more entries after a loss.
             let distance = usize::try_from(end.index.0 - next).unwrap_or(usize::MAX);
             let distance = distance.min(u32::MAX as usize);
             one.request_id =

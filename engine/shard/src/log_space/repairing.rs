@@ -46,7 +46,6 @@ pub(crate) struct Repairs {
 }
 
 impl Repairs {
-    /// Returns whether no block is being repaired.
     pub(crate) const fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -126,7 +125,6 @@ impl LogSpace {
         self.continue_repairs(context, now);
     }
 
-    /// Continues all repairs.
     pub(crate) fn continue_repairs<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -123,7 +123,7 @@ impl Health {
         }
     }
 
-    /// Returns the number of all links if they are at least this bad, and otherwise 0.
+    /// Returns the number of this node's links if their joint state is `bad` or worse, or else 0.
     fn links_from(&self, bad: Links) -> u8 {
         if self.links.0 >= bad { self.links.1 } else { 0 }
     }

@@ -6,7 +6,8 @@
 pub enum Finder {
     /// The engine detects it, and reports it in the status of a core.
     Engine,
-    /// A node's watch detects it about that node, and reports it in the node's summary.
+    /// A node's health monitor (its *watch*) detects it about that node, and reports it in the
+    /// node's summary.
     Watch,
     /// Every node's watch detects it about the whole cluster. `quorate status` ignores those
     /// reports and checks for itself.

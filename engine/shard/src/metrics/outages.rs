@@ -1,8 +1,9 @@
-//! Notices that a node's own links flap, so that it does not lead.
+//! Detects that a node's own links flap, so that the node can give up its leaderships.
 //!
 //! - An *outage* is a time in which most peers are silent at once. The node cannot commit meanwhile.
-//! - Links that stall independently cause outages too, but far more often stall alone. Outages count only
-//!   if they explain the silences, so jitter moves no leader.
+//! - Links that stall independently cause outages too, but far more often only one of them is
+//!   silent. So outages count as flapping only if they account for nearly all times that a peer
+//!   fell silent, and jitter moves no leader.
 
 use std::collections::VecDeque;
 
@@ -10,9 +11,10 @@ use raft::ids::Time;
 
 /// The time for which silences and outages are counted.
 const WINDOW_NS: u64 = 120_000_000_000;
-/// The time within which two outages are flapping.
+/// Two outages within this many nanoseconds count as flapping.
 const FLAPPING_NS: u64 = 30_000_000_000;
-/// The number of silences outside of outages that are no sign of jitter, such as two restarts of peers.
+/// How often single peers may fall silent outside of outages, for example by restarting, before the
+/// outages are attributed to jitter and not to this node's links.
 const ALONE_MAX: usize = 2;
 /// The time after an outage for which a node declines further leaderships.
 const WARY_NS: u64 = 10_000_000_000;
@@ -24,7 +26,7 @@ pub(crate) enum Links {
     Steady,
     /// There has been a recent outage. The node keeps its leaderships, but takes no more.
     Doubtful,
-    /// The peers that the node reaches are at fewer sites than a rule demands.
+    /// The peers that the node reaches are at fewer sites than a residency rule demands.
     Lacking,
     /// There have been several outages.
     Flapping,

@@ -8,7 +8,8 @@ use crate::group::replica::Replica;
 
 macro_rules! places {
     ($report:ident; $($(#[$doc:meta])* $name:ident = $value:expr,)*) => {
-        /// The totals of a core or of a node. A row is a transfer, an expiry or a used-up id.
+        /// The history statistics of a core or of a node. A row is a transfer, an expiry or a spent
+        /// id.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(default)]
         #[non_exhaustive]
@@ -21,7 +22,7 @@ macro_rules! places {
                 Self { $($name: $value,)* }
             }
 
-            /// Returns the totals of both.
+            /// Returns the field-by-field sum of `self` and `other`.
             #[must_use]
             pub const fn plus(self, other: Self) -> Self {
                 Self { $($name: self.$name + other.$name,)* }
@@ -41,15 +42,15 @@ places! { report;
     rows_stored = report.rows_stored,
     /// The number of rows that are only in the store or on other nodes.
     rows_elsewhere = report.rows_elsewhere,
-    /// The number of rows below the horizon.
+    /// The number of rows of old history, which are those below the horizon.
     rows_below_horizon = report.horizon,
-    /// The number of rows that this node's volumes cover.
+    /// The number of rows that this node's index volumes cover.
     rows_indexed = report.rows_indexed,
     /// The number of chapters that are mapped into memory.
     chapters_mapped = report.chapters_mapped,
     /// The bytes of old history on the disk.
     disk_bytes = report.disk_bytes,
-    /// The number of old ids that did not rise with time.
+    /// The number of ids in old history that are not in ascending order, and so need index entries.
     random_ids = report.random_ids,
     /// The bytes in the cache of old history.
     cache_bytes = report.cache_bytes,

@@ -2,9 +2,9 @@
 //!
 //! - While it is switched off, it reads no clock and holds no memory.
 //! - Requests that overlap in time usually wait for the same thing, so only the slowest of them is kept.
-//! - Reads and writes do not compete, because long searches would otherwise hide all writes.
-//! - A request's activities are looked up at the next heartbeat. Under overload every request is the
-//!   slowest so far, and must still cost little.
+//! - Reads and writes are ranked separately, because long searches would otherwise hide all writes.
+//! - A request's activities are looked up at the next heartbeat. That keeps recording cheap under
+//!   overload, when every request is the slowest so far.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ use crate::metrics::stopwatch::Stage;
 pub const KEPT_NS: u64 = 600_000_000_000;
 /// The number of the latest turns whose activities are remembered.
 const TURNS_MAX: usize = 16_384;
-/// The number of the longest activities that a request keeps one by one.
+/// The maximum number of activities that are listed for one slow request. The longest are kept.
 const SPANS_MAX: usize = 64;
 
 /// A part of a turn.
@@ -117,8 +117,8 @@ pub struct SlowRequest {
     pub ended: Time,
     /// The consecutive stages.
     pub stages: Vec<Span<Stage>>,
-    /// The nanoseconds that the core spent on each of [`ACTIVITIES`] meanwhile, for any request. They
-    /// include the times in which the system ran another thread instead.
+    /// The nanoseconds that the core spent on each of [`ACTIVITIES`] during this request, including
+    /// work for other requests and the time for which the thread was preempted.
     pub activity_ns: [u64; ACTIVITIES.len()],
     /// The longest of these activities, in order of time.
     pub activities: Vec<Span<Activity>>,
@@ -141,10 +141,10 @@ impl Kept {
     }
 }
 
-/// The recorder of one core. The default is switched off.
+/// The recorder of one core's slowest requests. By default it is switched off.
 #[derive(Default)]
 pub(crate) struct SlowRequests {
-    /// The number of writes to keep, and that of reads.
+    /// The maximum number of slow writes to keep. The same number of reads is kept.
     most: usize,
     /// The writes and the reads, each in the order in which they ended.
     kept: [Vec<Kept>; 2],
@@ -154,7 +154,7 @@ pub(crate) struct SlowRequests {
 }
 
 impl SlowRequests {
-    /// Sets the number of writes and of reads to keep, which forgets those kept so far if it changes.
+    /// Sets how many writes and how many reads to keep. A change discards those kept so far.
     pub(crate) fn keep(&mut self, most: usize) {
         if most != self.most {
             *self = Self {

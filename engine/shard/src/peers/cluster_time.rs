@@ -13,9 +13,9 @@
 //! - The clocks of more than half of all nodes must be known, including this one, and a majority of
 //!   those must agree. One clock never overrules two. With too few known clocks, a node uses its
 //!   own.
-//! - If enough clocks are known but they disagree, the earliest clock is used that is behind
-//!   neither the groups' own time nor the last majority. The earliest is safest, because a step
-//!   forward can never be undone.
+//! - If enough clocks are known but they disagree, the earliest clock is used, ignoring clocks that
+//!   are behind the groups' own time or behind the time on which a majority last agreed. The
+//!   earliest is safest, because a step forward can never be undone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,8 +40,9 @@ const KNOWN_NS: u64 = 600_000_000_000;
 /// again. The delay is needed because all clocks may have been set at once while the readings of
 /// the peers are still old.
 const LOOKS: u32 = 16;
-/// The nanoseconds by which the groups' time may be ahead of the agreed time before that is a
-/// trouble. A leader whose clock still agrees with this node's accounts for half of it.
+/// The nanoseconds by which the groups' time may be ahead of the agreed time before a trouble is
+/// reported. This is twice the amount by which a leader's clock can be ahead of this node's and
+/// still count as agreeing.
 const LEAD_NS: u64 = 2_000_000_000;
 
 /// One measurement of a peer's wall clock, which is between `low` and `high` nanoseconds ahead of
@@ -77,8 +78,8 @@ pub(crate) struct ClusterTime {
     /// The agreed range of the offset between the wall-clock time and this node's monotonic clock,
     /// in nanoseconds.
     agreed: Option<(i128, i128)>,
-    /// The lower end of the range on which a majority last agreed. It exposes a clock that is
-    /// behind, which the old timestamps of an idle group cannot.
+    /// The lower end of the range on which a majority last agreed. It is used to detect a clock
+    /// that is behind, since the timestamps of an idle group are too old for that.
     floor: i128,
     /// The number of consecutive checks whose result contradicted `away_since`.
     contradicted: u32,
@@ -98,7 +99,6 @@ pub(crate) struct ClusterTime {
 }
 
 impl ClusterTime {
-    /// Creates the estimator for a cluster with these other nodes.
     pub(crate) fn new(others: impl Iterator<Item = NodeId>) -> Self {
         let peers = others.map(|node| PeerClock {
             node,

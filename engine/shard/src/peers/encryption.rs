@@ -18,11 +18,12 @@ pub(crate) const OBJECTS: u64 = 2;
 /// The maximum size of a sample in bytes, which is that of a wrapped key.
 pub(crate) const SAMPLE_BYTES_MAX: usize = 512;
 
-/// The samples of some peers.
+/// Each peer's *sample*, which is a random key that the peer's key provider has wrapped.
 pub type Samples = BTreeMap<NodeId, Vec<u8>>;
 
-/// A function that never blocks. It submits the peers' samples to the key provider, and returns
-/// this node's own sample and the peers whose samples the provider has refused, if it has news.
+/// A non-blocking function that submits the peers' samples (wrapped test keys) to the key provider.
+/// If there is a new result, it returns this node's own sample and the peers whose samples the
+/// provider has refused to unwrap.
 pub type CompareKeys = Box<dyn FnMut(Samples) -> Option<(Vec<u8>, BTreeSet<NodeId>)>>;
 
 /// The way in which a node encrypts its data, for [`crate::Shard::set_encryption`].
@@ -35,7 +36,7 @@ pub struct Encryption {
     pub of_objects: bool,
     /// True if the operator wants the node to encrypt less than its peers.
     pub is_optional: bool,
-    /// The comparison of keys. One core of a node is enough to run it.
+    /// The function that compares this node's keys with its peers'. Only one core needs to run it.
     pub compare: Option<CompareKeys>,
 }
 
@@ -47,15 +48,14 @@ pub(crate) struct Announcement {
     pub(crate) incarnation: u64,
 }
 
-/// One shard's state about encryption.
 #[derive(Default)]
 pub(crate) struct Encryptions {
     pub(crate) own: Encryption,
     pub(crate) sample: Vec<u8>,
     pub(crate) peers: BTreeMap<NodeId, Announcement>,
-    /// The peers whose samples this node cannot unwrap.
+    /// The peers with different keys, whose samples (wrapped test keys) this node cannot unwrap.
     pub(crate) differing: BTreeSet<NodeId>,
-    /// The encrypted peer because of which this node must stop.
+    /// The peer whose use of encryption forces this node, which has no keys and no data, to stop.
     pub(crate) refused_by: Option<NodeId>,
     pub(crate) next_at: Time,
 }
@@ -66,7 +66,8 @@ impl Encryptions {
         (u64::from(self.own.of_disk) * DISK) | (u64::from(self.own.of_objects) * OBJECTS)
     }
 
-    /// Returns a peer that encrypts something of `what` that this node does not.
+    /// Returns a peer that encrypts a kind of data that this node does not. `what` selects the
+    /// kinds, as a mask of `DISK` and `OBJECTS`.
     pub(crate) fn stricter_peer(&self, what: u64) -> Option<NodeId> {
         let lacking = what & !self.flags();
         let mut peers = self.peers.iter();

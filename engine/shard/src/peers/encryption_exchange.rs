@@ -37,7 +37,7 @@ impl Cluster {
         };
         let mut frame = frames::request(ENCRYPTION, self.peer_fetch.next_id(), flags);
         let sample = &self.encryption.sample;
-        // Older versions expect no bulk in a request.
+        // Older versions do not expect a request to have a body.
         if Features::of(peer.level).log_comparison && !sample.is_empty() {
             frame = Outgoing {
                 bulk_crc: crc32fast::hash(sample),
@@ -45,7 +45,7 @@ impl Cluster {
                 ..frame
             };
         }
-        // A new connection has room for the frame, and later ones are repeated anyway.
+        // The first send on a new connection has room, and later announcements are periodic.
         let _ = transport.send(connection, frame);
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
         };
         let replicas = &groups.replicas;
         let is_empty = || replicas.iter().all(|one| one.raft.last_index() == Index(0));
-        // A core without groups is always empty, so it leaves the decision to the other cores.
+        // A core without groups never has data, so the other cores decide whether to stop.
         if !known.own.is_optional && !replicas.is_empty() && is_empty() {
             known.refused_by = Some(stricter);
             // This also drops the frames of the connection that have arrived already.

@@ -20,7 +20,6 @@ impl PeerFetch {
         }
     }
 
-    /// Returns a new id for a request.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id

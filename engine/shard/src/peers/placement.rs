@@ -1,4 +1,5 @@
-//! Tracks the sites and addresses of this node and its peers, and checks them against a group's residency.
+//! Tracks the sites and addresses of this node and its peers, and checks them against a group's
+//! data residency rules.
 //!
 //! A node states its own site. That stops mistakes, but not an administrator who states a wrong one.
 
@@ -16,7 +17,7 @@ use crate::peers::encryption::DISK;
 /// The maximum size in bytes of a site's name.
 pub(crate) const SITE_BYTES_MAX: usize = 256;
 
-/// The facts about a node that residency depends on.
+/// The facts about a node that data residency rules depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Placement {
@@ -78,7 +79,8 @@ impl Cluster {
             let site = self.placements.sites.get(&node).map_or("", String::as_str);
             let announced = self.encryption.peers.get(&node);
             let has_keys = announced.is_some_and(|one| one.flags & DISK != 0);
-            // A restored cluster is excused from its old rules, but what is encrypted here stays so.
+            // A restored cluster is exempt from its old residency rules. Even so, if they demand
+            // encryption, data that is encrypted here must not go to an unencrypted disk.
             let would_decrypt =
                 !has_keys && self.encryption.own.of_disk && residency.demands_keys();
             let address = self.placements.addresses.get(&node).copied();

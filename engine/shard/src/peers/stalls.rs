@@ -2,8 +2,8 @@
 //!
 //! - A *stall* is the time between two envelopes on one connection. On a calm link that is at most
 //!   about one heartbeat interval.
-//! - The measure is the third longest of the recent windows' longest stalls. One or two outages therefore
-//!   delay no later failover.
+//! - The longest stall of each recent time window is recorded, and the third longest of these
+//!   counts as the usual stall. One or two outages therefore delay no later failover.
 //! - A peer may stay silent for several times that long, because delays have heavy tails.
 
 use raft::ids::Time;
@@ -16,7 +16,8 @@ const WINDOW_TIMEOUTS: u64 = 5;
 const OUTLIERS: usize = 2;
 /// The factor by which a silence must exceed the usual stall to count as a failure.
 const MARGIN: u64 = 3;
-/// The longest graces, in election timeouts. That of a leader is shorter, because it delays the failover.
+/// The maximum grace periods by which a peer's silence may exceed the election timeout, in election
+/// timeouts. A silent leader gets a shorter one, because waiting delays the failover.
 const FOLLOWER_GRACE_TIMEOUTS: u64 = 3;
 const LEADER_GRACE_TIMEOUTS: u64 = 1;
 

@@ -50,7 +50,6 @@ impl Standing {
         self.flags & flag != 0
     }
 
-    /// Appends the encoded record to `to`.
     pub(crate) fn encode(&self, to: &mut Vec<u8>) {
         let Self {
             last, commit, best, ..

@@ -17,7 +17,7 @@ use std::io::{Cursor, Write};
 use raft::caller::Caller;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The bytes of a name that are hashed, which is more than any certificate's holder has.
+/// The maximum bytes of a name that are hashed. No certificate's holder has a name this long.
 const NAME_BYTES_MAX: usize = 128;
 const HASH: u32 = (1 << 28) - 1;
 const OF_LEDGER_CLIENT: u32 = 0xE << 28;
@@ -27,7 +27,7 @@ const OF_GATEWAY_CLIENT: u32 = 0xF << 28;
 #[must_use]
 pub fn hash(name: &impl Display) -> u32 {
     let mut text = Cursor::new([0; NAME_BYTES_MAX]);
-    // A longer name would be hashed by its beginning.
+    // A name that does not fit is truncated, so the error is ignored.
     let _ = write!(text, "{name}");
     xxh3_64(&text.get_ref()[..text.position() as usize]) as u32
 }

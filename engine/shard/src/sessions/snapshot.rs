@@ -33,8 +33,8 @@ struct Head {
     given: U32,
     floor: U32,
     count: U32,
-    /// The number of client identities with an eviction floor of their own. It is zero before
-    /// version 3.
+    /// The number of client identities that have their own eviction floor (highest evicted session
+    /// number). It is zero before version 3.
     floors: U32,
 }
 

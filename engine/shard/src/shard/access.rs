@@ -18,7 +18,8 @@ pub(crate) struct Access {
     allowances: Allowances,
 }
 
-/// Returns the slot of the group that a request addresses, with or without a demand.
+/// Returns the slot of the group that a request addresses, even if the request's group field also
+/// encodes a consistency option.
 fn slot_of_request(groups: &Groups<impl StateMachine>, head: &RequestHead) -> Option<usize> {
     let group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
     Some(*groups.slots.get(&GroupId(group))? as usize)

@@ -68,7 +68,7 @@ impl Background {
         let archived_reads = archived_log.advance_reads(context, &mut slice, now);
         let is_installing = !snapshots.fetches.is_empty();
         if archived_log.is_backing_up() {
-            // A long snapshot would otherwise use up every slice, and hold the backup back.
+            // A long snapshot would otherwise use up every turn's budget, and delay the backup.
             let mut half = slice.take_half(now());
             archived_log.seal(context, &mut half, is_installing, now);
             slice.bytes += half.bytes;

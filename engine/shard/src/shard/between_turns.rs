@@ -239,8 +239,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.shared.cluster.time.away().map(|(_, by)| by)
     }
 
-    /// Returns the encrypted peer that this node, which has neither keys nor data, has met. The
-    /// driver must then stop the node.
+    /// Returns a peer that encrypts its data, if this node has met one while having neither keys
+    /// nor data itself. The driver must then stop the node.
     #[must_use]
     pub const fn lacks_keys_of(&self) -> Option<NodeId> {
         self.shared.cluster.encryption.refused_by

@@ -26,7 +26,6 @@ use crate::turn::Turn;
 use crate::turn::receive::{self, Received};
 use crate::turn::reply::Status;
 
-/// The state of one shard about its clients.
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(super) access: Access,
@@ -180,8 +179,8 @@ impl Clients {
         NextRun::Again
     }
 
-    /// Makes room for another report or reply with entries, by disconnecting the clients that have
-    /// left theirs unread for longest.
+    /// Frees memory for another report or reply with log entries, by disconnecting the clients that
+    /// have left such replies unread for the longest time.
     pub(super) fn limit_unsent(
         &mut self,
         turn: &mut Turn,

@@ -233,7 +233,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Makes the next report that a client waits for.
+    /// Answers the next queued request for a report, such as the status.
     pub(super) fn report_once(&mut self, now: Time, clock: &impl Clock) {
         let (turn, archived_log) = (&mut self.shared.turn, &mut self.background.archived_log);
         (self.clients).limit_unsent(turn, &mut self.io.transport, archived_log);

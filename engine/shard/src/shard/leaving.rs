@@ -24,7 +24,6 @@ const LOOK_NS: u64 = 5_000_000;
 /// The time for which a stopping core keeps redirecting clients to the new leaders, in nanoseconds.
 const STAY_NS: u64 = 100_000_000;
 
-/// One shard's graceful shutdown.
 #[derive(Default)]
 pub(crate) struct Shutdown {
     leaving: Option<Leaving>,
@@ -86,7 +85,7 @@ impl Shutdown {
         self.leaving.is_some()
     }
 
-    /// Refuses those waiting writes of a group that a lingering core takes no more.
+    /// Refuses a group's waiting writes, except for the operations still allowed during shutdown.
     pub(super) fn refuse_late_writes(
         &mut self,
         groups: &mut Groups<impl StateMachine>,

@@ -55,7 +55,7 @@ pub(crate) struct Members {
     met: BTreeMap<NodeId, SocketAddr>,
     /// The peers that no group needs, each with the time since which that has been so.
     needless: BTreeMap<NodeId, Time>,
-    /// The removed nodes that `refuse_retired` has named to the transport.
+    /// The removed nodes that `refuse_retired` has told the transport to refuse.
     refused: BTreeSet<NodeId>,
     pub(super) automatic_level: u8,
     level_required: u8,

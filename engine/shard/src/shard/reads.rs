@@ -2,8 +2,8 @@
 //!
 //! A client that has waited long for a read cannot tell a slow read from a lost one. So it sends a
 //! request to [`PROBE`] instead of sending the read again. A gateway whose client has gone ends
-//! that client's reads with requests to [`CANCEL`]. Gateways that get copies of one read choose one
-//! of them with requests to [`CLAIM`].
+//! that client's reads with requests to [`CANCEL`]. When several gateways receive the same read,
+//! they agree on which of them executes it with requests to [`CLAIM`].
 
 pub mod claims;
 pub(super) mod demands;
@@ -47,7 +47,7 @@ pub const fn about(read: &RequestHead, group: u64, id: u64) -> RequestHead {
 }
 
 impl Reads {
-    /// Takes a read that the replica in `slot` is fresh enough to answer.
+    /// Queues a read that the replica in `slot` is fresh enough to answer.
     pub(super) fn queue(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,

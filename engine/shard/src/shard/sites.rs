@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ids::{NodeId, Time};
 
-/// One shard's state for enforcing the residency of its groups.
+/// One shard's state for enforcing the data residency rules of its groups.
 #[derive(Default)]
 pub(crate) struct Sites {
     /// The peers to which this node's site was sent on their present connection.
     informed: BTreeSet<NodeId>,
     /// The peers and groups for which entries are withheld, each with the time since which they are.
     withheld: BTreeMap<(NodeId, u32), Time>,
-    /// The groups whose residency forbids this node itself.
+    /// The groups whose data residency rules forbid this node itself to hold their data.
     outside: BTreeSet<u32>,
 }

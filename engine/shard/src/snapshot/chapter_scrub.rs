@@ -6,8 +6,8 @@
 //!     -> state machine switches to the copy
 //! ```
 //!
-//! - Chapters are verified when they are written or opened, but are then read in place until the
-//!   horizon passes them. The scrub finds corruption that appears later.
+//! - Chapters are verified when they are written or opened, but are then read in place until they
+//!   become old history. The scrub finds corruption that appears later.
 //! - It reads piece by piece on the archive's thread, at the rate of the log's scrub. It does not
 //!   run if that is turned off.
 //! - A chapter has the same bytes on every replica, so a copy from any peer is accepted if its
@@ -89,7 +89,6 @@ impl ChapterScrub {
         }
     }
 
-    /// Returns whether no read and no fetch is in progress.
     pub(crate) const fn is_idle(&self) -> bool {
         !self.is_requested && self.refetch.is_none()
     }
@@ -160,7 +159,8 @@ impl Snapshots {
                     == (chapter_scrub.slot, chapter_scrub.chapter as u64)
             };
             if chapter_scrub.refetch.as_ref().is_some_and(is_replaced) {
-                // A pass could read the corrupt file first and its replacement later, and blame the latter.
+                // Skip a chapter that is being replaced. The scrub could otherwise hash pieces of
+                // both files, and report the intact replacement as corrupt.
                 chapter_scrub.turn_to(chapter_scrub.slot, chapter_scrub.chapter + 1);
                 continue;
             }

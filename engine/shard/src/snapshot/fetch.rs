@@ -17,8 +17,9 @@
 //! - The replica keeps serving from its old state until the restore begins, and serves nothing
 //!   during the restore.
 //! - A replica that started with damaged chapters fetches the files of its own manifest. That needs
-//!   no leader, and changes neither its log nor its Raft state. Its peers may have left such a chapter
-//!   to the object store, so after failures it alternates with their newest snapshot.
+//!   no leader, and changes neither its log nor its Raft state. Its peers may have deleted such a
+//!   chapter after it was uploaded to the object store, so after failures the replica alternates
+//!   between its own snapshot and their newest one.
 
 mod files;
 mod install;
@@ -115,7 +116,6 @@ pub(crate) struct Fetches {
 }
 
 impl Fetches {
-    /// Returns whether no snapshot is being fetched.
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -190,7 +190,7 @@ impl FetchStage {
         }
     }
 
-    /// Returns the first stage with a request that no reply matches, so that only a timeout ends it.
+    /// Returns the `Manifest` stage with a request id that no reply has, so only a timeout ends it.
     fn awaiting_timeout() -> Self {
         Self::Manifest {
             number: NEWEST,
@@ -280,7 +280,6 @@ enum FetchStep {
 }
 
 impl Snapshots {
-    /// Continues all fetches.
     pub(crate) fn fetch<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -263,8 +263,8 @@ impl Maintenance {
         begin_chapter(slot, replica, handed.count() as u64)
     }
 
-    /// Takes one step towards handing over a chapter while a snapshot is being written. Returns
-    /// false if no chapter can be handed over.
+    /// Takes one step towards handing a chapter to the archive's thread while a snapshot is being
+    /// written. Returns false if no chapter can be handed over.
     fn overtake<M: StateMachine>(
         &mut self,
         replicas: &mut [Replica<M>],

@@ -2,8 +2,8 @@
 //! ([`raft::old_history`]), through the archive, the store client and the peers.
 //!
 //! - Every command gets one answer, unless its state machine was restored meanwhile.
-//! - The files are named like chapters. Each one that is written is retired at once, so that a start
-//!   lists none of them.
+//! - The files are named like chapters. Each one that is written is *retired* at once, which keeps
+//!   it readable but omits it from the archive's listing at startup.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -39,7 +39,7 @@ const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
 #[derive(Clone, Copy)]
 struct Requester {
     slot: u32,
-    /// The replica's number of restores when the command was given.
+    /// The value of `Replica::restores` when the command was given, to detect a replaced state.
     restores: u64,
     /// The state machine's own token.
     token: u64,
@@ -50,7 +50,7 @@ struct Requester {
 pub(crate) struct OldHistories {
     /// The groups whose state machines may have new commands.
     pub(crate) due: BTreeSet<u32>,
-    /// The groups whose indexes lag, so that the archive must hurry.
+    /// The groups whose indexing of old history lags, so that the archive's writes are urgent.
     pub(crate) late: BTreeSet<u32>,
     /// True if a replica may lack old history that the store does not have.
     pub(crate) is_lacking: bool,
@@ -73,7 +73,8 @@ pub(crate) fn lacks_rows<M: StateMachine>(replica: &Replica<M>) -> bool {
         && (replica.machine.old_history()).is_some_and(|old| old.report().lacks_rows)
 }
 
-/// Returns the cluster's number if this replica's history must have an origin.
+/// Returns the cluster's number if this replica must record the *origin* of the cluster's timeline,
+/// which is when and in which cluster it began. Only group 0 does.
 fn origin_in<M>(offloading: &Offloading, replica: &Replica<M>) -> Option<u64> {
     (offloading.cluster).filter(|_| replica.group.0 == 0 && Features::of(replica.level).origins)
 }
@@ -103,7 +104,8 @@ impl OldHistories {
     }
 
     /// Schedules a check of every group that has chapters, and gives up requests that no peer
-    /// answers. With a store, group 0 is checked too, because its history may need an origin.
+    /// answers. With a store, group 0 is checked too, because it may have to record where the
+    /// cluster's timeline began.
     pub(crate) fn tick<I: Interfaces>(
         &mut self,
         context: &Context<'_, I>,
@@ -292,9 +294,9 @@ impl OldHistories {
         }
     }
 
-    /// Takes the result of an archive read whose token has [`READ_BIT`].
+    /// Handles the result of an archive read whose token has [`READ_BIT`].
     pub(crate) fn have_read(&mut self, token: u64, result: Result<Bytes, ArchiveError>) {
-        // A file that the disk cannot read is as good as missing, unless the process is at fault.
+        // An unreadable file counts as missing, unless the process lacked a resource to read it.
         let result = result
             .map(Vec::from)
             .map_err(|error| match error.shortage() {
@@ -304,7 +306,7 @@ impl OldHistories {
         self.answers.push((token & !READ_BIT, result));
     }
 
-    /// Takes the end of a write. Returns false if the file is not one of old history.
+    /// Handles a finished write. Returns false if the file does not belong to old history.
     pub(crate) fn written<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -323,7 +325,7 @@ impl OldHistories {
         true
     }
 
-    /// Takes a part of a file from a peer. Returns false if no command has requested it.
+    /// Handles a part of a file from a peer. Returns false if no command has requested it.
     pub(crate) fn part_came(&mut self, head: &PartHead, bulk: &Bytes) -> bool {
         let Some((token, _)) = self.of_peers.remove(&head.id) else {
             return false;

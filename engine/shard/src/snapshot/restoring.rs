@@ -209,7 +209,7 @@ pub(crate) fn lend<M: StateMachine>(
         archive.judge(name, attached.is_ok());
     }
     attached.map_err(|error| match FaultKind::from(error) {
-        // A wrong bit in the version number must not pass for the file of a newer version.
+        // Check the hash, so that a corrupt version number is not mistaken for a newer version.
         why if why.is_of_another_version() && FileId::of(chapter.0.as_ref().as_ref()) != file => {
             fault(FaultKind::Hash)
         }
@@ -232,8 +232,8 @@ pub(crate) fn end_restore<M: StateMachine>(
     }
 }
 
-/// Deletes a snapshot or manifest that is older than the loaded one, retires old history, and lists
-/// any other unused file in `strays`.
+/// Deletes a snapshot or manifest that is older than the loaded one, hides a file of old history
+/// from the archive's listing, and lists any other unused file in `strays`.
 fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Result<(), Fault> {
     let loaded = files
         .manifest

@@ -74,7 +74,6 @@ impl Serves {
         }
     }
 
-    /// Returns whether no request of a peer is in progress.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.reading.is_empty() && self.ready.is_empty()
     }
@@ -93,7 +92,6 @@ impl Serves {
         wanted.map(|pin| pin.index).min().unwrap_or(u64::MAX)
     }
 
-    /// Returns the number of snapshots that are pinned for peers.
     pub(crate) fn pins(&self) -> usize {
         self.pins.len()
     }

@@ -109,8 +109,8 @@ impl Snapshots {
         if raft.term_at(index).is_some_and(leads_there) {
             return None;
         }
-        // An earlier entry of the same term as the end always precedes it, even if it is stored
-        // after a loss or before a snapshot.
+        // An entry with the same term as `end` and a lower index always precedes `end`, even if
+        // this node stores it after a hole in its log or before its snapshot.
         let shown = replica.shown_terms.leading_to(index, end);
         Some(shown.unwrap_or(end.term).0)
     }

@@ -5,8 +5,8 @@
 //! barrier -> snapshot durable -> log stored up to it -> files read in pieces -> snapshot stored
 //! ```
 //!
-//! - The stored log reaches every stored snapshot, so a survey of the log also covers the
-//!   snapshots.
+//! - A snapshot is uploaded only after the log up to its index. So a leader that has checked the
+//!   stored log against its own has also checked the stored snapshots.
 //! - The store has the old history that a stored snapshot leaves out.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
 //! - The client requests each piece, and the archive's thread reads it. The core copies nothing.
@@ -85,8 +85,9 @@ fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
     manifest.chapters.listed().0 <= stored
 }
 
-/// Returns the index of a newer snapshot that is requested while this upload still waits for old
-/// history. That wait may end by an accepted loss, of which the older snapshot knows nothing.
+/// Returns the index of a newer snapshot that was requested while this upload still waits for old
+/// history to reach the store. The newer one replaces it, because an operator may end the wait by
+/// accepting the loss of that history, which the older snapshot does not record.
 fn replacement(machine: &impl StateMachine, upload: &StateUpload) -> Option<Index> {
     let newer =
         (machine.backup_mark()?.snapshot_at).filter(|at| *at > upload.manifest.last.index)?;

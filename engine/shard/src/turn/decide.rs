@@ -307,8 +307,8 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
     };
     let target = replica.raft.membership().target();
     let level = target.map_or(0, |target| target.level).max(replica.writes);
-    // Level 1 is not written here, because versions of that level read the level only from
-    // commands.
+    // Format level 1 is not written here, because versions that support only that level read the
+    // level only from command entries.
     let level = level * u8::from(raft::levels::Features::of(level).membership_changes);
     Entry {
         index,

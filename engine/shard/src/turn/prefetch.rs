@@ -1,7 +1,8 @@
 //! The prefetch stage, in which a leader proposes the writes that had to wait for old history, and
-//! moves the horizon.
+//! moves the horizon, at which old history ends.
 //!
-//! - Every write is searched below the highest horizon that is in the log before it.
+//! - For every write, old history is searched up to the highest horizon that an earlier log entry
+//!   sets.
 //! - A write that waits for the disk holds up only later writes of its own client.
 //! - A write that would wait for a store or a peer is *deferred*: it is refused as "busy" while its
 //!   pages are fetched, so that its client can send other payments meanwhile.
@@ -21,7 +22,8 @@ use crate::limits;
 use crate::turn::reply::Status;
 use crate::turn::{Turn, decide, receive};
 
-/// Shows a new leader's state machine the horizons that earlier leaders have left in the log.
+/// Passes the unapplied entries to a new leader's state machine, so that it learns how far earlier
+/// leaders have moved the horizon (the end of old history).
 fn show_tail<M: StateMachine>(replica: &mut Replica<M>) {
     let now = (replica.raft.term(), replica.restores);
     if replica.prefetches.shown != now
@@ -80,7 +82,7 @@ pub(crate) fn begin<M: StateMachine>(
 pub(crate) struct Needs {
     /// True if a write may be able to continue at once, so the shard must run another turn.
     pub(crate) turn: bool,
-    /// True if a search may have missed pages, so the shard must submit the reads for them.
+    /// True if a search may need pages that are not cached, so the shard must submit their reads.
     pub(crate) pages: bool,
 }
 

@@ -64,9 +64,8 @@ impl Pulses {
 }
 
 impl Turn {
-    /// Returns whether the log has taken everything that earlier turns gave it. Call it before the
-    /// clients' commands enter the queue, or a steady load keeps scheduled operations out of the
-    /// log.
+    /// Returns whether the log has accepted all writes of earlier turns. Call it before this turn's
+    /// client commands are queued, or a steady load would keep scheduled operations out of the log.
     pub(crate) fn has_room_for_pulses(&self) -> bool {
         self.write_queue.is_clear() && self.storage != Persisted::Full
     }

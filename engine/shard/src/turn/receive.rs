@@ -113,8 +113,8 @@ pub(crate) fn accept<M: StateMachine>(
     let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
-        // A full table takes a write whose ids exist, and for old ids only a prefetch can find that
-        // out.
+        // A write whose ids already exist is accepted even if a table is full. Only a prefetch can
+        // tell whether they exist in old history.
         Err(Refusal::Full) if has_horizon(replica) => {
             is_full = true;
             Admission::Write

@@ -35,7 +35,7 @@ pub struct Replies {
 }
 
 /// A reply that is held back until its entry has as many copies as the client demands, at as many
-/// sites as the state machine does.
+/// sites as the state machine demands.
 #[derive(Debug)]
 pub(crate) struct HeldReply {
     pub(crate) group: GroupId,
@@ -176,7 +176,8 @@ impl Replies {
         self.queue_refusal(connection, reply, status);
     }
 
-    /// Refuses a write that needs old history from elsewhere; see [`ReplyHead::is_deferred`].
+    /// Refuses a write that needs old history from a store or a peer; see
+    /// [`ReplyHead::is_deferred`].
     pub(crate) fn defer(
         &mut self,
         connection: ConnectionId,
@@ -306,7 +307,7 @@ impl Replies {
         self.measure(token, at, watch);
     }
 
-    /// Acts as [`Self::left`], and returns the request if it is a measured one.
+    /// Acts as [`Self::left`], and returns the request if its latency is measured.
     pub(crate) fn measure(
         &mut self,
         token: u64,

@@ -8,7 +8,7 @@ use net::transport::ConnectionId;
 use crate::limits;
 use crate::metrics::slow::Answered;
 
-/// The tokens of these replies begin here, beyond those of all other replies.
+/// The first token for the replies that `Unsent` counts. All other replies have lower tokens.
 const FIRST_TOKEN: u64 = 1 << 33;
 /// The bytes that a reply takes besides its body.
 const OVERHEAD_BYTES: usize = 512;
@@ -20,7 +20,7 @@ struct Reply {
     answered: Option<Answered>,
 }
 
-/// The counted replies of one core.
+/// One core's reports and replies with log entries that the transport has not sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Unsent {
     /// The replies by their tokens, which is the order in which they were made.
@@ -51,14 +51,13 @@ impl Unsent {
         token
     }
 
-    /// Forgets a reply, and returns its request if that is measured.
+    /// Forgets a reply, and returns its request if the request's latency is measured.
     pub(super) fn remove(&mut self, token: u64) -> Option<Answered> {
         let reply = self.replies.remove(&token)?;
         self.bytes -= reply.bytes;
         reply.answered
     }
 
-    /// Forgets the replies of a connection that was closed.
     pub(super) fn closed(&mut self, connection: ConnectionId) {
         self.replies
             .retain(|_, reply| reply.connection != connection);

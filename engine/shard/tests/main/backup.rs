@@ -166,7 +166,7 @@ fn a_cluster_from_an_old_copy_writes_nothing_until_it_gets_an_empty_store() {
     assert_eq!((vault.files(0), vault.tended(0)), (files, tended));
     assert!(vault.states().is_empty());
 
-    // The receipts in its log are those of the old store.
+    // The upload receipts in the copy's log refer to the old store.
     let empty = Vault::default();
     copy.kill(1, Crash::Everything);
     copy.vault = Some(empty.clone());

@@ -77,7 +77,6 @@ impl Vault {
         copy
     }
 
-    /// Returns the number of uploads in flight.
     pub(crate) fn in_flight(&self) -> usize {
         self.0.borrow().waiting.len()
     }

@@ -187,7 +187,8 @@ impl StateMachine for Tally {
         (operation == ADD).then(|| (ADD, payload.to_vec()))
     }
 
-    /// Takes the first bytes of an added payload for the time that it needs.
+    /// Interprets the first eight bytes of an added payload as the timestamp that the request
+    /// needs.
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
         let needed = payload.first_chunk().copied().map_or(0, u64::from_le_bytes);
         operation == ADD && needed > sender.latest_time

@@ -311,7 +311,6 @@ impl World {
         (1..=self.shards.len() as u32).for_each(|node| self.start(node));
     }
 
-    /// Returns the names of the node's files of one kind.
     pub(crate) fn files(&self, node: u32, kind: FileKind) -> Vec<Name> {
         let names = self.stores[node as usize - 1].names().into_iter();
         names.filter(|name| name.kind == kind).collect()
@@ -432,7 +431,6 @@ impl World {
         }
     }
 
-    /// Runs for `nanos` of virtual time.
     pub(crate) fn run_for(&mut self, nanos: u64) {
         let end = self.now() + nanos;
         while self.next_at() <= end {

@@ -35,8 +35,8 @@ impl Adoption {
         Self(files.filter_map(following).collect())
     }
 
-    /// Attaches the existing chapters that the replay has made due to the state machine. Call it
-    /// after each record of the group.
+    /// Attaches to the state machine the chapters on disk whose contents the replay has reached.
+    /// Call it after each record of the group.
     pub(super) fn go_on(
         &mut self,
         group: GroupId,

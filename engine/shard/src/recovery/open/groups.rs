@@ -203,9 +203,10 @@ fn begin<M: StateMachine>(
 }
 
 impl<M: StateMachine> Incomplete<M> {
-    /// Rebuilds the state by replaying the log on the older snapshot, if the log reaches from there
-    /// to the incomplete one. Otherwise adopts the incomplete snapshot, whose chapters must then be
-    /// fetched. `unapplied` is the log as it was read on top of the incomplete snapshot.
+    /// Handles a newest snapshot that has damaged chapters. If the log covers the range from the
+    /// older snapshot to this incomplete one, rebuilds the state by replaying it. Otherwise adopts
+    /// the incomplete snapshot, whose chapters must then be fetched. `unapplied` is the log as it
+    /// was read on top of the incomplete snapshot.
     fn rebuild_or_adopt<D: Device>(
         self,
         wal: &mut Wal<D>,
@@ -255,9 +256,9 @@ fn end_to_repair<D: Device, M>(
     if !replica.raft.knows_lost_end() || lost_end <= replica.raft.last_id() {
         return None;
     }
-    // A loss is recorded before a leader's entries are written, and those supersede everything
-    // after the loss. So the log is untouched if no loss is recorded yet, or if it still has its
-    // old end.
+    // A loss is recorded in the hard state before any entry from a leader is written, and such an
+    // entry supersedes everything after the loss. So no leader has overwritten the log if no loss
+    // is recorded yet, or if the log still ends where it did before.
     let end = wal
         .entries(replica.group.0)
         .map(|(first, count)| first + count - 1);
@@ -425,8 +426,8 @@ fn restore<D: Device, M: StateMachine>(
     let defaults = Config::of(setup.node);
     let config = Config {
         election_timeout: setup.election_timeout,
-        // A group without a quorum must not hold more uncommitted bytes than relocation can move in
-        // one block. An eighth is reserved for headers.
+        // A group's uncommitted entries must fit into one block, so that they can be moved to the
+        // end of the log while the group has no quorum. An eighth is reserved for headers.
         max_uncommitted_bytes: defaults
             .max_uncommitted_bytes
             .min(wal.again_room() as u64 / 8 * 7),

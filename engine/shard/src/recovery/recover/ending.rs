@@ -29,8 +29,8 @@ impl<M: StateMachine> Recovering<M> {
             if lacks_end {
                 self.damage = Damage::Votes;
             } else if let Some(end) = self.recorded_end.filter(|_| self.damage != Damage::Votes) {
-                // Acknowledgements wait until a hard state has cleared the loss, so no entry beyond
-                // this end was acknowledged.
+                // After a loss, a replica acknowledges nothing until a hard state records the
+                // repair. So no entry beyond the recorded end was acknowledged.
                 self.end_at(end);
             } else if self.hard_state.damage == Damage::None
                 && !self.is_ambiguous
@@ -51,8 +51,8 @@ impl<M: StateMachine> Recovering<M> {
             self.hard_state.state = state;
             self.is_restated = true;
         }
-        // The log's base may be newer than the watermark's, if the replica has since taken a
-        // snapshot itself.
+        // The log's base snapshot may be newer than the one in the watermark, if the replica has
+        // since taken a snapshot itself.
         let base = self.hard_state.base.map_or(0, |base| base.last.index.0);
         if watermark.base > base {
             // The hard state that recorded a snapshot from a peer is missing from the log.
@@ -256,7 +256,6 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Returns whether the loaded snapshot covers the entry at `index`.
     #[must_use]
     pub(crate) fn is_covered(&self, index: u64) -> bool {
         index <= self.snapshot.index.0

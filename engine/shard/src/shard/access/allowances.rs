@@ -1,4 +1,4 @@
-//! Limits the rate at which each holder of a certificate may use what all holders share.
+//! Limits the rate at which each holder of a certificate may use shared resources.
 //!
 //! Each holder has a token bucket for each rate. A bucket that is full again may be forgotten.
 
@@ -10,14 +10,13 @@ use raft::ids::Time;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The size and the speed of a bucket.
+/// The capacity and the refill rate of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rate {
     pub(crate) burst: u64,
     pub(crate) per_second: u64,
 }
 
-/// The buckets of one core.
 #[derive(Debug, Default)]
 pub(crate) struct Allowances(BTreeMap<(Holder, Rate), TokenBucket>);
 

@@ -1,6 +1,6 @@
-//! Writes the name of its caller into a request, if the group's state machine requires that.
+//! Writes the caller's name into a request, if the group's state machine requires that.
 //!
-//! - The holder of a certificate is named by it, and cannot claim another name.
+//! - The holder of a certificate gets the name in the certificate, and cannot claim another one.
 //! - A node may send a request for somebody else, whose name then follows the request's head. Without
 //!   TLS nobody is authenticated, so every connection may do that.
 //! - Every other request comes from [`Caller::LOCAL`].
@@ -14,8 +14,8 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 
-/// Rewrites a request so that it names its caller, if it must. Only a group with rules requires
-/// that, so this is also where a node at a forbidden site turns the request away.
+/// Adds the caller's name to a request if the group requires it. Only a group with rules does, so
+/// this is also where a node refuses the request if those rules forbid the node's site.
 #[inline]
 pub(crate) fn name_caller(
     shared: &SharedState<impl StateMachine>,

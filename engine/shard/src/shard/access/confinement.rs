@@ -5,8 +5,9 @@
 //!
 //! - The state machine replaces what a request claims about its sender, such as the client identity
 //!   of its session or a timestamp that it has seen ([`StateMachine::confine`]).
-//! - A request gets "busy" while it needs a time that its sender may not reach yet.
-//! - An auditor's write is refused unless the state machine has made it harmless in that way.
+//! - A request gets "busy" while it needs a later timestamp than its sender is allowed to use yet.
+//! - An auditor's write is refused unless the state machine has made it harmless by replacing its
+//!   claims.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.
 //! - A client's registrations and an auditor's writes are rate limited. Further ones get "busy".
 //!
@@ -54,7 +55,7 @@ struct Incoming {
     head: RequestHead,
 }
 
-/// The reply to a request that goes no further: its body, or the status of its refusal.
+/// The immediate reply to a request that is not passed on: a body, or the status of a refusal.
 type Reply = Result<Vec<u8>, Status>;
 
 /// Returns the reply to an auditor's request about its session, or `None` for any other operation.
@@ -73,8 +74,8 @@ fn about_auditors_session(operation: u8, wall: u64) -> Option<Vec<u8>> {
 }
 
 impl Access {
-    /// Returns the event, with a request in the form in which its sender may make it. Returns `None`
-    /// if the request has been answered or refused instead.
+    /// Returns the event, after rewriting a request in it to what its sender is allowed to ask.
+    /// Returns `None` if the request has been answered or refused instead.
     #[inline]
     pub(crate) fn confine(
         &mut self,
@@ -107,7 +108,8 @@ impl Access {
         Some(event)
     }
 
-    /// Rewrites a request's frame as far as necessary. Returns a reply if it goes no further.
+    /// Rewrites a request's frame to what its sender is allowed to ask. Returns a reply if the
+    /// request must not be passed on.
     fn confine_request(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
@@ -126,8 +128,9 @@ impl Access {
         let replica = &mut shared.groups.replicas[slot];
         let fastest = wall.saturating_add(shared.cluster.time.fastest_peer(now, wall));
         let own = replica.entry_time(now, wall);
-        // While the groups are far ahead of the clocks, each learns of the others' time only once a
-        // second. Without this allowance, every chain would wait for the group that is behind.
+        // While the groups' time is far ahead of the wall clocks, each group learns the others'
+        // time only once a second. So allow timestamps up to `APART_NS` beyond this group's time,
+        // or every chain across groups would wait for the group that is behind.
         let is_ahead = own > wall.saturating_add(APART_NS);
         let fastest = if is_ahead {
             own.saturating_add(APART_NS)
@@ -152,7 +155,7 @@ impl Access {
             frame.head = Bytes::copy_from_slice(&head.encode());
             (frame.bulk_crc, frame.bulk) = (crc32fast::hash(&payload), payload.into());
         }
-        // Only writes are refused as "busy" or "full".
+        // Only writes are refused as "busy" or "full", so these refusals also identify a write.
         let is_auditors_write = only_reads
             && !RESERVED.contains(&head.operation)
             && matches!(

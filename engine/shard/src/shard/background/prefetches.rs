@@ -15,7 +15,8 @@ use crate::shard::shared_state::SharedState;
 use crate::turn::prefetch;
 
 impl Background {
-    /// Runs the prefetch stage of the groups that have proposed all their other writes.
+    /// Continues the writes that wait for old history, in groups that have proposed all other
+    /// writes.
     #[inline]
     pub(crate) fn prefetch(
         &mut self,
@@ -48,7 +49,8 @@ impl Background {
         wants
     }
 
-    /// Carries out the state machines' commands, and lets whatever has waited for them continue.
+    /// Carries out the state machines' file operations on old history, and resumes the reads and
+    /// prefetches that waited for them.
     pub(super) fn tend_old_history(
         &mut self,
         context: &mut Context<'_, impl Interfaces>,

@@ -96,8 +96,8 @@ impl Admission {
         }
     }
 
-    /// Starts refusing duplicates of connected peers, and withholds this node if its data folder is
-    /// a copy.
+    /// Starts refusing duplicates of connected peers, and keeps this node from forwarding client
+    /// requests if its data folder is a copy.
     pub(super) fn begin(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
@@ -109,8 +109,8 @@ impl Admission {
         self.withhold(shared, is_copy);
     }
 
-    /// Records the connections that have ended, forgets old refusals, and stops withholding the node
-    /// once it knows a leader.
+    /// Records the connections that have ended, forgets old refusals, and lets a possible copy
+    /// forward client requests again once it knows a leader.
     pub(crate) fn check(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,

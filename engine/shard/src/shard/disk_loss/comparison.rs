@@ -336,7 +336,8 @@ fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -
     let acceptance = comparison.and_then(|one| one.acceptance.as_ref());
     let answers = comparison.into_iter().flat_map(|one| one.answers.values());
     let is_complete = raft.damage() == Damage::None && !raft.is_unconfirmed();
-    // An entry that is only in memory is lost in a crash, so no floor may depend on it.
+    // Report only durable entries. After an accepted loss, replicas vote only for a log that
+    // reaches the best reported end, and an entry that is only in memory may vanish in a crash.
     let last = (raft.term_at(raft.durable())).map_or(raft.last_id(), |term| EntryId {
         term,
         index: raft.durable(),

@@ -116,7 +116,7 @@ pub(crate) struct PeerPositions {
     /// True once the replicas of all groups that this node has joined are known to be complete, and
     /// the watermarks were updated to record that.
     is_adopted: bool,
-    /// True from one reporting interval after `is_adopted` on, when the updated marks are durable.
+    /// Becomes true one reporting interval after `is_adopted`, when the watermarks are durable.
     is_sure: bool,
     next_at: Time,
 }
@@ -210,7 +210,7 @@ impl PeerPositions {
     }
 
     /// Returns whether a replica should stop waiting for replies and recover from this leader,
-    /// because the leader has replied and some peer abstains.
+    /// because the leader has replied and some peer's disk is too new to confirm this node's log.
     fn gives_up(&self, leader: NodeId) -> bool {
         let all = || self.peers.iter();
         all().any(|one| one.abstains) && all().any(|one| one.node == leader && one.has_answered)

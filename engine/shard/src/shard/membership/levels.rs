@@ -30,9 +30,9 @@ use crate::shard::membership::Members;
 use crate::shard::shared_state::SharedState;
 use crate::turn::{Turn, decide};
 
-/// The flag in a position report that says that the sender reads packed entries. It is the only
-/// sign of a level that versions of level 1 send and understand, and it allows level 1 without an
-/// upgrade command.
+/// The flag in a position report that says that the sender reads packed entries. Versions that
+/// support only format level 1 send and understand no other level information. The flag allows
+/// groups to reach level 1 without an upgrade command.
 const READS_PACKED: u8 = 4;
 
 impl Members {
@@ -110,8 +110,8 @@ impl Members {
 /// until then. Without the empty entry, a client could never send the first such operation.
 pub(super) fn announce_levels(groups: &mut Groups<impl StateMachine>, turn: &mut Turn, now: Time) {
     for (slot, replica) in (0..).zip(&mut groups.replicas) {
-        // Level 1 needs no announcement, because versions of that level read the level only
-        // from commands.
+        // Format level 1 needs no empty entry, because versions that support only that level read
+        // the level only from command entries.
         let is_due = replica.writes > replica.level.max(1)
             && replica.raft.role() == Role::Leader
             && replica.applied == replica.raft.last_index()

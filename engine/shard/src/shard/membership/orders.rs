@@ -101,7 +101,7 @@ pub struct Placed {
     /// The progress of the core's groups.
     #[serde(flatten)]
     pub progress: Progress,
-    /// The facts about the node that residency depends on. An older version reports none.
+    /// The facts about the node that data residency rules depend on. An older version reports none.
     #[serde(default)]
     pub placement: Placement,
 }
@@ -121,7 +121,8 @@ pub enum OrderError {
         "the rules forbid the site or the address of node {0}, or demand keys that it lacks; check its `location` and `--keys`"
     )]
     OutsideResidency(u32),
-    /// The voters would be at the first number of sites, and a rule demands copies at the second.
+    /// The voters would span too few sites. The values are their number of sites, and the number
+    /// that a rule demands.
     #[error("the voters would be at {0} sites, but a rule demands copies at {1}")]
     TooFewSites(usize, u8),
 }
@@ -275,7 +276,7 @@ pub(crate) fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
     }
 }
 
-/// Checks a target's voters against the residency, as far as their sites are known.
+/// Checks a target's voters against the data residency rules, as far as their sites are known.
 fn check_residency<M: StateMachine>(
     shared: &SharedState<M>,
     replica: &Replica<M>,

@@ -44,8 +44,8 @@ pub(super) fn gains_by_smaller_commit<M: StateMachine>(
         && largest_site(setup, cluster, replica, &target.voters) < smaller.commit()
 }
 
-/// Returns the measured time in which a voter acknowledges an entry, or `None` if that is unknown or
-/// the rules forbid the voter a copy.
+/// Returns the measured time in which a voter acknowledges an entry, or `None` if that is unknown
+/// or the residency rules forbid the voter to hold the group's data.
 fn copy_ns<M: StateMachine>(
     setup: &Setup,
     cluster: &Cluster,
@@ -62,8 +62,9 @@ fn copy_ns<M: StateMachine>(
     Some(trip + u64::from(peer.fitness.delay_ms) * 1_000_000)
 }
 
-/// Returns the most voters that share a site. Nodes that name no site share one if the round trip between
-/// them is short, or if the group has rules, which count only named sites.
+/// Returns the largest number of voters at one site. A node that names no site counts as sharing
+/// one with another node if the round trip between them is short. If the group has residency rules
+/// it always counts as sharing, because the rules count only named sites.
 fn largest_site<M: StateMachine>(
     setup: &Setup,
     cluster: &Cluster,

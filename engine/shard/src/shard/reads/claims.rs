@@ -7,8 +7,8 @@
 //! - A lease ends when it is released, when its gateway's connection closes, or when it has not
 //!   been renewed for [`CLAIM_NS`].
 //! - Leases are not replicated. A lost lease costs a second execution, and never a wrong answer.
-//! - A lease names the identity of its client, so a client that uses another's id suppresses
-//!   nothing.
+//! - A lease names the identity of its client, so a client cannot block another's read by using its
+//!   id.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,8 @@ pub const TAKEN: &[u8] = &[1];
 /// The maximum number of leases on a core. Further ones are granted, but not remembered.
 const LEASES_MAX: usize = 4096;
 
-/// The action that a gateway requests for the lease on the client and number in a request's head.
+/// The action that a gateway requests for a read lease. The client id and the request number in the
+/// request's head identify the read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -60,7 +61,7 @@ struct ReadLease {
 /// The read leases that one core knows.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The lease on the newest request of each pair of a client's id and identity.
+    /// The lease on each client's newest request, keyed by the client's id and client identity.
     all: BTreeMap<(u128, u32), ReadLease>,
 }
 

@@ -2,12 +2,13 @@
 //!
 //! - While the core writes, reads get a short slice per turn, or a quarter of a long turn.
 //! - A single step can take much longer than a slice, for example if it waits for a page of a
-//!   chapter. Reads of that kind then pause, so that a write meets few such steps on its way.
+//!   chapter. Reads of that kind then pause, so that few such steps delay any one write.
 //! - On a processor that other threads compete for, the core sleeps between slices. A thread that
 //!   never sleeps gets the processor back late, and its writes and heartbeats would wait as well.
 //!   The same happens under a quota of processor time. While such a core writes, reads get no
 //!   slice until the sleep would have ended, even if a request wakes the core earlier.
-//! - Reported work counts as time too, so a slice also ends if the clock stands still.
+//! - The rows that a read reports as processed count as time too, so a slice also ends if the clock
+//!   stands still.
 
 use raft::ids::Time;
 
@@ -17,23 +18,24 @@ use crate::limits;
 
 /// The work, in rows, after which the clock is read again.
 const LOOK_ROWS: usize = 32;
-/// The nanoseconds that a row counts for at least.
+/// The minimum time that is charged for reading one row, in nanoseconds.
 const ROW_NS: u64 = 2;
 /// The bytes of a reply that take about as long to send as a row takes to read.
 const REPLY_BYTES_PER_ROW: usize = 8;
 /// The time after its last write for which a core counts as writing, in nanoseconds.
 const WRITING_NS: u64 = 1_000_000_000;
-/// The longest pause, in nanoseconds. A longer step has more likely lost the processor than used it.
+/// The longest pause of reads after a step that overran its budget, in nanoseconds. A step that
+/// would call for a longer pause was probably preempted rather than busy.
 const PAUSE_NS_MAX: u64 = 4_000_000;
 
-/// The time between two turns from which the core counts as having lost its processor, in
-/// nanoseconds.
+/// The gap between two turns from which the core's thread counts as preempted, in nanoseconds.
 const LOST_NS: u64 = 1_000_000;
-/// The core then sleeps between slices for this many times as long, but at most `CROWDED_NS_MAX`.
+/// After being preempted, the core sleeps between slices of reads. It keeps doing so for this
+/// multiple of the time that it lost, but at most for `CROWDED_NS_MAX`.
 const CROWDED_FACTOR: u64 = 512;
 const CROWDED_NS_MAX: u64 = 4_000_000_000;
 
-/// Remembers whether a core has recently written, or lost its processor.
+/// Remembers whether a core has recently written to its log, or was preempted.
 #[derive(Default)]
 pub(super) struct Share {
     written: u64,
@@ -78,7 +80,7 @@ impl Share {
         }
     }
 
-    /// Returns the time of the next slice, if this turn must have none.
+    /// Returns the time at which reads may run again, if they must not run in this turn.
     pub(super) fn rest(&self, now: Time) -> Option<Time> {
         (now < self.resting_until).then_some(self.resting_until)
     }
@@ -127,13 +129,13 @@ impl<C: Clock> Meter<'_, C> {
         self.has_time()
     }
 
-    /// Counts the sending of a reply, which happens after the slices.
+    /// Charges the cost of sending a reply in advance, because it is sent after the reads have run.
     pub(super) fn spend_on_reply(&mut self, bytes: usize) {
         self.spend(bytes / REPLY_BYTES_PER_ROW);
     }
 
-    /// Ends the visit to one queue. If that took much longer than was left, returns the time until
-    /// which reads of its kind must pause.
+    /// Ends one step of a read queue. If the step overran the remaining budget by far while the
+    /// core handles writes, returns the time until which queues of the same kind must pause.
     pub(super) fn end_step(&mut self, has_worked: bool) -> Option<Time> {
         self.spend(if has_worked { LOOK_ROWS } else { 4 });
         let excess = self.spent.saturating_sub(self.budget);

@@ -11,7 +11,8 @@
 //! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
 //! - The queues of roles that only read are four further kinds, which share no bound and no pause
 //!   with those of clients.
-//! - A read that waits for old history takes no slices. It is refused if that is out of reach.
+//! - A read that waits for old history takes no slices. It is refused if that history is
+//!   unavailable.
 //! - A read is refused if its replica's state is replaced by a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,7 +38,7 @@ use crate::turn::reply::{Position, Replies};
 
 /// The number of kinds of queues.
 pub(super) const KINDS: usize = 8;
-/// The bits of a kind: for large replies, for scans, and for the roles that only read.
+/// The bits of a queue's kind: for large replies, for scans, and for read-only roles.
 const LARGE: usize = 1;
 const SCANS: usize = 2;
 const READERS: usize = 4;
@@ -63,7 +64,7 @@ pub(crate) type ReadId = (ConnectionId, u64, u64);
 struct Read {
     request: Request,
     slot: u32,
-    /// The replica's number of restores when the read arrived.
+    /// The value of `Replica::restores` when the read arrived, to detect a replaced state.
     restores: u64,
     cost: QueryCost,
     /// The read's progress and reply. It is `Some` once memory is reserved for the reply.
@@ -99,7 +100,8 @@ impl Read {
         })
     }
 
-    /// Runs a slice, unless the reply is complete. Once it is, returns the index that it shows.
+    /// Runs the read for one time slice, unless its reply is complete. Once the reply is complete,
+    /// returns the log index of the state that it reflects.
     fn advance<M: StateMachine>(
         &mut self,
         replica: &mut Replica<M>,
@@ -184,8 +186,8 @@ pub(crate) struct Reads {
     open: BTreeMap<ReadId, u32>,
     /// The ids that were cancelled. Such a read may still be waiting for its read index.
     cancelled: BTreeSet<ReadId>,
-    /// The number of queues in succession that had nothing to do. Once it covers all of them,
-    /// nothing happens until an event or `wake_at`.
+    /// The number of consecutive queues that had nothing to do. Once it reaches the number of
+    /// queues, no read runs until an event or `wake_at`.
     stuck: usize,
     wake_at: Option<Time>,
     share: Share,
@@ -194,7 +196,7 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Queues a read that its replica may answer now, or refuses it if too many reads wait.
-    /// `holder` is that of the read's connection.
+    /// `holder` is the holder of the connection's certificate.
     pub(crate) fn push<M: StateMachine>(
         &mut self,
         replica: &Replica<M>,
@@ -231,7 +233,7 @@ impl Reads {
                 ..Queue::default()
             }
         });
-        // A connection's first small read is always taken, whatever the other connections do.
+        // A connection's first small read is always accepted, whatever the other connections do.
         let payload = &mut read.request.payload;
         let is_first = queue.request_bytes == 0 && payload.len() <= SMALL_REQUEST_BYTES;
         let is_short = !is_first
@@ -262,7 +264,7 @@ impl Reads {
 
     /// Makes the read with this id end with "unavailable".
     pub(crate) fn cancel(&mut self, id: ReadId) {
-        // Most ids that name no open read came too late, and would otherwise stay for ever.
+        // Most cancellations without an open read came too late, and would otherwise stay for ever.
         if self.cancelled.len() > 2 * self.open.len() + limits::CONNECTION_REQUESTS_MAX as usize {
             self.cancelled.retain(|id| self.open.contains_key(id));
         }
@@ -524,7 +526,7 @@ impl Reads {
     }
 }
 
-/// Answers a read whose work and reply are no larger than those of a refusal.
+/// Answers a read without queueing it, because its work and reply cost no more than a refusal.
 fn answer_at_once<M: StateMachine>(
     replica: &Replica<M>,
     read: &Request,

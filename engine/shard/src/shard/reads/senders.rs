@@ -3,8 +3,9 @@
 //! A *sender* is the holder of a certificate. All connections without one form a single sender.
 //!
 //! - The senders take turns, and so do the queues of each sender.
-//! - A holder takes memory only while as much stays free as it has already (a dynamic threshold).
-//!   One holder therefore gets at most half of a bound, the next half of the rest, and so on.
+//! - A holder gets more memory only while the amount that stays free is at least the amount that it
+//!   already holds (a dynamic threshold). One holder therefore gets at most half of a bound, the
+//!   next half of the rest, and so on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -42,7 +43,6 @@ pub(super) struct Senders {
 }
 
 impl Senders {
-    /// Adds a queue.
     pub(super) fn add(&mut self, holder: Option<Holder>, id: QueueId) {
         self.all.entry(holder).or_default().turns.push_back(id);
     }
@@ -88,7 +88,7 @@ impl Senders {
         change(&mut self.all.get_mut(&holder).expect("it has a queue").held[kind]);
     }
 
-    /// Returns the part of a kind's bounds that this sender may not take.
+    /// Returns how much of the memory limits for one kind of queue is unavailable to this sender.
     pub(super) fn denied(&self, holder: Option<Holder>, kind: usize) -> Held {
         let sender = self.all.get(&holder).filter(|_| holder.is_some());
         let own = sender.map_or_else(Held::default, |sender| sender.held[kind]);

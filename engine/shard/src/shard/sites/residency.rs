@@ -1,4 +1,4 @@
-//! Keeps a group's data from the nodes that its state machine's residency forbids.
+//! Keeps a group's data away from the nodes that its data residency rules forbid.
 //!
 //! - No entry, snapshot or file is sent or relayed to such a node, however it came to be there.
 //! - Receiving is never refused, so that a node with outdated rules can learn the new ones.
@@ -124,8 +124,8 @@ impl Sites {
         now: Time,
     ) {
         let mut replicas = shared.groups.replicas.iter();
-        // Only rules depend on a node's site, but a node with a new disk does not know whether
-        // there are any.
+        // Only residency rules need a node's site. A configured site is sent even if no rules are
+        // known, because a node with a new disk cannot tell whether there are any.
         if !shared.cluster.placements.own.site.is_empty()
             || replicas.any(|one| one.machine.residency().is_some())
         {
@@ -136,7 +136,7 @@ impl Sites {
     }
 
     fn send_site(&mut self, cluster: &Cluster, transport: &mut dyn Transport) {
-        // Older versions expect no bulk in a request.
+        // Older versions do not expect a request to have a body.
         let peers = cluster.peers.iter();
         for peer in peers.filter(|peer| Features::of(peer.level).rules) {
             if let Some(connection) = peer.connection
@@ -171,7 +171,8 @@ impl Sites {
         }
     }
 
-    /// Returns one trouble for each forbidden node or store, and one if answers wait for sites.
+    /// Returns one trouble for each node or store that the residency rules forbid, and one if
+    /// replies wait for their entries to be copied to more sites.
     pub(crate) fn residency_troubles(
         &self,
         setup: &Setup,
@@ -245,7 +246,7 @@ pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
     }
 }
 
-/// Returns whether a group's residency forbids this node itself.
+/// Returns whether a group's residency rules forbid this node itself to hold the group's data.
 pub(super) fn is_outside<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
     replica.machine.residency().is_some_and(|residency| {
         let own = &shared.cluster.placements.own;
@@ -269,9 +270,9 @@ fn permitted_successor<M: StateMachine>(
     voters.find(|node| *node != own && shared.cluster.permits_peer(&replica.machine, *node))
 }
 
-/// Returns whether this node must take no request for a group, because it is about to hand it over.
-/// If all live voters are known to be forbidden it goes on, because it could otherwise never be given
-/// other rules.
+/// Returns whether this leader must refuse a group's requests, because the residency rules forbid
+/// this node and it is about to hand the group over. If all live voters are known to be forbidden
+/// too, it keeps serving, because the rules could otherwise never be changed.
 pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usize) -> bool {
     let (replica, cluster) = (&shared.groups.replicas[slot], &shared.cluster);
     let may_be_permitted = |node| {

@@ -26,9 +26,9 @@ pub(crate) fn lose_leader(shared: &mut SharedState<impl StateMachine>, node: Nod
 /// Sets this node's rank in a group that another node leads. Call it before the group's election timer
 /// is set.
 ///
-/// The followers exchange their positions in the order of preference. Those that are fit to lead
-/// come first, and among them those at another site than the leader's, which may be failing as a
-/// whole.
+/// The followers' ranks in the order of preference are redistributed among them. Those that are fit
+/// to lead come first. Among these, nodes outside the leader's site come first, because that entire
+/// site may be failing.
 pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slot: usize) {
     let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
     let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {
@@ -55,7 +55,8 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slo
         preferred.filter(|(_, node)| *node != leader).unzip();
     followers.sort_by_key(|node| (!is_fit(*node), is_beside_leader(*node)));
     if let Some(position) = followers.iter().position(|node| *node == own) {
-        // Rank 0 would campaign while the others still give the leader its grace.
+        // Skip rank 0 while the leader has a grace period for its stalling link. A node of that
+        // rank would campaign while the others still wait for the leader.
         let has_grace = shared.cluster.liveness.grace(leader).as_leader > 0
             && peers
                 .get(leader)

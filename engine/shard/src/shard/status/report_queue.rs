@@ -1,4 +1,4 @@
-//! Rations the reports about a core, such as its status or its list of nodes.
+//! Limits the rate of the reports about a core, such as its status or its list of nodes.
 //!
 //! A report's work and size grow with the number of groups. So a turn makes only one, and the
 //! connections take turns. A request waits as a copy, so that it pins no receive buffer.
@@ -15,11 +15,10 @@ use crate::limits;
 use crate::operations::ORDER;
 use crate::turn::Turn;
 
-/// A size in bytes that no valid membership change reaches. Each node of a target has an address,
-/// and far fewer bytes of anything else.
+/// An upper bound on the bytes of a valid membership change. It is derived from the nodes'
+/// addresses, which are by far the largest part of a target configuration.
 const CHANGE_BYTES_MAX: usize = 2 * MEMBERS_MAX * 2 * ADDRESS_BYTES_MAX;
 
-/// A request for a report.
 pub(crate) enum ReportRequest {
     Inspection(InspectHead),
     /// A request with its body.
@@ -30,7 +29,7 @@ pub(crate) enum ReportRequest {
 #[derive(Default)]
 pub(crate) struct ReportQueue {
     waiting: BTreeMap<ConnectionId, VecDeque<ReportRequest>>,
-    /// The connection whose turn it is, or one before it.
+    /// The round-robin cursor. The first waiting connection with at least this id is served next.
     next: u64,
 }
 
@@ -47,7 +46,6 @@ impl ReportQueue {
         has_room
     }
 
-    /// Drops the requests of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.waiting.remove(&connection);
     }

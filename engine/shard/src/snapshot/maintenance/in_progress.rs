@@ -133,7 +133,8 @@ pub(super) fn begin_snapshot<M: StateMachine>(
 ) -> Option<InProgress> {
     let index = replica.applied;
     let known = recorded.or(replica.files.manifest.as_ref());
-    // A manifest cannot describe the state before the first entry, although votes fill the log by then.
+    // Take no snapshot at index 0, even if records of votes have filled the log, because a manifest
+    // cannot describe the state before the first entry.
     let is_news = known.map_or(0, |manifest| manifest.last.index.0) < index.0;
     let is_refilled = replica.raft.is_refilled() && !replica.is_void;
     if !(replica.is_sound() || is_refilled) || replica.files.is_fetching || !is_news {

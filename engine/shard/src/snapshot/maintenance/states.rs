@@ -174,7 +174,7 @@ impl Snapshots {
         for name in files.leave_out(manifest.group, manifest.chapters.listed().0) {
             context.io.archive.cool(now.0, name);
             context.io.archive.retire(now.0, name);
-            // The state machine looks after its old history itself.
+            // The chapter has become old history, which the state machine manages itself.
             context.metrics.faults.retain(|fault| fault.name != name);
         }
         let older = files.manifest.replace(manifest);
@@ -236,7 +236,7 @@ impl Snapshots {
         }
     }
 
-    /// Deletes the group's older snapshots and manifests that are neither fetched nor uploaded.
+    /// Deletes the group's older snapshots and manifests unless they are being fetched or uploaded.
     pub(crate) fn retire<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -31,7 +31,7 @@ pub(super) struct Acceptance {
     /// The peers, each with its incarnation, on which an operator accepted the loss. The list is
     /// empty if the loss was accepted on this node.
     initiators: Vec<(NodeId, u64)>,
-    /// The time of the last request from one of the peers in `orders`.
+    /// The time of the last request from one of the peers in `initiators`.
     requested_at: Time,
     /// The most up-to-date log end that is known of any replica. It never decreases, so the group
     /// waits for that replica if it crashes.
@@ -61,9 +61,9 @@ impl Acceptance {
         }
     }
 
-    /// Joins the acceptance that a peer's process was started with. An acceptance from a new
-    /// process resets the floor, so that an operator can give up on a most up-to-date replica that
-    /// does not come back.
+    /// Joins the acceptance of a loss that an operator ordered when starting a peer's process. An
+    /// acceptance from a new process resets `floor`, the log end that a leader must reach. That
+    /// lets the operator give up on the most up-to-date replica if it does not come back.
     pub(super) fn join(own: &mut Option<Self>, process: (NodeId, u64), best: EntryId, now: Time) {
         let is_new = |own: &Self| !own.is_local() && !own.initiators.contains(&process);
         if own.as_ref().is_none_or(is_new) {
@@ -85,7 +85,7 @@ impl Acceptance {
     }
 
     /// Returns whether the replica has accepted the loss and need not do so again for the current
-    /// floor.
+    /// floor, which is the most up-to-date log end known.
     ///
     /// A leader that was elected after the acceptance raises the floor with every entry. If an
     /// undamaged replica accepted again, it would depose that leader and restart the wait of the
@@ -184,9 +184,10 @@ impl Comparisons {
         wall: u64,
     ) -> Option<Term> {
         let (slot, floor, highest) = (decision.slot, decision.floor, decision.highest);
-        // The code below forgets a base snapshot beyond the log's end. A follower that is installing
-        // that snapshot would then wait for ever for its record, so it finishes first. A leader need
-        // not wait, because its log already reaches the snapshot.
+        // The code below forgets a base snapshot beyond the log's end. A follower that is
+        // installing that snapshot would then wait for ever for the hard state that records it, so
+        // the installation must finish first. A leader need not wait, because its log already
+        // reaches the snapshot.
         let leads = shared.groups[slot].raft.role() == Role::Leader;
         if !leads && background.snapshots.fetches.is_finishing(slot) {
             return None;
@@ -199,8 +200,8 @@ impl Comparisons {
         let replica = &mut shared.groups[slot];
         let last = replica.raft.last_id();
         let is_installing = replica.files.is_fetching && replica.raft.leader().is_some();
-        // The first replica that accepts the loss begins a new era of terms, and the others join
-        // that era.
+        // The first replica that accepts the loss jumps to a new range of terms (an era), and the
+        // others join that era.
         let term = match era::is_later(highest, floor.term) {
             true => highest,
             false => era::begin_after(highest, wall),
@@ -229,7 +230,7 @@ impl Comparisons {
     }
 }
 
-/// Returns the node that has the most up-to-date log, which ends at `floor`, provided that this
+/// Returns the node that has the most up-to-date log, which ends at `floor`, provided that the same
 /// node reports the group as halted.
 fn survivor(all: &BTreeMap<NodeId, Standing>, floor: EntryId) -> Option<NodeId> {
     let has_best_log = |one: &Standing| {

@@ -1,9 +1,9 @@
 //! Decides when a node's log counts as complete, so that the watermarks beside the log can record
 //! that.
 //!
-//! No leader repairs the replica of a group that this node has not joined. Such a replica records
-//! its uncertainty as lost votes, so that it does not put the other replicas in doubt again at
-//! every start.
+//! No leader repairs the replica of a group that this node has not joined. Such a replica is marked
+//! as having lost its votes. Otherwise it would stay unconfirmed, and the node's other replicas
+//! would need the peers' confirmation again at every start.
 
 use raft::config::Damage;
 use raft::ids::Time;
