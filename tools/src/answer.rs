@@ -39,7 +39,6 @@ impl From<Exit> for ExitCode {
 pub(crate) struct Answer {
     /// The text for standard output, including its final line break.
     pub(crate) text: String,
-    /// The exit code of the process.
     pub(crate) exit: Exit,
 }
 

@@ -364,7 +364,7 @@ mod tests {
         assert!(flags("quorate start --help") > 50);
     }
 
-    /// Flags of one name must take the same kind of value. One whose value is optional fits any.
+    /// Flags with the same name must take the same kind of value, unless the value is optional.
     #[test]
     fn every_flag_is_described_and_has_one_meaning() {
         let mut kinds: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();

@@ -232,7 +232,7 @@ impl Authority {
             .push(DnType::CommonName, holder.to_string());
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // The standard requires both. The holder's role still decides whether it may listen.
+        // X509-SVID requires both usages. The holder's role still decides whether it may listen.
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ClientAuth,
             ExtendedKeyUsagePurpose::ServerAuth,
@@ -305,8 +305,8 @@ impl Authority {
     }
 
     /// Revokes every certificate that was issued to the holder of this folder, and returns their
-    /// lines in the list. The updated list is copied into the folders of this authority's holders
-    /// beside its own.
+    /// lines in the list. The updated list is copied into each of this authority's holder folders
+    /// that lies next to the authority's folder.
     pub(crate) fn revoke(&self, dir: &Path) -> Result<BTreeSet<String>, AuthorityError> {
         let his = self.issued_to(dir)?;
         let mut revoked = self.lines(REVOKED)?;
@@ -315,7 +315,8 @@ impl Authority {
                 revoked += &format!("{line}\n");
             }
         }
-        // Nodes would refuse a list with a bad line, and so revoke nothing.
+        // Validate the list first. Nodes would reject all of it for one bad line, and revoke
+        // nothing.
         let parsed = revoked.parse::<Revoked>();
         parsed.map_err(|error| content(&self.dir.join(REVOKED), error))?;
         self.write_list(REVOKED, &revoked)?;
@@ -330,8 +331,8 @@ impl Authority {
         Ok(his)
     }
 
-    /// Reads one of the authority's lists, with its last line ended. A missing file counts as an
-    /// empty list.
+    /// Reads one of the authority's lists, and adds a final line break if it lacks one. A missing
+    /// file counts as an empty list.
     fn lines(&self, list: &str) -> Result<String, AuthorityError> {
         match text(&self.dir.join(list), LIST_BYTES_MAX) {
             Err(AuthorityError::File { source, .. })
@@ -398,7 +399,6 @@ fn set_validity(params: &mut CertificateParams, days: u32, end: u64) {
     params.not_after = epoch + Duration::from_secs(end.min(now + DAY * u64::from(days)));
 }
 
-/// Reads a text file of at most `bytes_max` bytes.
 fn text(path: &Path, bytes_max: u64) -> Result<String, AuthorityError> {
     let bytes = wal::whole_file::read(path, bytes_max).map_err(file("read", path))?;
     String::from_utf8(bytes).map_err(|_| content(path, "is not text in UTF-8"))

@@ -31,7 +31,8 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
 /// Commands that only connect use this, because no connection could be secured.
 pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     let tls = open(dir)?;
-    // A node's certificate needs the authority of the clients only to accept connections.
+    // Ignore an expired client authority in a node's folder. It is needed only to accept
+    // connections.
     let listens = tls.certificate().name.holder.listens();
     let Some((link, cause)) = expired(&tls, |link| !(listens && link == Link::OtherRoot)) else {
         return Ok(tls);

@@ -14,7 +14,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Returns the format of an error, which is no table.
+    /// Returns the format for errors. An error is not a table, so CSV falls back to text.
     pub(crate) const fn of_errors(self) -> Output {
         match self {
             Self::Text | Self::Csv => Output::Text,

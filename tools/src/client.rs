@@ -72,8 +72,9 @@ impl<'a> Ledger<'a> {
         Ok(changes)
     }
 
-    /// Returns the balance that each account had at a time, or has now for the time 0. With `is_brief`, the
-    /// field `changed` may be 0, so that a quiet account needs no old history.
+    /// Returns the balance that each account had at a time, or has now for the time 0. With
+    /// `is_brief`, the field `changed` may be 0, which avoids reading old history to find an idle
+    /// account's last change.
     pub(crate) fn balances(
         &self,
         accounts: &[&Account],
@@ -90,7 +91,7 @@ impl<'a> Ledger<'a> {
         }));
         let rows = self.request_all_groups(|client| client.balances_at(&queries))?;
         if is_brief && rows.len() < queries.len() {
-            // A node of an earlier release has left some of the requested times out.
+            // A node of an earlier release omits rows from a brief query, so repeat it in full.
             return self.balances(accounts, time, false);
         }
         let by_id = rows.chunk_by(|one, next| one.account_id == next.account_id);
@@ -99,7 +100,8 @@ impl<'a> Ledger<'a> {
         {
             None => Ok(None),
             Some([only]) => Ok(Some(*only)),
-            // A balance names no ledger, so the request is repeated in the account's own group.
+            // Several groups have this id, and a balance does not name its ledger. So repeat the
+            // request in the account's own group.
             Some(_) => {
                 let matching = queries.iter().filter(|one| one.account_id == account.id);
                 let (matching, ledger) = (Vec::from_iter(matching.copied()), account.ledger.get());
@@ -124,7 +126,7 @@ impl<'a> Ledger<'a> {
         Ok(found.first().map_or(0, |one| one.timestamp.get()))
     }
 
-    /// Acts as [`Self::request`] for a lookup that returns a row for each group that has an id.
+    /// Like [`Self::request`], but an id that exists in several groups yields a row from each.
     pub(crate) fn request_all_groups<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
         &self,
         call: impl FnOnce(&LedgerClient) -> Result<Pending<R>, LedgerClientError>,
@@ -142,7 +144,7 @@ impl<'a> Ledger<'a> {
     }
 }
 
-/// Warns of each id that these records, each with its id and its ledger, have in several ledgers.
+/// Warns of each id that occurs in several ledgers. `records` yields pairs of id and ledger.
 pub(crate) fn warn_of_duplicates(kind: &str, records: impl Iterator<Item = (u128, u32)>) {
     let records = Vec::from_iter(BTreeSet::from_iter(records));
     for same in records

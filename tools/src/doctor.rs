@@ -32,7 +32,6 @@ use check::Check;
 /// The intended configuration of the node, against which the machine is checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Wishes {
-    /// The intended data folder.
     pub(crate) data_dir: PathBuf,
     /// The driver that must work, if one was chosen.
     pub(crate) io: Option<Io>,

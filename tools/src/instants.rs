@@ -3,9 +3,9 @@
 //!
 //! - Parsing gives a [`TypedTime`] time. It becomes a [`TimeSpan`] once the time zone for texts without
 //!   one is known.
-//! - A day or a month stands for its whole interval, and so do the last second of a minute and the
-//!   last minute of a quarter hour. The start of a period uses its first nanosecond, and the end its
-//!   last.
+//! - A day or a month means its whole interval, and so do times such as `14:59:59` and `14:29` (the
+//!   last second of a minute, or the last minute of a quarter hour). The start of a period uses its
+//!   first nanosecond, and the end its last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
 //! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
 
@@ -70,7 +70,6 @@ pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
     })
 }
 
-/// Parses a point in time.
 pub(crate) fn parse_instant(text: &str) -> Result<TypedTime, String> {
     // This also replaces no-break spaces.
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -184,9 +183,10 @@ fn calendar(text: &str) -> Option<(Form, Option<Offset>)> {
     Some((form, offset))
 }
 
-/// Returns the nanoseconds for which a time stands. People end a period with `14:29`, `14:59:59` or
-/// `23:59:59.999`, and begin the next one at a round time. Nothing may fall between the two. Any
-/// other time is an instant, so that `15:00` does not reach into the period that begins then.
+/// Returns the length in nanoseconds of the interval that a typed time covers. People end a period
+/// with `14:29`, `14:59:59` or `23:59:59.999`, so those extend up to the next round time and leave
+/// no gap before it. Any other time is a single instant, so that `15:00` does not reach into the
+/// period that begins then.
 fn covered(time: Time, has_seconds: bool) -> u64 {
     let left = SECOND - u64::from(time.subsec_nanosecond().unsigned_abs());
     match (time.minute() % 15, time.second()) {

@@ -15,7 +15,6 @@ pub(crate) const NONE: &str = "none";
 /// The first and the longest pause of the exponential backoff for an unavailable key provider.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Translates an error of the key handling into a `Failure`.
 pub(crate) fn failure(error: &KeysError, location: &str) -> Failure {
     match error {
         KeysError::Engine(error) => refusal::of_engine(error, location),
@@ -23,7 +22,6 @@ pub(crate) fn failure(error: &KeysError, location: &str) -> Failure {
     }
 }
 
-/// Opens the key provider.
 pub(crate) fn provider(text: &str) -> Result<Provider, Failure> {
     Provider::new(text).map_err(|error| failure(&error, "--keys"))
 }

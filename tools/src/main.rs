@@ -65,7 +65,8 @@ fn main() -> ExitCode {
     let mut out = io::stdout().lock();
     match is_still_read(out.write_all(text.as_bytes()).and_then(|()| out.flush())) {
         Ok(_) => answer.exit.into(),
-        // The subcommand has reported this very failure, and its output is still in the buffer.
+        // The subcommand has already reported this write error. The flush only failed again on the
+        // output that it left in the buffer.
         Err(_) if text.is_empty() && answer.exit != Exit::Done => answer.exit.into(),
         Err(failure) => report(Output::Text, &failure).exit.into(),
     }

@@ -48,7 +48,8 @@ const FLAGS: [(&str, &str, &str); 21] = [
     ("bench", "rules", "with-rules"),
 ];
 
-/// The benchmarks that a flag of the same name selected, each with the flag that takes its value.
+/// The benchmarks that earlier releases selected by a flag of the same name, each with the present
+/// flag that takes the old flag's value.
 const BENCHMARKS: [(&str, Option<&str>); 6] = [
     ("world", Some("--world")),
     ("roll", None),

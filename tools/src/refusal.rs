@@ -14,7 +14,6 @@ use crate::failure::Failure;
 
 const ENOSPC: i32 = 28;
 
-/// Translates an error of the engine.
 pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
     if let Some(shortage) = error.shortage() {
         return Failure::of_shortage(shortage, &error.to_string(), location);
@@ -125,7 +124,6 @@ pub(crate) fn of_inspect(error: &InspectError, location: &str) -> Failure {
     Failure::new(entry, cause, location)
 }
 
-/// Translates an error of the benchmark.
 pub(crate) fn of_bench(error: &BenchError) -> Failure {
     let (entry, location) = match error {
         BenchError::Option { option, .. } => (&usage::VALUES_CONTRADICT, (*option).to_owned()),

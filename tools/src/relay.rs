@@ -206,7 +206,7 @@ impl Relay {
         }
     }
 
-    /// Takes the results of the other threads.
+    /// Collects the results of the threads that check users and look up names.
     fn woken(&mut self) {
         while let Some((client, node, user)) = self.user_check.take() {
             match user {
@@ -218,7 +218,8 @@ impl Relay {
         }
         for node in 0..self.nodes.len() {
             self.looked_up(node);
-            // Connections may have stayed in the backlog while the check had no room.
+            // Connections may have stayed in the backlog while the queue of the user check was
+            // full.
             self.accept(node);
         }
     }
@@ -229,8 +230,8 @@ impl Relay {
         match node.name.update() {
             None => return,
             Some(Err(error)) => node.say(error.to_string()),
-            // A node that has moved closes no connection, so the silent ones are closed here. Their
-            // clients connect again.
+            // A node that has moved does not close its old connections. So close those that are
+            // silent and lead to an outdated address. Their clients then reconnect.
             Some(Ok(())) => {
                 for pair in &mut self.pairs {
                     pair.take_if(|pair| {

@@ -20,7 +20,6 @@ use clap::{Command, CommandFactory};
 use crate::arguments::Cli;
 use crate::old_spellings::with_old_flags;
 
-/// The prefix of Quorate's variables.
 const PREFIX: &str = "QUORATE_";
 
 /// Trims the values of all `QUORATE_` variables, and removes the empty ones. It must be called

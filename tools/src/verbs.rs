@@ -44,10 +44,9 @@ use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::failure::Failure;
 
-/// Runs the subcommand.
 pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
-    // Most commands can hold a private key or credentials. A node without any stays open to
-    // debuggers, and the engine closes it when it gets keys for its data.
+    // Forbid core dumps, because most commands can hold a private key or credentials. A node
+    // without TLS stays debuggable, until the engine forbids dumps on loading encryption keys.
     if !matches!(verb, Verb::Start(arguments) if arguments.tls.is_none()) {
         engine::keys::forbid_core_dumps();
     }

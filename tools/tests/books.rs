@@ -1,4 +1,4 @@
-//! Tests the subcommands that keep books, on three nodes with two groups.
+//! Tests `account`, `transfer` and `trial-balance` on three nodes with two groups.
 
 use std::fmt::Write;
 use std::os::fd::OwnedFd;
@@ -383,7 +383,8 @@ fn a_load_reads_a_socket_that_is_silent_for_longer_than_other_files_may_be() {
         .stdout(Stdio::piped())
         .spawn();
     drop(command);
-    // The command never writes to its input, so this read ends early only if the command has given up.
+    // Stall the command's input. The command never writes to this socket, so the read must time out
+    // unless the command has exited.
     ours.set_read_timeout(Some(Duration::from_secs(12)))
         .expect("it is open");
     assert!(std::io::Read::read(&mut ours, &mut [0]).is_err());

@@ -57,7 +57,6 @@ impl Builder {
         self
     }
 
-    /// Sets further flags of `quorate format`.
     pub(crate) fn format_flags(mut self, flags: &str) -> Self {
         flags.clone_into(&mut self.format_flags);
         self
@@ -75,7 +74,6 @@ impl Builder {
         self
     }
 
-    /// Lets each node serve the HTTP API.
     pub(crate) fn with_http(mut self) -> Self {
         self.has_http = true;
         self
@@ -347,7 +345,6 @@ impl Log {
     }
 }
 
-/// Waits until a port accepts connections.
 #[track_caller]
 pub(crate) fn await_port(address: SocketAddr) {
     until("the port is open", || TcpStream::connect(address).is_ok());

@@ -157,7 +157,7 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
     let applied = (0..3).map(|node| of_node(node, "applied"));
     let (applied, mut sent) = (applied.max().flatten(), BATCHES);
     until("every node has a state with chapters", || {
-        // With more transfers, the horizon would pass the first chapter.
+        // More transfers would turn the first chapter into old history.
         if sent < 3 * BATCHES {
             send(&mut admin, sent);
             sent += 1;

@@ -110,7 +110,8 @@ impl Bank {
             if feature.since <= self.deployment.release && !self.features.contains(&row) {
                 self.step(feature.name, feature.begin);
                 self.step("  its first use", feature.exercise);
-                // A busy machine needs so long for some features that an idle connection is closed.
+                // Reconnect, because some features take so long on a busy machine that idle
+                // connections close.
                 self.connect();
                 self.features.push(row);
             }

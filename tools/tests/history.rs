@@ -162,7 +162,7 @@ impl KillTest {
     }
 
     /// Waits until the nodes have deleted their local copies of all stored segments. It keeps
-    /// writing, because a node deletes a copy only after it has applied the receipt for it.
+    /// writing, because a node deletes a copy only after it has applied the upload receipt for it.
     /// Returns the new number of requests that were sent.
     fn copies_go(&self, admin: &mut Client, mut sent: u128) -> u128 {
         let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);

@@ -20,9 +20,9 @@ use crate::processes::{
 };
 use crate::shell::trouble;
 
-/// The number of transfers after which the oldest volume lies below the horizon.
+/// The number of transfers after which the chapters of the first index volume are old history.
 const TRANSFERS: u128 = 1_640_000;
-/// The number of further transfers that cause a snapshot, but do not move the horizon again.
+/// The number of further transfers that cause a snapshot, but add nothing to the old history.
 const LATER_TRANSFERS: u128 = 440_000;
 const VOLUME_ROWS: u64 = 524_288;
 
@@ -68,14 +68,15 @@ fn pay(cluster: &Cluster, first: u128, count: u128) {
     }
 }
 
-/// Sends transfers that leave no rows until the log's first file has been given up. The history
-/// compresses so well that the node could otherwise rebuild every lost row from its own log.
+/// Sends invalid transfers, which create no rows, until the log's first file is truncated. The
+/// history compresses so well that the node could otherwise rebuild every lost row from its own
+/// log.
 fn drop_start_of_log(cluster: &Cluster) {
     let mut client = cluster.client(3);
     let mut send_a_megabyte = || {
         let mut body = vec![0; 8_000 * size_of::<Transfer>()];
         for event in body.chunks_exact_mut(size_of::<Transfer>()) {
-            // The id stays 0.
+            // The id stays 0, which makes the transfer invalid.
             SystemRandom::new().fill(&mut event[16..]).unwrap();
         }
         client.request(GroupId(0), CREATE_TRANSFERS, body).unwrap();

@@ -17,7 +17,6 @@ use crate::shell::Shell;
 /// ids of nodes. At first the founding nodes are formatted, but not running.
 struct Site(Cluster);
 
-/// The result of a command that may fail.
 struct Outcome {
     is_done: bool,
     document: Value,

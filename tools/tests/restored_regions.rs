@@ -75,8 +75,9 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
     let mut reader = bank.client(DE);
     let ledger = bank.regions[DE].ledger();
     create_second_ledger(&mut reader, ledger);
-    // A balancing transfer needs its account alone, so the chains are executed one by one. The
-    // invalid transfer at the end keeps them from succeeding together in a combined attempt.
+    // A balancing transfer needs exclusive use of its account, so the chains are executed one by
+    // one. The invalid transfer at the end keeps them from succeeding together as one transaction
+    // (a combined attempt).
     let chain = |id| {
         let mut chain = chain_over_groups(id, ledger, id % 2 == 0);
         chain[1].flags = TransferFlags::BALANCING_DEBIT.0.into();
@@ -168,7 +169,7 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
     let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[NORTH]);
     bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
-    // Otherwise the payee's short timeout would end the payment before the test has seen it.
+    // Kill the decider, or the payee's short timeout would end the payment before the test sees it.
     bank[decider].kill(0);
     assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
     let payment = bank.payment(1, DE, &[US, THIRD], 5);

@@ -281,7 +281,8 @@ fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_
     );
     assert_eq!(site.paid_in("again", &nodes, ""), 10);
 
-    // The standby's own time needs no store, unless its checkpoint is damaged.
+    // Taking over at the time that the standby has reached needs the store only if the standby's
+    // snapshot is damaged.
     let mut snapshots = site.files("standby");
     snapshots.retain(|path, _| path.to_string_lossy().contains("/image-"));
     fs::write(snapshots.keys().next().unwrap(), "damage").unwrap();
@@ -299,7 +300,7 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
     let late = site.pay(11, 20);
     site.old.kill(0);
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
-    // The damage is found only by the replay, when the folder has been begun.
+    // Only the replay finds this damage, after the restore has begun to write the data folder.
     let mut newer = site.files("store");
     newer.retain(|path, _| {
         !before.contains_key(path) && path.to_string_lossy().contains("/segments/")

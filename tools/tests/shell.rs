@@ -50,7 +50,6 @@ impl Shell {
         command
     }
 
-    /// Starts a command in the background.
     pub(crate) fn spawn(&self, line: &str) -> KillOnDrop {
         KillOnDrop(self.command(line).spawn().expect("the binary runs"))
     }

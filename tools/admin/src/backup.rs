@@ -13,8 +13,8 @@ use crate::words::{display_nanos, lasting, timestamp};
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Backup {
-    /// The period of changes that a restore could lose. Without a restore point, it is the time for
-    /// which one has been awaited.
+    /// How far back the changes reach that a restore could lose. If no restore point exists yet, it
+    /// is the time spent waiting for the first.
     pub(crate) age_ns: u64,
     /// The time of the newest restore point, in nanoseconds since the Unix epoch.
     newest_ns: Option<u64>,
@@ -28,13 +28,14 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    /// Reads the backup from the status of a node's services. A node without a store has none.
+    /// Reads the backup's state from a node's status. Returns `None` if it has no object store.
     pub(crate) fn of(beside: &Value) -> Option<Self> {
         Self::deserialize(beside.get("backup")?).ok()
     }
 
-    /// Returns the report with the latest information. A node that made the backup earlier and is
-    /// cut off knows less than the one that makes it, and the other nodes have only copies.
+    /// Returns the most up-to-date report. The newest restore point wins, because a former maker of
+    /// the backup may be cut off. On a tie the node that makes the backup wins, because the others
+    /// only have copies of its state.
     pub(crate) fn best(reports: impl Iterator<Item = Self>) -> Option<Self> {
         reports.max_by_key(|one| (one.newest_ns, one.is_maker, std::cmp::Reverse(one.age_ns)))
     }

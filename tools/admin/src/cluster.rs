@@ -322,8 +322,8 @@ fn unseen(answers: &[Answered]) -> BTreeSet<u32> {
         .collect()
 }
 
-/// Returns the groups that an unseen node may lead: their followers say so, or no answer mentions
-/// them.
+/// Returns the groups whose leader may be a node that has not answered: their followers name such a
+/// node, or no answer mentions the group.
 fn led_elsewhere(answers: &[Answered], unseen: &BTreeSet<u32>, groups: u64) -> BTreeSet<u64> {
     if unseen.is_empty() {
         return BTreeSet::new();
@@ -400,7 +400,6 @@ fn first_pages(pages: &[Page]) -> impl Iterator<Item = &Page> {
         .map(|of_core| &of_core[0])
 }
 
-/// Sums the sealed segments of a node's cores.
 fn all_sealed(pages: &[Page]) -> SealedTotals {
     let mut sum = SealedTotals::default();
     for page in first_pages(pages) {

@@ -97,7 +97,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
         for _ in 0..BURST {
             reserve = reserve.or_else(|| listener.as_fd().try_clone_to_owned().ok());
             let Ok((stream, _)) = listener.accept().await else {
-                // The descriptor must not stay free across a wait, or a core would take it.
+                // Free the reserved descriptor and accept without waiting, or a core could take it.
                 drop(reserve.take());
                 let waiting = poll_fn(|context| Poll::Ready(listener.poll_accept(context))).await;
                 if let Poll::Ready(Ok((stream, _))) = waiting {

@@ -25,12 +25,12 @@ pub(crate) fn title(what: &str) -> &str {
     KINDS.get(rank(what)).map_or(what, |kind| kind.2)
 }
 
-/// Returns whether a trouble of this kind says nothing about the health of the own cluster.
+/// Returns whether this kind of trouble concerns only other regions, and not this cluster.
 pub(crate) fn concerns_other_regions(what: &str) -> bool {
     matches!(what, REGION_SILENT | DECIDER_DOWN | MAP_DIFFERS)
 }
 
-/// Returns whether the cluster's replicas are all in order despite a failure of this kind.
+/// Returns whether a failure of this kind leaves replication within the cluster intact.
 pub(crate) fn spares_replication(what: &str) -> bool {
     matches!(
         what,

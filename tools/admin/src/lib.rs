@@ -38,7 +38,6 @@ pub mod words;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// One second in nanoseconds.
 const SECOND: u64 = 1_000_000_000;
 
 /// Locks a mutex and ignores poisoning, because data that is only displayed remains useful after

@@ -174,7 +174,8 @@ impl Samples<'_> {
         }
     }
 
-    /// Writes a sample for each other cluster of the map. `value` gets the own region before it.
+    /// Writes a sample for each other cluster in the region map. `value` receives this node's
+    /// region and then the other cluster.
     fn regions(
         &mut self,
         watch: &Watch,

@@ -71,7 +71,7 @@ pub(crate) async fn profile(request: &Request<'_>) -> Response {
         return Response::plain("400 Bad Request", &why);
     };
     let (sender, taken) = tokio::sync::oneshot::channel();
-    // The send fails if the connection has been replaced.
+    // The send fails if the connection was closed to make room for a newer one.
     let take = move || drop(sender.send(profiler::take(Duration::from_secs(seconds))));
     let result = match spawn("profile", take) {
         Ok(()) => taken

@@ -10,10 +10,9 @@ use std::path::Path;
 use engine::config::text;
 use toml::de::{DeTable, DeValue};
 
-/// The maximum size of a settings file.
 const BYTES_MAX: u64 = 1 << 20;
-/// The maximum size of its lines that are not comments. Parsing them takes up to a thousand times as
-/// much memory.
+/// The maximum size of a settings file without its comment lines. Parsing them takes up to a
+/// thousand times as much memory.
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
 /// The maximum length of a key with the names of its tables, which each entry repeats.
 const KEY_BYTES_MAX: usize = 100;

@@ -27,7 +27,7 @@ fn operation_name(number: u8) -> Option<String> {
         core_operations::ORDER => "order",
         core_operations::UNFINISHED => "unfinished",
         core_operations::ENTRIES => "entries",
-        // The operation that such a request carries is not recorded.
+        // This request wraps another operation, which is not recorded.
         NAMED => "request under the rules",
         _ => {
             let once =
@@ -39,7 +39,7 @@ fn operation_name(number: u8) -> Option<String> {
     Some(of_core.to_owned())
 }
 
-/// Returns the group that has answered a request, unless the core itself has.
+/// Returns the group that answered a request, or `None` if the core answered it directly.
 pub(crate) fn group(request: &SlowRequest) -> Option<u64> {
     Some(request.group).filter(|group| *group != net::request::CORE)
 }

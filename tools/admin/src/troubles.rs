@@ -1,5 +1,5 @@
-//! Detects the troubles of one node. It adds to those that the engine reports the ones that show
-//! only over time or outside the cores, such as a disk that is filling up.
+//! Detects the troubles of one node. The engine reports some itself. This module adds those that
+//! show only over time or outside the cores, such as a disk that is filling up.
 //!
 //! Every threshold is defined once, here or in the engine. The Prometheus alerts have none of their
 //! own, and only read `quorate_troubles`.
@@ -128,7 +128,7 @@ fn leaders_move(watch: &Watch) -> Option<Trouble> {
         thousands(changes)
     );
     let fix = "check the events for a node that keeps restarting, a slow disk, or an unstable network link";
-    // A rolling upgrade moves each leader a few times.
+    // The threshold allows for a rolling upgrade, which moves each leader a few times.
     (changes > 8 * watch.reading.groups.total)
         .then(|| Trouble::warning(kinds::LEADERS_MOVE, text, fix))
 }
@@ -174,7 +174,7 @@ fn mappings_fill(watch: &Watch) -> Option<Trouble> {
         thousands(most)
     );
     let fix = "run `sysctl -w vm.max_map_count=16777216`, and put that setting into /etc/sysctl.d";
-    // Allocations and threads need mappings, too.
+    // Warn early, because allocations and threads also count against the limit of mappings.
     (files >= most / 4 * 3).then(|| Trouble::warning(kinds::MAPPINGS_FILL, text, fix))
 }
 

@@ -7,8 +7,8 @@ use net::tls::name::{Holder, Label};
 
 use crate::problem::{BUSY, Problem};
 
-/// A resource of which one party gets at most half, so that it cannot shut the others out. Without
-/// TLS there are no parties, and anybody may take all.
+/// A limited resource. One party (certificate holder) gets at most half, so that it cannot starve
+/// the others. Without TLS callers cannot be told apart, and any of them may take all.
 #[derive(Debug)]
 pub(crate) struct Budget {
     /// The explanation for a request that gets no share.
@@ -69,8 +69,8 @@ impl Budget {
         self.take_for(holder, amount, None)
     }
 
-    /// Takes a share for a write. Together, the writes to the same destinations hold at most as
-    /// much as remains free, so those that wait always leave room for writes to other destinations.
+    /// Reserves a share for a write. All writes to one set of destinations may together hold at
+    /// most as much as remains free, so a stalled destination leaves room for writes to others.
     pub(crate) fn take_for(
         self: &Arc<Self>,
         holder: Option<Holder>,

@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(100);
 const HEARTBEAT_NS: u64 = 15_000_000_000;
 /// The number of changes that a stream of events reads ahead.
 const AHEAD: usize = 2_000;
-/// The size from which events are handed to the connection.
+/// Buffered events are handed to the connection once they reach this size.
 const CHUNK_BYTES: usize = 256 << 10;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
 
@@ -48,7 +48,7 @@ pub(crate) async fn serve(
     let after: Position = after.map(parse).transpose()?.unwrap_or_default();
     let (groups, options) = (handler.clients.layout.groups, parameters.options);
     let (holder, stop) = (caller.holder()?, handler.stop.clone());
-    // The thread notices through this channel that the request has gone.
+    // When this channel closes, the thread knows that the request was dropped.
     let (begun, has_begun) = oneshot::channel();
     if !response::wants_events(&request.headers) {
         let limit = options.limit.get() as usize;

@@ -28,14 +28,15 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 use crate::budget::{Destination, Destinations};
 use crate::problem::{FORBIDDEN, IMPOSSIBLE, Problem, UNAVAILABLE};
 
-/// The bounds on staleness that have a client, in milliseconds. A request gets the next stricter one.
+/// The staleness bounds, in milliseconds, for which a separate client is kept. A request's bound is
+/// rounded down to one of them.
 const STALENESS_STEPS: [u32; 4] = [10, 100, 1_000, 10_000];
 
-/// Plain writes and lookups each get a client for so many cores. One for every core would take too many of
-/// the cluster's sessions.
+/// The number of cores per client for plain writes and for lookups. A client for every core would
+/// use too many of the cluster's sessions.
 const CORES_PER_CLIENT: u16 = 4;
 
-/// The kinds of calls that never wait for each other.
+/// The classes of calls. Each has its own clients, so one class never waits for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     Write,
@@ -54,7 +55,7 @@ pub(crate) struct Clients {
     /// The clients of each class, which take turns.
     plain: [Vec<LedgerClient>; 5],
     turn: AtomicUsize,
-    /// The clients with a freshness or a durability, each made when it is first needed.
+    /// The clients with a staleness bound or a durability option, each created on first use.
     demanding: Mutex<Vec<(Class, Demand, LedgerClient)>>,
     /// The lock that lets one request at a time query the cluster for its present members.
     discovery: tokio::sync::Mutex<()>,
@@ -77,7 +78,7 @@ pub(crate) fn unavailable(cause: impl ToString) -> Problem {
     ))
 }
 
-/// Returns the problem of a read of one group that has failed.
+/// Converts a failed read of one group into an API error.
 pub(crate) fn unread(error: ClientError) -> Problem {
     match error {
         ClientError::Refused(Status::UnknownOperation) => FORBIDDEN
@@ -189,9 +190,10 @@ impl Clients {
         Ok(client)
     }
 
-    /// Returns the groups and the other regions that keep these ledgers, and whether their events need
-    /// the gateway, which alone knows the map's rules. A chain with a ledger that the map lacks needs it
-    /// too, because the map may be outdated.
+    /// Returns the groups and the other regions that keep these ledgers, and whether the events
+    /// must go through the gateway, which alone knows the rules of the region map. That is so for a
+    /// foreign ledger. It is also so for a chain with both a local and an unmapped ledger, because
+    /// the map may be outdated.
     pub(crate) fn destinations(
         &self,
         ledgers: impl Iterator<Item = u32>,
@@ -230,8 +232,8 @@ impl Clients {
             .cloned()
     }
 
-    /// Lends out a blocking client of single groups, whose requests have this timeout and the
-    /// holder's rights.
+    /// Runs `work` with a pooled blocking client that addresses single groups. Its requests have
+    /// this timeout and the rights of the certificate's holder.
     pub(crate) fn with_groups<T>(
         &self,
         holder: Option<Holder>,

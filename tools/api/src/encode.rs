@@ -95,7 +95,7 @@ pub(crate) fn found(out: &mut Vec<u8>, of: &Record, mut rows: &[u8]) {
     let of_next_key = || {
         let mut all = rows.chunks_exact(of.bytes);
         let first = all.next()?;
-        // A key that was given twice has the same row again.
+        // An identical row means that the request repeated the key, so it starts a new result.
         let others = all.take_while(|row| key(row) == key(first) && *row != first);
         rows.split_off(..(1 + others.count()) * of.bytes)
     };

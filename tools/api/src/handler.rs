@@ -220,7 +220,8 @@ impl Handler {
                 return drop(sender.send((result, share)));
             }
             drop(sender);
-            // A write cannot be withdrawn, so it keeps its share even if its sender stops waiting.
+            // A write cannot be cancelled, so its memory stays reserved even if the client stops
+            // waiting.
             if !reply.is_repetition() {
                 drop(reply.await);
             }
@@ -379,7 +380,7 @@ impl Admitted {
                 if text.len() > BODY_BYTES_MAX {
                     return Err(too_large());
                 }
-                // A body in chunks announces no length, so its share grows with it.
+                // A chunked body announces no length, so more memory is reserved as it grows.
                 while announced + (shares.len() - 1) * REQUEST_BYTES < text.len() {
                     shares.push(budget.take(self.holder, REQUEST_BYTES)?);
                 }
@@ -418,7 +419,7 @@ async fn refuse(problem: Problem, request: &Parts, body: &mut Incoming) -> Respo
     response
 }
 
-/// Returns the problem of a request that still waits when the API has to stop.
+/// Returns the error for a request that is still waiting when the API has to stop.
 fn stopped(request: &Parts) -> Problem {
     let mut writes = ROUTES
         .iter()
@@ -482,7 +483,7 @@ fn durability(options: &Options, is_remote: bool) -> Result<Option<Durability>, 
     }
 }
 
-/// Returns the problem of a write that was sent and has no results.
+/// Returns the API error for a write that was sent but returned no results.
 pub(crate) fn failed_write(error: LedgerClientError) -> Problem {
     match error {
         LedgerClientError::Refused(_) => unavailable(error),
@@ -530,8 +531,8 @@ fn refuse_web_pages(request: &Parts, has_tls: bool) -> Result<(), Problem> {
     if is_of_a_page || request.headers.contains_key(ORIGIN) {
         return Err(FORBIDDEN.because("a web page may not use this API; call it from a server"));
     }
-    // With DNS rebinding, a page's own host name leads to the loopback. A name on the internet has a dot, whereas
-    // nginx sends the name of its `upstream` block.
+    // Prevent DNS rebinding, in which a web page points its own host name at the loopback. Such a
+    // name has a dot. Names without one pass, because nginx sends its `upstream` block's name.
     let host = header(request, HOST.as_str()).unwrap_or("localhost");
     let name = host
         .rsplit_once(':')

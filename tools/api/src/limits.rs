@@ -9,20 +9,21 @@ pub(crate) const CONNECTIONS_MAX: usize = 1024;
 pub(crate) const ARRIVALS_MAX: usize = 256;
 /// The size limit of a request's first line and headers, which may contain a long cursor.
 pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
-/// The size limit of a request's body. It holds the most events with all their fields.
+/// The size limit of a request's body, which fits `ROWS_MAX` events with all their fields.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
 /// The most events or ids in a request, and the most rows in a reply.
 pub(crate) const ROWS_MAX: usize = 8189;
 /// The most rows that a connection's own thread writes as JSON. A longer reply would delay payments.
 pub(crate) const INLINE_ROWS_MAX: usize = 256;
 
-/// The memory of reads, and that of the writes to the same destinations.
+/// The memory limit for all reads, and also for all writes to one set of groups or regions.
 pub(crate) const MEMORY_BYTES_MAX: usize = 128 << 20;
-/// The memory of all local writes, and that of all writes that wait for other regions or for more copies.
+/// The memory limit for all local writes. The writes that wait for other regions or for extra
+/// copies have a separate budget of the same size.
 pub(crate) const WRITE_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
-/// The memory that a request counts for besides its rows. It also limits the number of requests.
+/// The memory charged for a request besides its rows. It thus limits the number of requests.
 pub(crate) const REQUEST_BYTES: usize = 32 << 10;
-/// The memory that an event or a result counts for, as a record and as JSON together.
+/// The memory charged for an event or a result, which covers both its record and its JSON.
 pub(crate) const ROW_BYTES: usize = 1 << 10;
 /// The most requests for changes, audits and limits that run at once. Each has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;

@@ -50,7 +50,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 pub(crate) struct Caller(Option<Arc<Mutex<Peer>>>);
 
 impl Caller {
-    /// Returns the holder of the certificate, and fails if that has been revoked or has ended.
+    /// Returns the holder of the certificate. Fails if the certificate is revoked or expired.
     pub(crate) fn holder(&self) -> Result<Option<Holder>, Problem> {
         let check =
             |peer: &Mutex<Peer>| peer.lock().unwrap_or_else(PoisonError::into_inner).check();
@@ -66,8 +66,9 @@ pub(crate) async fn accept(
     threads: Vec<mpsc::Sender<std::net::TcpStream>>,
     stop: Stop,
 ) {
-    // Closing a port resets the connections that wait in it, whose clients may have sent their requests. So
-    // new ones are kept out first. Their clients try again after a second, and are then refused.
+    // Closing the listener resets the connections in its accept queue, which may have sent requests
+    // already. So first drop new SYNs and drain the queue. A client whose SYN is dropped retries
+    // after a second, and is then refused.
     let mut stopped = pin!(async {
         stop.after(Duration::ZERO).await;
         // Without the filter, only a connection that arrives at the last moment is reset.
@@ -127,8 +128,8 @@ pub(crate) async fn receive(
     }
 }
 
-/// Completes the handshake and takes a share of the connections. If there is none, it answers one
-/// request with the refusal.
+/// Completes the handshake and reserves a connection slot. If none is free, it answers one request
+/// with a refusal.
 async fn admit(
     stream: TcpStream,
     tls: Option<Tls>,
@@ -208,7 +209,7 @@ fn http() -> http1::Builder {
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIME);
-    // With vectored writes, a reply is not copied, and keeps its share until it has been sent.
+    // With vectored writes a reply is not copied, so its memory stays reserved until it is sent.
     builder.max_buf_size(HEAD_BYTES_MAX).writev(true);
     builder
 }

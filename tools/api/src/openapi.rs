@@ -63,7 +63,8 @@ fn digits(description: &str) -> Value {
     json!({ "type": "string", "pattern": "^[0-9]+$", "description": description })
 }
 
-/// Returns the parameter that takes a cursor, and adds to the reply what a route with one has.
+/// Returns the description of the cursor parameter. It also adds the `Next-Cursor` header to
+/// `reply`, or the event stream type for the route of changes.
 fn cursor(route: &Route, reply: &mut Value) -> Value {
     let schema = json!({ "type": "string" });
     let description = if matches!(route.form, Form::Changes) {
@@ -124,7 +125,8 @@ impl Schemas {
         });
         if let Form::Write(element, _) | Form::Lookup(element, _) = route.form {
             let mut schema = list(self.record(element, ValueSite::Request));
-            // A longer list is too large and not malformed, so the limit is no part of the schema.
+            // The limit is not in the schema, because a longer list is refused as too large and not
+            // as malformed.
             let most = route.elements_max();
             schema["description"] = format!("A list of more than {most} elements gets 413.").into();
             operation["requestBody"] =

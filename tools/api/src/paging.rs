@@ -4,8 +4,8 @@
 //! the timestamp of the page's last row, and the number of rows with that timestamp which were sent. The next
 //! page begins at that timestamp, and leaves those rows out.
 //!
-//! The gateway shortens a reply so that it does not end between two such rows. So a reply that
-//! lacks fewer rows than there are groups may not be the last.
+//! The gateway shortens a reply so that it does not end between two such rows. More rows may
+//! therefore follow a short reply, if it is short by fewer rows than there are groups.
 
 use crate::limits::ROWS_MAX;
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
@@ -14,7 +14,7 @@ use crate::records::Record;
 /// The header of a reply that has the cursor of the next page.
 pub(crate) const NEXT_CURSOR: &str = "next-cursor";
 
-/// The most rows that a cursor may leave out. A group has only one with each timestamp.
+/// The most already sent rows that a cursor may skip. Each group has at most one row per timestamp.
 const SENT_MAX: usize = ROWS_MAX / 2;
 
 /// One page of a list.
@@ -24,7 +24,7 @@ pub(crate) struct Page {
     /// The most rows that the page may have, and the most that are requested from the ledger.
     limit: usize,
     pub(crate) requested: usize,
-    /// The timestamp at which the page begins, and the number of rows with it that earlier pages had.
+    /// The page's first timestamp, and how many rows with that timestamp earlier pages have sent.
     start: (u64, usize),
     groups: usize,
 }
@@ -88,7 +88,7 @@ impl Page {
     /// Returns the page's part of the rows that were found, and a cursor if further rows may follow.
     pub(crate) fn cut<'a>(&self, row: &Record, found: &'a [u8]) -> (&'a [u8], Option<String>) {
         let cursor = |time: u128, sent: usize| format!("{}{time:x}-{sent}", self.direction());
-        // The ledger itself says where the sums of periods go on.
+        // Sums by period carry their own continuation point, in the field `next`.
         if let Some(next) = row.column("next", found).last() {
             return (found, (next != 0).then(|| cursor(next, 0)));
         }

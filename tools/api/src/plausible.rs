@@ -10,8 +10,8 @@ use zerocopy::FromBytes;
 use crate::problem::{IMPLAUSIBLE, Problem};
 use crate::records::{NEW_TRANSFER, Record};
 
-/// The timestamps below this pass, because some imported histories count their rows from 1. Every date and
-/// every time of this century is larger, in whichever unit.
+/// Timestamps below this are accepted, because some imported histories use a row counter as their
+/// timestamp. Any date or time of this century is larger, whatever its unit.
 const COUNTED_MAX: u64 = 10_000_000;
 const SECOND: u128 = 1_000_000_000;
 
@@ -47,7 +47,8 @@ pub(crate) fn check_parameter(name: &str, value: u128) -> Result<(), Problem> {
 /// Checks that a whole filter can select something.
 pub(crate) fn check_filter(of: &Record, filter: &[u8]) -> Result<(), Problem> {
     let value = |name: &str| of.value(name, filter);
-    // A program that pages by itself starts one beyond its last row, which may be the last of its range.
+    // Allow some slack: a client that pages without cursors starts one past its last row, which may
+    // be one past the end of its range.
     let is_empty = |min, max, slack| {
         value(min)
             .zip(value(max))

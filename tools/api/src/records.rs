@@ -142,7 +142,7 @@ impl Record {
         })
     }
 
-    /// Returns the only field of a record that JSON has as a bare value.
+    /// Returns the field of a single-field record, which JSON shows as a bare value.
     pub(crate) const fn bare(&self) -> Option<&'static Field> {
         match self.fields {
             [only] => Some(only),
@@ -155,8 +155,8 @@ const fn size_of_field<R, F>(_: fn(&R) -> &F) -> usize {
     size_of::<F>()
 }
 
-/// Defines a record. Each line has the path of a field, its description, and the calls that make it
-/// differ from an optional number of that name.
+/// Defines a record. Each line has a field's path, its description, and optional builder calls.
+/// Without calls, the field is an optional number under its own name.
 macro_rules! record {
     ($record:ident $name:literal $type:ty {
         $($($path:ident).+ $description:literal $(.$change:ident($($value:expr)?))*;)*

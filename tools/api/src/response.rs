@@ -20,7 +20,6 @@ pub(crate) const EVENTS: &str = "text/event-stream";
 
 pub(crate) type Response = hyper::Response<Body>;
 
-/// The body of a response.
 #[derive(Debug)]
 pub(crate) enum Body {
     /// The whole body, until it has been taken.

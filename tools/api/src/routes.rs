@@ -44,7 +44,7 @@ pub(crate) enum Form {
     Group(&'static Record),
     /// The path gives an id, and the reply explains its refusals.
     Refusals(&'static Record),
-    /// The path names a mark, and the reply is a page of those who have it.
+    /// The path names a mark, and the reply is a page of the owners and accounts that have it.
     Marked,
     /// The path gives an account or an owner, and the reply lists its totals.
     Totals {

@@ -15,7 +15,7 @@ use crate::problem::{NOT_FOUND, OUTCOME_UNKNOWN, Problem};
 use crate::records::{ID, MARK_FILTER};
 use crate::routes::{Form, Route};
 
-/// The number of marked customers from which a page takes no further reply of a group.
+/// A page stops querying the groups once it has this many marked accounts and owners.
 const PAGE_MIN: usize = 1_000;
 
 /// Answers a read about the rules, whose parameters have filled `record`. Returns its JSON.
@@ -38,8 +38,9 @@ fn unanswered(error: ReadError) -> Problem {
     }
 }
 
-/// Returns a page of those who have a mark. The lower half of a cursor is a position in a table. Its upper
-/// half is 0 for the owners, and otherwise the number of a group plus 1.
+/// Returns a page of the owners and accounts that have a mark. The lower half of a cursor is a
+/// position in a table. Its upper half is 0 for the owners, and otherwise the number of a group
+/// plus 1.
 fn marked(client: &mut Client, name: &str, mut cursor: u64) -> Result<Value, Problem> {
     let (groups, mark) = (
         client.layout().groups,
@@ -114,7 +115,8 @@ pub(crate) fn amend(client: &mut Client, events: &[u8]) -> Result<Vec<u8>, Probl
     let events = <[Amendment]>::ref_from_bytes(events).expect("the route has these records");
     match client.amend_accounts(events) {
         Ok(results) => Ok(results.as_bytes().to_vec()),
-        // An earlier group may have answered, so even this refusal leaves the outcome open.
+        // An earlier group may have applied its part, so even after this refusal the outcome is
+        // unknown.
         Err(ClientError::Refused(Status::UnknownOperation)) => Err(OUTCOME_UNKNOWN.because(
             "a group is below level 5; run `quorate cluster upgrade`, and send the same request again",
         )),

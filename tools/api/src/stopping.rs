@@ -12,7 +12,7 @@ pub(crate) const REQUEST_GRACE: Duration = Duration::from_secs(5);
 /// The further time in which those errors can be sent.
 const SENDING_GRACE: Duration = Duration::from_secs(1);
 
-/// The API's end of a stop.
+/// The handle with which the API begins a graceful stop and waits for its tasks.
 #[derive(Debug)]
 pub(crate) struct Stopper {
     begin: watch::Sender<bool>,
@@ -24,7 +24,7 @@ pub(crate) struct Stopper {
 #[derive(Clone, Debug)]
 pub(crate) struct Stop(watch::Receiver<bool>);
 
-/// A token for which a stop waits.
+/// A token of work in progress. A graceful stop waits until all tokens are dropped.
 pub(crate) type Work = mpsc::Sender<()>;
 
 impl Stopper {

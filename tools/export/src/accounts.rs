@@ -13,10 +13,10 @@ use crate::columns::{Column, ColumnKind};
 use crate::error::ExportError;
 use crate::folder::{self, Folder};
 
-/// The key in the footer whose value changes whenever the file would.
+/// The footer key whose value shows whether the file's content is out of date.
 const VERSION: &str = "quorate.version";
 
-/// An account, its balances, and the time of these.
+/// An account, its balances, and the time at which it had them.
 struct Row(Account, BalanceAt, u64);
 
 const COLUMNS: &[Column<Row>] = &[

@@ -1,4 +1,4 @@
-//! Reads a group that has given up old rows, as far as it still has them.
+//! Reads the remaining rows of a group after an operator has accepted the loss of old rows.
 
 use bytes::Bytes;
 use engine::changes::Source;
@@ -9,10 +9,10 @@ use ledger::lost_rows::{LossReport, LostRows};
 use ledger::period::Moment;
 use zerocopy::FromBytes;
 
-/// A source whose reads do without the rows whose loss was accepted.
+/// A source whose reads skip the rows whose loss an operator has accepted.
 pub(crate) struct Remains<'a, S> {
     source: &'a mut S,
-    /// The number of those rows.
+    /// The number of lost rows.
     pub(crate) rows_lost: u64,
 }
 

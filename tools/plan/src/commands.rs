@@ -1,7 +1,8 @@
 //! The commands that take a cluster from its present placement to a planned one.
 //!
-//! All nodes are exchanged by one `quorate cluster members`, whose joint configuration needs a majority of the old
-//! and of the new members. No placement in between ever has to survive a loss by itself.
+//! All nodes are exchanged by one `quorate cluster members`, whose joint configuration needs a
+//! majority of the old and of the new members. There is therefore no intermediate placement that
+//! would have to survive a failure.
 
 use crate::request::Cluster;
 use crate::world::World;
@@ -17,8 +18,9 @@ pub(crate) fn slug(name: &str) -> String {
     }
 }
 
-/// Returns the commands, in which a site's name in capitals stands for a node's host there. With
-/// `pins_leader`, the cluster would by itself choose another leader than the first site.
+/// Returns the commands, with a site's name in capitals as the placeholder for its host.
+/// `pins_leader` means that the leader must be set, because the cluster would not choose the first
+/// site by itself.
 pub(crate) fn commands(
     world: &World,
     cluster: &Cluster,

@@ -32,7 +32,7 @@ pub struct Cluster {
     pub name: String,
     /// True for a decision cluster.
     pub decides: bool,
-    /// The loss that it is to survive.
+    /// The kind of failure that the cluster must survive, such as the loss of a site.
     pub survive: Loss,
     /// Its present placement, if it runs.
     pub now: Option<Placement>,

@@ -30,10 +30,11 @@ pub(crate) fn around(
     (placement.len() == replicas).then_some(placement)
 }
 
-/// Returns the `count` candidates for which the sum of each pair's lowest cost is least. `costs` has
-/// each candidate's cost for each pair of regions.
+/// Chooses `count` candidate decision clusters so that the total cost is least when each pair of
+/// regions uses its cheapest one. `costs` has each candidate's cost for each pair.
 ///
-/// It is a branch and bound. A branch ends if it could not win even with all the candidates that are left.
+/// The search is a branch and bound. A branch is pruned if it could not win even with all remaining
+/// candidates.
 pub(crate) fn best_subset(costs: &[Vec<u64>], count: usize) -> Vec<usize> {
     let nobody = vec![u64::MAX; costs.first().map_or(0, Vec::len)];
     let mut lowest_from = vec![nobody.clone()];
@@ -66,7 +67,8 @@ struct Subsets<'a> {
 }
 
 impl Subsets<'_> {
-    /// Tries every way to complete the chosen candidates, which have these lowest costs, from `first` on.
+    /// Tries every way to complete the current choice with candidates from index `first` on.
+    /// `lowest` is each pair's lowest cost among those already chosen.
     fn extend(&mut self, first: usize, lowest: &[u64]) {
         let Some(later) = self.count.checked_sub(self.chosen.len() + 1) else {
             return;

@@ -15,8 +15,8 @@ type PlannedCluster = (Cluster, Vec<usize>);
 /// Returns the best placement of a bank.
 ///
 /// # Errors
-/// Fails if the request cannot be met at all. A region that merely cannot survive its loss is planned
-/// anyway, and its plan has an obstacle.
+/// Fails if the request cannot be met at all. A region that merely cannot survive the requested
+/// failure is planned anyway, with the reason in `obstacle`.
 pub fn plan(world: &World, request: &Request) -> Result<Plan, PlanError> {
     let planner = Planner {
         world,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use net::sites::{great_circle_km, modelled_ns};
 use serde::{Deserialize, Serialize};
 
-/// The distance within which two sites fail together, because they share a grid or a flood.
+/// The distance within which two sites fail together, because one power cut or flood hits both.
 pub const TOGETHER_KM: f64 = 50.0;
 
 /// A data centre.

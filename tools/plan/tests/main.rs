@@ -1,4 +1,5 @@
-//! Tests that the planner's searches equal a plain enumeration, and that it keeps, moves and refuses.
+//! Tests the planner's searches against a plain enumeration, and tests when it keeps a placement,
+//! moves nodes or refuses a request.
 
 use plan::request::{Cluster, PlanError, Request};
 use plan::world::{Loss, World};

@@ -95,7 +95,8 @@ pub struct Log {
     pub checkpoint: Checkpoint,
 }
 
-/// Returns a present time after which all further records and transfers of a cluster's groups lie.
+/// Returns a current timestamp such that all future audit records and transfers of all groups get a
+/// later one.
 ///
 /// # Errors
 /// Fails if a group does not answer.

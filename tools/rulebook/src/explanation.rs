@@ -242,8 +242,8 @@ impl Versions {
 /// Explains every refusal of an event with this id by a rule or for a missing right, in a cluster with
 /// this many groups. An event that may be sent again, such as an account, has its first refusal explained.
 ///
-/// A refused transfer that has kept its id has no key in the trail, so it is searched among the newest
-/// 10,000 records of each group, if no other refusal is found.
+/// A refusal that left the transfer's id usable is not indexed by that id. If the lookup finds
+/// nothing, the newest 10,000 audit records of each group are therefore scanned.
 ///
 /// # Errors
 /// Fails if a group does not answer.

@@ -1,7 +1,8 @@
 //! Finds out what the nodes have already counted in the totals of a policy.
 //!
-//! A total keeps the sums of the versions before it. It therefore has the transfers that their rules have
-//! matched, and the counts that an officer has added for them.
+//! A total (a rule's running sum per customer) inherits its sums from earlier versions of the
+//! rules. It therefore includes the transfers that those versions matched, and the amounts that an
+//! officer added by hand under them.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ struct Edition {
 struct Count {
     value: u128,
     time: u64,
-    /// The numbers of the versions that were in force and newest then.
+    /// The numbers of the version in force and of the newest version at the time of the addition.
     current: [u64; 2],
 }
 
@@ -99,7 +100,7 @@ impl Lineage {
         Ok(lineage)
     }
 
-    /// Gives tables to the rules of the next version, as a group does.
+    /// Assigns a table of sums to each rule of the next version, in the same way as a group does.
     fn tables_for(&mut self, policy: &Policy) -> Vec<usize> {
         let current = self
             .current
@@ -120,8 +121,9 @@ impl Lineage {
         edition.tables.iter().position(|table| table == own)
     }
 
-    /// Returns whether the nodes have counted a transfer in the total of this rule, which is `own`. Returns
-    /// `None` if that depends on the client, which a stored transfer does not name.
+    /// Returns whether the nodes have counted a transfer in the total of the rule `own`, whose
+    /// index is `rule`. Returns `None` if that depends on the client, which a stored transfer does
+    /// not name.
     pub(crate) fn has_counted(
         &self,
         rule: usize,
@@ -144,8 +146,8 @@ impl Lineage {
         }
     }
 
-    /// Returns the id for a customer's row in the next list for this rule, and what the earlier lists have
-    /// added to its sum since this time.
+    /// Returns an unused id for the next manual addition to a customer's total under this rule, and
+    /// the sum of the earlier additions since the time `since`.
     pub(crate) fn listed(
         &self,
         rule: usize,
@@ -157,7 +159,7 @@ impl Lineage {
         let earlier = numbered
             .clone()
             .take_while(|id| self.counts.contains_key(id));
-        // The lists of level 5 have the hash of their version in place of a number.
+        // At level 5 these ids were derived from the version's hash, and not from a counter.
         let of_versions = (self.editions.values()).map(|one| count_id(&one.hash, customer, name));
         let is_in_sum = |count: &&Count| {
             let mut editions = count
@@ -177,7 +179,7 @@ impl Lineage {
     }
 }
 
-/// Returns the id of a customer's row in a list for a rule.
+/// Returns the id of a manual addition to a customer's total under a rule.
 fn count_id(list: &[u8], customer: u128, rule: &str) -> u128 {
     let named = [list, &customer.to_le_bytes(), rule.as_bytes()].concat();
     let hash = cold::name::ContentHash::of(&named);

@@ -44,8 +44,9 @@ struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Follows the trail up to the change with this number, and passes on the outgoing transfers in it. The
-    /// times cannot order the two, because an imported transfer has an old one.
+    /// Applies the audit records up to the change with this number, and passes their outgoing
+    /// transfers to `each`. Timestamps cannot order records and changes, because an imported
+    /// transfer has an old timestamp.
     fn advance(&mut self, number: u64, each: &mut impl FnMut(&Happening)) {
         while let Some(record) = self
             .records
@@ -139,8 +140,8 @@ impl Happening {
     }
 }
 
-/// Passes the transfers of a group within these times to `each`, in order of time. `marks` are the
-/// names of the bits that the accounts' marks get.
+/// Passes the transfers of a group within these times to `each`, in order of time. A mark's index
+/// in `marks` is its bit in an account's marks.
 pub(crate) fn replay(
     source: &mut impl Source,
     group: u64,

@@ -22,8 +22,8 @@ use crate::words;
 pub struct Day {
     /// The times of the single transfers that are listed.
     pub times: Range<u64>,
-    /// Noon in UTC on the day's date. A sum is that of the period which has noon of this date in its
-    /// rule's own offset from UTC.
+    /// Noon in UTC on the day's date. Each rule reports the sum of the period that contains local
+    /// noon of this date, in the rule's own time zone.
     pub noon: u64,
 }
 
@@ -68,9 +68,9 @@ fn rolling_length(total: &Total) -> Option<u64> {
 struct Sum {
     /// The sum of all its transfers.
     item: Item,
-    /// The lowest threshold that one of its transfers has met.
+    /// The lowest threshold that was in force for any transfer in the sum.
     threshold: u128,
-    /// For a rolling sum, the greatest length that it has had, and the time and the value of each transfer.
+    /// For a rolling sum, the longest window that was in force, and each transfer's time and value.
     rolling: Option<(u64, Vec<(u64, u128)>)>,
 }
 
@@ -131,7 +131,7 @@ pub struct Item {
     pub time_ns: u64,
 }
 
-/// Returns a judge for each version, and the names of the marks in all of them.
+/// Returns a rule evaluator for each version, and the names of the marks in all of them.
 fn judges(source: &mut impl Source) -> Result<(BTreeMap<u64, Judge>, Vec<String>), ReadError> {
     let (mut judges, mut marks, mut next) = (BTreeMap::new(), Vec::new(), 1);
     while let (_, Some(accepted)) = stored::version(source, 0, next)? {

@@ -17,10 +17,10 @@ pub enum ReadError {
     /// A request has failed, and can be repeated.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The record at this position of a group is not the one that the next record names.
+    /// A group's audit record at this position does not have the hash that the next record stores.
     #[error("in group {0}, the record at position {1} has been altered or removed")]
     Tampered(u64, u64),
-    /// The trail is a valid chain, but not the one of which the checkpoint was made.
+    /// The audit trail is a valid hash chain, but does not match the checkpoint.
     #[error("the records up to {0} are not those of the checkpoint")]
     NotTheCheckpoint(String),
     /// A group has given an answer that this version cannot read.
@@ -105,7 +105,7 @@ pub fn copy_demands(source: &mut impl Source) -> Result<CopyDemands, ReadError> 
     CopyDemands::decode(&reply).ok_or(ReadError::Malformed(0))
 }
 
-/// Returns the policy in force and then the one that waits, as far as group 0 has such.
+/// Returns the policy in force and then the one not yet in force, each only if group 0 has one.
 ///
 /// # Errors
 /// Fails if the group does not answer.

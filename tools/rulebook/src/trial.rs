@@ -1,4 +1,4 @@
-//! Says what a policy would have refused in the past, with the judge that nodes use.
+//! Says what a policy would have refused in the past, with the nodes' own rule evaluator.
 //!
 //! - A stored transfer does not name its client. Rights, conditions on clients and the clients under
 //!   `released_by` are therefore not tried.
@@ -41,7 +41,8 @@ pub struct Refused {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Used {
-    /// The id under which to count it. It stays the same until it has been counted, so two lists never both count.
+    /// The id under which to add the amount to the total. Every trial returns the same id until it
+    /// has been used, so the amount cannot be added twice.
     #[doc(hidden)]
     pub id: u128,
     /// The name of the rule.
@@ -74,7 +75,8 @@ pub struct Trial {
 /// A sum: the index of the rule, the customer and the number of the period.
 type Key = (usize, u128, u32);
 
-/// A customer's sum as it would have been, and the part of the real one that the nodes have not counted.
+/// A customer's sum as it would have been under the tried policy, and the part of the actual sum
+/// that the nodes have not counted.
 #[derive(Clone, Copy, Default)]
 struct Sums {
     allowed: u128,
@@ -96,7 +98,7 @@ pub struct Trying {
 
 struct Pending {
     facts: Facts,
-    /// The sums in which it counts, each with whether the nodes have not counted it there.
+    /// The sums that include this transfer. The flag is true if the nodes' own sum lacks it.
     keys: Vec<(Key, bool)>,
     was_allowed: bool,
 }

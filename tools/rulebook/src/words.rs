@@ -123,7 +123,7 @@ fn period(calendar: &Calendar) -> String {
     }
 }
 
-/// Formats a time in the largest unit of which it is a multiple other than one.
+/// Formats a duration in the largest unit that gives a whole number other than 1.
 fn length(seconds: u32) -> String {
     let mut units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")].into_iter();
     let found = units.find(|(unit, _)| seconds.is_multiple_of(*unit) && seconds > *unit);
@@ -213,7 +213,7 @@ pub fn rule(rule: &Rule) -> String {
         + "."
 }
 
-/// Says what a right allows, so that a ledger may follow.
+/// Describes what a right allows, as a phrase to which a ledger can be appended.
 pub(crate) const fn action(right: Right) -> &'static str {
     match right {
         Right::Read => "read",

@@ -116,7 +116,8 @@ impl Settings {
             .get("config")
             .map(|file| PathBuf::from(&file.value))
             .or(is_usual.then(|| USUAL_FILE.into()));
-        // The two settings conflict, so the one that overrides the file wins.
+        // `tigerbeetle_anywhere` conflicts with `tigerbeetle_users`. If a flag or the environment
+        // turns it on, the file's `tigerbeetle_users` is ignored.
         let is_anywhere = (settings.get("tigerbeetle_anywhere"))
             .is_some_and(|switch| switch.origin.is_none() || switch.word.is_some());
         for setting in settings

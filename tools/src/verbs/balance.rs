@@ -124,10 +124,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
     let accounts = find_all(&ledger, &arguments.accounts)?.concat();
     let (mut balances, mut lacks_old_rows) = (Vec::new(), false);
-    // No account existed at the time 0, which the nodes would take for the present.
+    // Skip the query for time 0. No account existed then, and the nodes would read 0 as "now".
     if times.at != Some(0) {
         for part in Vec::from_iter(&accounts).chunks(MOMENTS_MAX) {
-            // Only the time of a last change may need old rows, which can be lost or out of reach.
+            // Only the time of the last change may need old history. If that is lost or
+            // unreachable, ask for the balances alone.
             let time = times.at.unwrap_or(0);
             let found = (!lacks_old_rows).then(|| ledger.balances(part, time, false));
             balances.extend(match found {

@@ -1,5 +1,5 @@
-//! The subcommands that keep books: `account`, `transfer` and `trial-balance`, with the
-//! flags that they share.
+//! The bookkeeping subcommands `account`, `transfer` and `trial-balance`, with the flags that they
+//! share.
 
 pub(crate) mod account;
 pub(super) mod booking;

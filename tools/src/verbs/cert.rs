@@ -33,7 +33,6 @@ Examples:
 Each holder of a certificate gets its own folder, which is the value for --tls. The folder \
 `authority` can sign new certificates, so never copy it to a node.";
 
-/// The maximum number of nodes in a cluster.
 const NODES_MAX: u32 = engine::config::NODES_MAX as u32;
 const AUTHORITY: &str = "authority";
 
@@ -379,8 +378,8 @@ fn may_hold_certificate(dir: &Path) -> bool {
     is_holder && !dir.ends_with(AUTHORITY)
 }
 
-/// Returns why a process could not use this folder. A folder whose key has been taken to its holder
-/// has only its certificate's dates checked.
+/// Returns why a process could not use this folder. A folder whose key was moved to its holder is
+/// skipped here, so only its certificate's dates get checked.
 fn problem_of(dir: &Path) -> Option<String> {
     let has_key = ["key.pem", "tls.key"]
         .iter()

@@ -115,7 +115,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     Ok(Answer::done(String::new()))
 }
 
-/// Returns whether a read that has failed is to be repeated. `--follow` outlasts any outage, but not a refusal.
+/// Returns whether to retry a failed read. `--follow` retries through any outage, but not after a
+/// node has refused the client.
 fn waits_out(arguments: &Arguments, error: &ClientError) -> bool {
     let is_outage = match error {
         ClientError::TimedOut(Some(cause)) => !is_refusal(cause),
@@ -163,7 +164,8 @@ fn print_group(
         let overlap = u64::from(next > 0);
         let page = feed.read(next - overlap, left.saturating_add(overlap))?;
         let (mut anchor, mut changes) = (None, &page[..]);
-        // The number before `--first` may be a gap, and the page then begins with a wanted change.
+        // The read began one number early. If no change has that number, the page already begins
+        // with a change to print.
         if cursor.is_none() && page.first().is_some_and(|first| first.number.get() >= next) {
             changes = &page[..left.min(page.len() as u64) as usize];
         } else if let Some(number) = next.checked_sub(1) {
@@ -241,7 +243,8 @@ impl Feed<'_> {
         Ok(changes.to_vec())
     }
 
-    /// Checks that `last` is the change that the cursor was made for, and returns its anchor.
+    /// Checks that `last` is the change that the cursor was made for, and returns its anchor, which
+    /// is the latest change up to it that has a timestamp.
     fn check(&mut self, last: &Change, cursor: Option<Cursor>) -> Result<Change, Failure> {
         let Some(cursor) = cursor else {
             return Ok(*last);

@@ -121,7 +121,7 @@ pub(crate) fn run(action: &Action, output: Output) -> Result<Answer, Failure> {
             let mut session = store.open()?;
             let (group, at) = (store.group, at.as_ref().map(replay::time).transpose()?);
             if *replay {
-                // A time that is not kept is refused before the whole store is read.
+                // Refuse a time that cannot be restored before reading the whole store.
                 session.route(at, group, &BTreeSet::new())?;
             }
             let mut report = session.verify(group, *without_keys)?;

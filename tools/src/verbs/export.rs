@@ -99,8 +99,8 @@ struct ExportReport {
     accounts: u64,
     /// The number of transfers and expiries that are new in the folder.
     transfers: u64,
-    /// The number of rows whose loss an operator has accepted, by group. A folder lacks those that it
-    /// did not have before their loss.
+    /// The number of rows whose loss an operator has accepted, by group. They are missing from the
+    /// export unless they were exported before the loss.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     rows_lost: BTreeMap<u64, u64>,
     /// The reason why the export of a backup ends before the newest time that the cluster stored.
@@ -108,7 +108,6 @@ struct ExportReport {
     shortfall: Option<String>,
 }
 
-/// An export in progress.
 struct ExportRun<'a> {
     arguments: &'a Arguments,
     export: Export,
@@ -170,8 +169,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 impl ExportRun<'_> {
-    /// Updates all groups once, or for ever with `--follow`. An outage of the source ends only the
-    /// first update.
+    /// Updates all groups once, or for ever with `--follow`. An outage of the source is an error in
+    /// the first update, and is retried in later ones.
     fn repeat(
         mut self,
         mut update: impl FnMut(&mut Self) -> Result<(), Failure>,

@@ -31,7 +31,8 @@ flame graph for a browser. Any other gets folded stacks, which speedscope, Grafa
 read. Perfetto and chrome://tracing read the trace of the slowest requests.";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time that a node may take beyond the profile's. A busy node names the functions at a low priority.
+/// The time that a node may take after sampling. It resolves symbols at a low priority, which is
+/// slow on a busy node.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 

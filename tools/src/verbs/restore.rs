@@ -319,7 +319,7 @@ fn other_nodes(arguments: &Arguments, options: &RestoreOptions, origin: Origin) 
     others.map(of_node).collect()
 }
 
-/// Quotes a word for the shell, if it needs that.
+/// Quotes a word for the shell if necessary.
 fn quoted(word: &str) -> String {
     match word
         .chars()

@@ -137,7 +137,8 @@ impl Connection {
 
 /// Reads a file of rules, without its signatures.
 pub(super) fn read_file(path: &Path) -> Result<File, Failure> {
-    // The parser has the message for a file that is somewhat too large.
+    // Read beyond the size limit, so that the parser can give its own error for a file that is too
+    // large.
     let bytes = wal::whole_file::read(path, 16 * TEXT_BYTES_MAX as u64).map_err(|error| {
         let failure = Failure::new(
             &usage::RULES_FILE,

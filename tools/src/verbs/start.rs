@@ -419,7 +419,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let (stopper, running_api) = (server.stopper(), Arc::new(Mutex::new(None::<Api>)));
     let api_to_stop = Arc::clone(&running_api);
     let stop = move || {
-        // The requests in flight still need the node.
+        // Stop the API first, because its requests in flight still need the node.
         let api = api_to_stop
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

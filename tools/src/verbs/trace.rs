@@ -130,7 +130,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     ))
 }
 
-/// Connects to the regions. One that is down is only noted, because that is when a trace is needed.
+/// Connects to the regions. An unreachable one is noted and is no error, because traces are needed
+/// most during outages.
 fn connect(arguments: &Arguments, unanswered: &mut Vec<String>) -> Result<Vec<Region>, Failure> {
     let mut names: Vec<&String> = Vec::new();
     for (name, _) in &arguments.region {

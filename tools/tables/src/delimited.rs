@@ -20,7 +20,8 @@ fn reader(text: &str, separator: u8) -> Reader<&[u8]> {
     builder.from_reader(text.as_bytes())
 }
 
-/// Returns the separator with which a line names the id, and the most other fields.
+/// Guesses the separator of a header line. Among those that yield an id column, it picks the one
+/// that yields the most known field names.
 fn separator_of<T: Event>(line: &str) -> Option<u8> {
     let named = |separator: u8| {
         let cells = reader(line, separator).into_records().next()?.ok()?;
@@ -32,7 +33,8 @@ fn separator_of<T: Event>(line: &str) -> Option<u8> {
     Some(SEPARATORS.into_iter().filter_map(named).max()?.2)
 }
 
-/// Returns whether a column has no name. pandas calls its index so after it has read a file again.
+/// Returns whether a column has no name, or the placeholder that pandas gives to an unnamed index
+/// column when it reads a file back.
 fn is_nameless(name: &str) -> bool {
     ["", "Unnamed: 0"].contains(&name.trim())
 }
@@ -61,7 +63,8 @@ fn columns<T: Event>(
     Ok(columns)
 }
 
-/// Checks that a row's cells stand under their names. `raw` is the row as the file has it.
+/// Checks that a row's cells line up with the header's columns. `raw` is the row as the file has
+/// it.
 fn check_shape(row: &StringRecord, raw: &str, header: &StringRecord) -> Result<(), Fault> {
     if raw.trim_end().contains('\n') && raw.matches('"').count() % 2 == 1 {
         return Err(Fault::new(
@@ -108,8 +111,9 @@ fn find_row<T: Event>(lines: &str, separator: u8, columns: &[Option<usize>]) -> 
     })
 }
 
-/// Returns whether a record may have swallowed a row. Two stray quotes that leave the right number of cells
-/// enclose a line break, as many separators as one row has, and that row's id. `raw` is the record as the file has it.
+/// Returns whether two stray quotes may have merged two rows into this record. If the number of
+/// cells is still right, the quotes enclose a line break, one row's worth of separators, and an id.
+/// `raw` is the record's text in the file.
 fn hides_rows(row: &StringRecord, raw: &str, separator: u8) -> bool {
     let (separator, is_broken) = (char::from(separator), |cell: &&str| cell.contains('\n'));
     let mut pieces = row

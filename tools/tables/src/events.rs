@@ -12,7 +12,7 @@ use crate::units::AmountReader;
 pub const BATCH_MAX: usize = 8_000;
 /// The number of faults after which the rest of a file is not read.
 const FAULTS_MAX: usize = 10;
-/// The words by which a total is recognized that also adds up other columns, as that of pandas does.
+/// The labels that identify a row of totals even if it also sums other columns, as pandas does.
 const TOTAL_WORDS: [&str; 4] = ["total", "sum", "somme", "gesamt"];
 
 /// The options that tell the reader how to interpret a file.
@@ -24,7 +24,8 @@ pub struct Options {
     /// The decimal places of those ledgers that do not have the notation's.
     #[doc(hidden)]
     pub decimals_by_ledger: BTreeMap<u32, u8>,
-    /// The ledger of each row that needs none, by its id. It only decides the unit of the amount.
+    /// The ledger of each row that may omit it, such as a post, by the row's id. It only decides
+    /// the unit of the amount.
     #[doc(hidden)]
     pub ledgers_by_id: BTreeMap<u128, u32>,
     /// The ledger of the rows that need one and have none.
@@ -63,7 +64,7 @@ pub fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> {
 }
 
 impl<T: Event> Events<T> {
-    /// Cuts the events into requests of whole chains. A request is imported or not as a whole.
+    /// Splits the events into requests of whole chains, never mixing imported events with others.
     #[must_use]
     pub fn batches(&self) -> Vec<Range<usize>> {
         let mut batches: Vec<Range<usize>> = Vec::new();
@@ -127,7 +128,8 @@ impl<'a, T: Event> Builder<'a, T> {
             return Ok(None);
         }
         fields::find::<T>(name).map(Some).ok_or_else(|| {
-            // The advice may be pasted into a shell, and names match without their punctuation.
+            // Replace punctuation, because the advice may be pasted into a shell. The name still
+            // matches.
             let safe = name
                 .trim()
                 .replace(|letter: char| !letter.is_alphanumeric(), "_");
@@ -151,8 +153,9 @@ impl<'a, T: Event> Builder<'a, T> {
         self.events.ignored.push((line, what));
     }
 
-    /// Takes a row as a total if it is called so, or has only an amount and perhaps a label. Returns false for any
-    /// other row. The total must be that of the rows above, or of those since the last total.
+    /// Checks a row of totals, and returns false for any other row. A row of totals has a label
+    /// such as "total", or nothing but an amount and an optional label. Its amount must be the sum
+    /// of all rows above, or of those since the last total.
     pub(crate) fn take_total<'c>(
         &mut self,
         line: usize,
@@ -181,7 +184,7 @@ impl<'a, T: Event> Builder<'a, T> {
         let (all, before) = self.sums;
         match self.amounts.read(last.ledger(), cell) {
             Ok(total) if [all, all - before].contains(&total) => self.ignore(line, "a total"),
-            // The sum lacks the rows that were refused.
+            // The total cannot be checked, because the running sum lacks the refused rows.
             _ if !self.faults.is_empty() => {}
             Ok(total) => {
                 let cause = format!(
@@ -219,7 +222,8 @@ impl<'a, T: Event> Builder<'a, T> {
             self.note_rounding(at, line, cell);
             given |= 1 << at;
             let value = match field.name() {
-                // Its unit depends on the ledger, which may stand in a later column.
+                // Parse the amount last. Its unit depends on the ledger, which may be in a later
+                // column.
                 "amount" => {
                     amount = Some((field, cell));
                     continue;
@@ -298,7 +302,7 @@ impl<'a, T: Event> Builder<'a, T> {
 
     /// One long number with all its digits proves that a column has not been rounded.
     fn note_rounding(&mut self, at: usize, line: usize, cell: &str) {
-        // A time in whole seconds or milliseconds ends in zeros by itself.
+        // A time in whole seconds or milliseconds ends in zeros without having been rounded.
         if T::FIELDS[at].name() == "timestamp" && cell.trim().ends_with("000000") {
             return;
         }

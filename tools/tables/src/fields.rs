@@ -41,7 +41,8 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     const FIELDS: &'static [Field];
     /// The name of each flag, by its bit. The first is `linked`.
     const FLAGS: &'static [&'static str];
-    /// True if a file is a complete list of ids, so that an id which is missed or misread is a change too.
+    /// True if a file replaces a complete list of ids, so that a skipped or misread id would be
+    /// removed from that list.
     #[doc(hidden)]
     const IS_LIST: bool = false;
 
@@ -57,7 +58,7 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     /// Returns the fields that must have a value, besides the id.
     fn required(&self) -> &'static [&'static str];
 
-    /// Fills in what an event without an amount means.
+    /// Sets the default amount of an event whose row gives none.
     fn without_amount(&mut self) {}
 
     /// Returns the fault of a value that the ledger would accept, but that is probably not meant.

@@ -34,7 +34,8 @@ impl<'de> Visitor<'de> for Object {
     }
 }
 
-/// Returns a value as the cell of a CSV file. A string is marked as text, which nobody has rounded.
+/// Returns a value as the cell of a CSV file. A string is marked as text, so that it is not
+/// suspected of rounding.
 fn cell(value: &Value, field: &str) -> Result<String, Fault> {
     match value {
         Value::Null => Ok(String::new()),

@@ -51,7 +51,8 @@ fn decode(bytes: &[u8]) -> Result<String, Fault> {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => transaction::syntax::decode(bytes),
         [1..=255, 0, ..] => with_bom([0xff, 0xfe]),
         [0, 1..=255, ..] => with_bom([0xfe, 0xff]),
-        // Of the code pages' own letters, only currencies and thousands separators can occur in a value.
+        // Fall back to a Windows code page. Only currency signs and thousands separators must
+        // decode correctly, because values contain no other non-ASCII characters.
         _ => transaction::syntax::decode(bytes).or_else(|_| {
             let letter = |byte: &u8| match byte {
                 0x80 => '€',

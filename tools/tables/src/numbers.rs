@@ -109,7 +109,7 @@ fn reading(text: &str, decimal_separator: char) -> Option<NumberReading<'_>> {
     is_grouped.then_some(NumberReading { whole, fraction })
 }
 
-/// Writes out a number such as `1e+05`, if it is in the form that R gives to an exact one.
+/// Expands a number such as `1e+05`, but only in the form in which R writes exact numbers.
 ///
 /// R uses an exponent only where that is shorter. A spreadsheet writes a capital `E`, and C's `%g` keeps six
 /// digits, and both may have rounded.

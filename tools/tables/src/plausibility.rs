@@ -6,7 +6,8 @@ use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::fault::Fault;
 
-/// The first timestamp that is taken for nanoseconds, which lies in 1973. Today's time is smaller in any other unit.
+/// The lowest timestamp that is accepted as nanoseconds, which lies in 1973. Today's time in any
+/// coarser unit is below it.
 pub const TIMESTAMP_MIN: u64 = 100_000_000_000_000_000;
 
 /// The numbers of seconds that are a point in time from 2001 to 2096, rather than a timeout.

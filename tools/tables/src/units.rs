@@ -1,7 +1,8 @@
 //! Reads amounts in the unit of their ledger, and notices a unit that cannot be meant.
 //!
-//! A ledger is only a number. Many users take that of ISO 4217, so a ledger from 100 to 999 that is the number
-//! of a currency counts as that currency here. Lower ones are more often serial numbers.
+//! A ledger is only a number. Many users choose the ISO 4217 number of its currency, so a ledger
+//! from 100 to 999 that is the number of a currency counts as that currency here. Lower ones are
+//! more often serial numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,9 +65,10 @@ fn sign_in(text: &str) -> Option<&str> {
 /// Reads the amounts of one file or one command line.
 pub struct AmountReader<'a> {
     options: &'a Options,
-    /// The ledgers whose amounts were read with the decimal places that are given for all.
+    /// The ledgers whose amounts were read with the default decimal places, having none of their
+    /// own.
     sharing: BTreeSet<u32>,
-    /// The currency that each ledger's first such amount has named.
+    /// The first currency that an amount has named, for each ledger.
     currencies: BTreeMap<u32, String>,
     /// The currency of the amounts that name none, if their column's name has one.
     usual_currency: String,

@@ -369,8 +369,9 @@ impl Deployment {
     }
 }
 
-/// Returns a prefix of its own in the first bucket of `QUORATE_MATRIX_BUCKET`, and the bucket's options.
-/// The test servers' bucket does not serve, because moto needs over 20 GB for the ranged reads of old history.
+/// Returns a prefix of its own in the first bucket of `QUORATE_MATRIX_BUCKET`, and the bucket's
+/// options. The test servers' bucket is unsuitable, because the S3 mock moto needs over 20 GB for
+/// the ranged reads of old history.
 fn bucket(seed: u64) -> Option<(String, String)> {
     let buckets = std::env::var("QUORATE_MATRIX_BUCKET").unwrap_or_default();
     let Some(bucket) = buckets.split_whitespace().next() else {

@@ -1,4 +1,4 @@
-//! The table of all that a ledger can have.
+//! The table of ledger features that the test sets up and exercises.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,8 @@ pub(super) struct Feature {
     pub(super) exercise: fn(&mut Bank),
 }
 
-/// The rows that the features above the evicted history write at first are evicted with it.
+/// The order matters: features listed before the evicted history have their first rows evicted with
+/// it.
 #[rustfmt::skip]
 pub(super) const FEATURES: &[Feature] = &[
     feature("imported rows",                Release::First,  import,           |_| ()),
@@ -77,7 +78,8 @@ const fn feature(
     }
 }
 
-/// The accounts, whose hundreds are their ledgers. The statement of the customer is compared.
+/// The account ids. An id divided by 100 is its ledger. The customer's statement is compared with
+/// the model.
 pub(super) const CASH: u128 = 201;
 pub(super) const CUSTOMER: u128 = 202;
 const BORROWER: u128 = 203;
@@ -90,7 +92,7 @@ pub(super) const IMPORTED: (u128, u128) = (210, 211);
 pub(super) const SCHEME: (u128, u128) = (301, 302);
 const PAYEE_REMOTE: u128 = 100_002;
 
-/// The code by which the rule with a total knows the spender.
+/// The code by which the rule with a spending limit matches the spender.
 const SPENDER_CODE: u16 = 7;
 
 /// The length of the long history. It fills two files of the export, which rewrites its newest file
@@ -112,7 +114,7 @@ pub(super) struct Memory {
     /// The checkpoint of the audit trail, and the first id that the total has refused.
     checkpoint: Option<String>,
     refusal: Option<u128>,
-    /// The number of rows that chains over groups have added below level 5, which the model lacks.
+    /// The number of extra rows that cross-group chains wrote below level 5. The model lacks them.
     pub(super) reservations: OnceCell<usize>,
     holds: Vec<Transfer>,
     secret: Option<[u8; 16]>,
@@ -162,7 +164,7 @@ fn pay_in_each_group(bank: &mut Bank) {
     bank.pay(SCHEME, 7, Status::Created);
 }
 
-/// Opens a hold for each procedure, so that every post reaches back into the evicted history.
+/// Creates a pending transfer for each procedure, so that every post has to read evicted history.
 fn open_holds(bank: &mut Bank) {
     let count = super::SEQUENCE_STEPS + super::PROCEDURES.len();
     let holds = (0..count).map(|_| bank.model.transfer(CUSTOMER, CASH, 9).pending(0));
@@ -206,7 +208,7 @@ fn pay_across_groups(bank: &mut Bank) {
     }
 }
 
-/// Gives the borrower room for five more.
+/// Raises the borrower's credit limit so that it can pay five more units.
 fn raise_the_limit(bank: &mut Bank) {
     let amount = bank.model.credit_limits[&BORROWER] + 5;
     let limit = CreditLimit {
@@ -249,7 +251,8 @@ fn same<T: PartialEq + std::fmt::Debug>(found: T, expected: &T) -> Result<(), St
     (found == *expected).then_some(()).ok_or_else(error)
 }
 
-/// Checks that no file shows the user data of the last call, and that the present key opens all.
+/// Checks that no file contains the previous call's user data in plaintext, and that the current
+/// key decrypts all data folders.
 fn keep_a_secret(bank: &mut Bank) {
     let deployment = &bank.deployment;
     let folders = deployment.nodes.iter().map(|node| &node.folder[..]);
@@ -308,7 +311,7 @@ fn renew_the_transaction(bank: &mut Bank) {
 pub(super) fn put_rules(bank: &mut Bank) {
     let (deployment, version) = (&bank.deployment, bank.memory.rules.0 + 1);
     let (most, stores) = (100 * u128::from(version), deployment.store_roots());
-    // The year begins far from today, so that no test sees its end.
+    // The yearly total starts in a month far from today, so that it never resets during a test.
     let today = jiff::Timestamp::from_nanosecond(SystemClock.wall().into()).expect("a time");
     let month: i8 = today.strftime("%m").to_string().parse().expect("a month");
     let month = (month + 5) % 12 + 1;
@@ -345,7 +348,8 @@ fn read_the_rules(bank: &mut Bank) {
     bank.memory.checkpoint = Some(log["checkpoint"].as_str().expect("a checkpoint").to_owned());
 }
 
-/// Shows that exactly the rest of the total is left, and that the first refusal is still explained.
+/// Checks that the spender can pay exactly the rest of its limit, and that the first refusal can
+/// still be explained.
 fn use_up_the_total(bank: &mut Bank) {
     bank.pay((SPENDER, CASH), 1, Status::Created);
     let rest = bank.model.totals[&SPENDER] - bank.model.accounts[&SPENDER][1];
@@ -363,8 +367,9 @@ fn use_up_the_total(bank: &mut Bank) {
     assert_contains!(why, "had used 1 of 100");
 }
 
-/// Pays from both suspects, and then freezes the other one. Each is its own owner, and from level 6 on
-/// the second is frozen through that.
+/// Pays from both suspect accounts, and then moves the mark `frozen` from one to the other. Each
+/// account's owner has the account's id, and from level 6 on the second is frozen through its
+/// owner.
 fn move_the_mark(bank: &mut Bank) {
     for suspect in SUSPECTS {
         let transfer = bank.model.transfer(suspect, CASH, 1);
@@ -385,7 +390,7 @@ fn move_the_mark(bank: &mut Bank) {
     }
 }
 
-/// The teller may read the points and nothing else.
+/// Checks that the teller may read the ledger of points and nothing else.
 fn stay_within_rights(bank: &mut Bank) {
     let mut teller = bank.deployment.ledger_client(TELLER);
     let points = BTreeMap::from([(SCHEME.0, bank.model.accounts[&SCHEME.0])]);

@@ -37,7 +37,8 @@ pub(super) trait Interface {
         true
     }
 
-    /// Sends a chain, and returns the status of the transfer that decides it.
+    /// Sends a chain, and returns its outcome: success, or the status of the transfer that failed
+    /// it.
     fn send(&mut self, chain: &[Transfer]) -> String;
 
     fn accounts(&mut self, ids: &[u128]) -> BTreeMap<u128, Balances>;
@@ -271,7 +272,7 @@ impl Interface for Shell {
         balances_in(&self.json(&format!("account show {}", words(ids)))["accounts"])
     }
 
-    /// The command fails at the first transfer that is missing, so that counts as none.
+    /// The command fails if any transfer is missing, and the result is then empty.
     fn transfers(&mut self, ids: &[u128]) -> Vec<(Row, u64)> {
         let report = self.report(&format!("transfer show {}", words(ids))).1;
         if report["error"]["code"] == "E4100" {

@@ -21,7 +21,7 @@ pub(super) type Balances = [u128; 4];
 /// The id, the debit account, the credit account and the amount of a transfer.
 pub(super) type Row = [u128; 4];
 
-/// Returns the ledger of an account, which is the hundreds of its id.
+/// Returns the ledger of an account, which is its id divided by 100.
 pub(super) fn ledger_of(account: u128) -> u32 {
     (account / 100) as u32
 }
@@ -69,7 +69,7 @@ impl Model {
         transfer.between(debit, credit).with_amount(amount)
     }
 
-    /// Books a chain or none of it, and returns the status of the transfer that decides it.
+    /// Books a chain atomically. Returns the status of the first transfer that fails, or `Created`.
     pub(super) fn book(&mut self, chain: &[Transfer]) -> Status {
         if !self.requests.iter().any(|known| known == chain) {
             self.requests.push(chain.to_vec());

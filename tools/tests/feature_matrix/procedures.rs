@@ -1,4 +1,4 @@
-//! The table of all that a ledger can go through. Each procedure follows the manual.
+//! The table of operator procedures that the test runs. Each follows the manual.
 
 use std::fs;
 use std::path::Path;
@@ -180,8 +180,9 @@ fn move_to(bank: &mut Bank, may_be_bucket: bool) {
     delete_the_previous_store_when_healthy(&mut bank.deployment);
 }
 
-/// The store loses the oldest chapter, which only it has, and the indexes of the oldest volume. The
-/// chapter is put back from a replica, and the cluster must make the indexes again.
+/// Deletes from the store the only copy of the oldest chapter, and a file of the oldest index
+/// volume. The chapter is put back from a replica of the store, and the cluster must rebuild the
+/// indexes.
 fn lose_objects(bank: &mut Bank) {
     if !bank.deployment.store.starts_with("file://") {
         move_to(bank, false);
@@ -282,7 +283,8 @@ fn restore_twice_in_place(bank: &mut Bank) {
     }
 }
 
-/// Goes back to a time before a transfer that the backup has. Its id must be free again.
+/// Restores to a time before a transfer that is in the backup. That transfer's id must be free
+/// again.
 fn restore_in_full(bank: &mut Bank) {
     bank.memory.export = None;
     let (time, mut model) = (await_backup(bank), bank.model.clone());
@@ -374,7 +376,7 @@ fn import_again(bank: &mut Bank) {
     }
 }
 
-/// Loads a file that has new rows for both groups between rows of the evicted history.
+/// Loads a file that mixes new transfers for both groups with repeats of evicted ones.
 fn load_twice(bank: &mut Bank) {
     let old = bank.model.history_samples().to_vec();
     let mut rows = Vec::new();
@@ -394,7 +396,7 @@ fn load_twice(bank: &mut Bank) {
     }
 }
 
-/// Continues a copy of the following export from the backup alone.
+/// Copies the folder of the running export, and brings the copy up to date from the backup alone.
 fn export_the_backup(bank: &mut Bank) {
     bank.memory.export = None;
     await_backup(bank);

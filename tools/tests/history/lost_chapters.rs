@@ -19,7 +19,8 @@ const BATCH: u128 = 8_000;
 /// The store's address, followed by the flag for the keys.
 const STORE: &str = "@store --keys file:key";
 
-/// Returns a stopped node that has evicted a volume, and a store with a later snapshot.
+/// Returns a stopped node that has evicted one index volume's chapters, and a store with a later
+/// snapshot.
 fn with_evicted_history() -> Cluster {
     let limits = "--cold-disk 1 --snapshot-after 2MiB --log-keep 1MiB";
     let flags = format!("--cold-every 200ms {limits} --cold {STORE}");

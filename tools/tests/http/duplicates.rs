@@ -18,7 +18,7 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
         http.write("/v1/accounts", &again),
         ["exists_with_different_ledger"]
     );
-    // A request straight to a group is not checked against the others.
+    // A request sent directly to one group skips the check whether another group has the id.
     let (layout, address) = (cluster.layout(), cluster.address(0));
     let body = Account::new(1, 2, 1).as_bytes().to_vec();
     Client::new(layout, 1)

@@ -1,4 +1,5 @@
-//! Tests that the pages of a list have every row once, and that no implausible value passes without a word.
+//! Tests that the pages of a list have every row once, and that no implausible value is silently
+//! accepted.
 
 use serde_json::{Value, json};
 

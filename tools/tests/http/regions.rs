@@ -179,7 +179,8 @@ fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
         waits(&json!([transfer(10, 2, 2, 1, 1)]))
     });
     for round in 1..=4 {
-        // An import needs its group alone, and the payment holds the id 10.
+        // These requests must wait: an import needs exclusive use of its group, and the open
+        // payment holds the id 10.
         let mut import = flagged(transfer(100 * round, 1, 2, 1, 1), "imported");
         import["timestamp"] = json!(5);
         assert!(waits(&json!([

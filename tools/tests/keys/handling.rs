@@ -1,4 +1,5 @@
-//! Tests how key files are read, changed and kept secret, and that checks need something to check.
+//! Tests how key files are read, changed and kept secret, and that a check fails if it finds
+//! nothing to check.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -48,7 +49,7 @@ fn commands_that_change_keys_run_at_the_same_time() {
     let provider = engine::keys::Provider::new(&format!("file:{}/k", bank.path().display()));
     engine::keys::FolderKeys::open(&bank.path().join("n"), None, provider.expect("a key"))
         .expect("it is encrypted");
-    // The test is a writer that has got halfway through its line.
+    // The test acts as another writer of the key file that has written only half of its line.
     let file = File::options().append(true).open(bank.path().join("k"));
     let mut file = file.expect("it is ours");
     file.lock().expect("nobody else has it");
@@ -96,7 +97,7 @@ fn a_process_with_a_key_cannot_be_dumped() {
                 .expect("the binary runs"),
         )
     };
-    // The kernel gives the files of a process that is not dumpable to root's user and group.
+    // The `/proc` files of a process that is not dumpable belong to root's user and group.
     let is_dumpable = |process: &KillOnDrop| {
         let about = fs::metadata(format!("/proc/{}/status", process.0.id())).expect("it runs");
         (about.uid(), about.gid()) != (0, 0)

@@ -9,7 +9,8 @@ fn status(cluster: &Cluster, output: &str) -> String {
     cluster.remote().run(&format!("status --output {output}")).1
 }
 
-/// Waits until the newest restore point is after the present and the backup is young, by `read`.
+/// Polls `read` until the newest restore point is later than this call, and the backup's age is
+/// low.
 fn catches_up(mut read: impl FnMut() -> Value) {
     let now = engine::clock::SystemClock.wall();
     until("the backup has caught up", || {

@@ -105,7 +105,8 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
         return crate::skipping::skip("namespaces", "a small disk cannot be mounted");
     }
     let cluster = Cluster::of(3).formatted();
-    // The first format counts as interrupted, and the second one fits only into the space of its logs.
+    // The first format is made to look interrupted. The second fits on the disk only if it frees
+    // the logs of the first.
     let script = format!(
         "format() {{ \"$0\" format --data-dir node-3 --cluster {CLUSTER} --node 3 --nodes {} --segment 4MiB --preallocate $1 >/dev/null; }}
          mount -t tmpfs -o size=96m tmpfs node-3 && format 80MiB && mv node-3/quorate.toml node-3/quorate.toml.formatting &&

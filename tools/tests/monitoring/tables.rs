@@ -89,7 +89,7 @@ fn every_trouble_of_a_node_has_an_alert_and_every_alert_a_test() {
         let lists = selectors.filter_map(|rest| rest.split('"').nth(1));
         lists.flat_map(|names| names.split('|')).collect()
     };
-    // One alert covers all kinds but those that it leaves to the others.
+    // The catch-all alert excludes some kinds of troubles. Each of those needs an alert of its own.
     let (named, left) = (selected("troubles{what="), selected("troubles{what!~"));
     assert!(!left.is_empty() && left.is_subset(&named), "{left:?}");
     for name in named {

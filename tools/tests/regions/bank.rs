@@ -170,7 +170,6 @@ impl Bank {
         )
     }
 
-    /// Writes a map under this file name.
     pub(crate) fn write(&self, file: &str, map: &str) {
         self.files.write_map(file, map).expect("it is writable");
     }
@@ -199,7 +198,6 @@ impl Bank {
         self[at].caller(node, 1000 + self.clients)
     }
 
-    /// Lists the ids of a region's accounts.
     fn account_ids(&self, at: usize) -> Vec<u128> {
         let others = self
             .regions

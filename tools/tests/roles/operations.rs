@@ -38,7 +38,8 @@ const HOLDERS: [&str; 3] = ["client victim", "client other", "auditor a"];
 const VICTIM: u128 = 77;
 /// The latest valid timestamp.
 const FUTURE: u64 = i64::MAX as u64;
-/// The nanoseconds by which the lanes of two groups may put timestamps ahead of the clock.
+/// The nanoseconds by which the timestamp lanes of two groups may put timestamps ahead of the
+/// clock.
 const LEAD_NS: u64 = 1_000_000;
 
 /// A view of everything that other clients would notice.
@@ -139,7 +140,7 @@ pub(super) fn bodies(row: &Operation) -> Vec<Vec<u8>> {
             elements_max: 0, ..
         } => Some(Vec::new()),
         Body::Elements { bytes, .. } | Body::Filter { bytes, .. } => Some(vec![0x7f; bytes]),
-        // These wait for the timestamp that they have seen, so they succeed only without one.
+        // These are answered as busy while their field `after` is far ahead, so clear it.
         Body::Framed if matches!(row.number, RESERVE | RESOLVE) => {
             let mut body = special.clone().expect("listed above");
             body[offset_of!(Resolve, after)..][..8].fill(0);
@@ -184,7 +185,8 @@ fn requests() -> Vec<(u8, Vec<Vec<u8>>)> {
     all
 }
 
-/// Sends a request to each group, with each kind of demand. Returns whether any copy succeeded.
+/// Sends a request to each group, and with each freshness or durability option. Returns whether any
+/// of them succeeded.
 fn try_everywhere(bank: &Bank, tls: &Tls, operation: u8, body: &[u8]) -> bool {
     let demands = [
         Demand::Fresh(Freshness::Quorum),
@@ -305,7 +307,8 @@ fn floods_hurt_only_the_holder_that_sends_them() {
     let posted = victim.create_transfers(&post);
     assert!(posted.expect("room").wait().expect("a new session works")[0].is_created());
 
-    // A node's certificate is trusted with a second, but seconds do not add up.
+    // A node's certificate may move a group's time one second ahead of the clock, but repeated
+    // requests must not move it further.
     flood(&mut witness.0, 100, &close);
     for _ in 0..5 {
         let time = witness
@@ -366,7 +369,8 @@ fn no_other_frame_and_no_other_port_lets_a_role_do_more() {
         node: 2,
         ..hello
     };
-    // The node closes the connection right after this request, which must still be confined.
+    // The sender's restrictions must apply to this request, although the node closes the connection
+    // right after it.
     let close_time = Outgoing {
         bulk: vec![Bytes::copy_from_slice(&FUTURE.to_le_bytes())],
         bulk_crc: crc(&FUTURE.to_le_bytes()),

@@ -182,7 +182,7 @@ fn no_operation_at_a_core_reaches_a_forbidden_ledger() {
     let bank = open();
     let [mut wide, mut narrow] = ["client-wide", "client-narrow"]
         .map(|name| Client::new(bank.server.layout().clone(), 1).with_tls(bank.tls(name)));
-    // Only a node may speak for somebody else.
+    // Only a node may send requests on behalf of another client.
     narrow.act_for(engine::Caller::new("client/wide"));
     let [seen, hidden] = [&mut wide, &mut narrow].map(|client| {
         let used = client.request(GroupId(0), FIND_USED_IDS, HIDDEN.to_le_bytes().to_vec());

@@ -247,7 +247,7 @@ fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
         "only a token leaves",
     );
 
-    // A version without the rule is the planted leak.
+    // As a control, put a version without the rule. The test must then detect the leak.
     offices[0].put(2, "");
     let (mut chain, leak) = (bank.payment(2, 0, &[1], 5), value(0, PAYMENTS, 7));
     chain[1].user_data_64 = leak.into();

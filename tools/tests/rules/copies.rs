@@ -1,5 +1,5 @@
-//! Tests that the residency holds for the copies outside of a cluster: in a store, a standby, a restored
-//! folder and an export.
+//! Tests that the rules on data residency hold for the copies outside of a cluster: in a store, a
+//! standby, a restored folder and an export.
 
 use std::net::TcpListener;
 

@@ -6,7 +6,6 @@ use super::{Office, node};
 use crate::http::client::{Http, column};
 use crate::http::{flagged, transfer};
 
-/// Opens an account for an owner.
 fn open(http: &mut Http, id: u64, ledger: u32, owner: u64) {
     let account = json!([{ "id": id, "ledger": ledger, "code": 200, "user_data_128": owner }]);
     assert_eq!(http.write("/v1/accounts", &account), ["created"]);
@@ -95,7 +94,7 @@ fn refuse_wrong_lists(office: &Office, file: &std::path::Path) {
     }
 }
 
-/// Lists 19,993 owners and one account, and then takes the effect from their mark.
+/// Lists 19,993 marked owners and one account, and then removes the rule that uses their mark.
 fn look_up_the_marked(office: &Office, http: &mut Http) {
     let listed = office.expect(
         "rules marked sanctioned --output csv",
@@ -126,7 +125,7 @@ fn a_mark_of_an_owner_that_only_one_group_refuses_is_no_refusal() {
         ],
         ["created"; 2]
     );
-    // Group 1 gets the request first and has the id 101, and group 0 has the id 102.
+    // Group 1 gets the request first. Id 101 is already used there, and id 102 in group 0.
     let marks = [101, 102, 103].map(|id| json!({ "id": id, "kind": "mark_owner", "account_id": 7, "ledger": 0, "name": "frozen" }));
     assert_eq!(
         http.write("/v1/amendments", &json!(marks)),

@@ -1,6 +1,7 @@
-//! Checks that the product tests the fields of `Features`, and compares no level with a fixed one.
+//! Checks that product code tests the fields of `Features` instead of comparing a group's level
+//! with a constant.
 //!
-//! Two variable levels may be compared, as the code does that raises a group's level.
+//! Two variable levels may be compared, as in the code that raises a group's level.
 
 use proc_macro2::Span;
 use syn::spanned::Spanned;

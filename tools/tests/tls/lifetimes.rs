@@ -88,7 +88,8 @@ fn at_gateway(address: SocketAddr, tls: &Tls, client: u128) -> Wire<TcpStream> {
     wire
 }
 
-/// Runs a command with a node's certificate, in a folder whose authority of the clients has ended.
+/// Runs a command with a node's certificate, in a folder whose certificate authority for clients
+/// has expired.
 fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, line: &str) {
     let local = base.join("tls/local");
     secret(&local, "node/1", issuer, 3_600, &[issuer]);

@@ -1,5 +1,6 @@
-//! Tests the shortcut at real peering ports. The test acts as the payer's gateway, because regions
-//! on one machine are too near for the shortcut to gain anything.
+//! Tests the shortcut, on which the payee's region sends its vote straight to the decider, at real
+//! peering ports. The test acts as the payer's gateway, because regions on one machine are too near
+//! for the shortcut to gain anything.
 
 use std::collections::BTreeMap;
 
@@ -140,7 +141,7 @@ fn the_payee_votes_at_the_decision_cluster_also_after_that_has_restarted() {
             ports: ports.expect("just seen"),
             id,
         };
-        // A payment whose vote is lost is made too, on the long path.
+        // Retry, because a payment whose direct vote is lost falls back to the ordinary route.
         until("a payment takes the shortcut", || {
             sent.push(bank.payment(1 + sent.len() as u128, DE, &[US], 5));
             coordinator.pay(&sent[sent.len() - 1]) == 1

@@ -61,7 +61,8 @@ fn survivor<'a>(
     let (node, best) = all.max_by_key(|(_, one)| (one.last_term.unwrap_or(one.term), one.last))?;
     let is_voter = |node: &u32| best.voters.as_ref().is_none_or(|all| all.contains(node));
     let voters = || replicas.iter().filter(|(node, _)| is_voter(node));
-    // A leader repairs lost entries by itself, but it needs a quorum to restore lost votes.
+    // A replica that lost log entries counts if there is a leader, which can repair it alone. One
+    // that lost its votes does not count, because repairing it needs a quorum.
     let is_led = voters().any(|(_, one)| one.role == "leader");
     let counts = |one: &ReplicaStatus| match one.damage.as_deref() {
         Some("votes") => false,

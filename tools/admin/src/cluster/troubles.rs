@@ -311,7 +311,8 @@ fn beside(page: &Page) -> Vec<Trouble> {
     let troubles = troubles.map(Vec::deserialize);
     // A newer version may use another format. The JSON output still contains it under `beside`.
     let mut found: Vec<Trouble> = troubles.and_then(Result::ok).unwrap_or_default();
-    // The summary may be a second old, and this command has just checked itself which cores answer.
+    // Ignore stuck cores in the summary, which may be a second old. This command has just checked
+    // directly which cores answer.
     let is_news = |reported: &&Trouble| {
         finder(&reported.what) == Finder::Watch && reported.what != kinds::CORE_STUCK
     };

@@ -21,7 +21,8 @@ pub(super) fn own_troubles<'a>(node: &Node<'a>) -> impl Iterator<Item = &'a Trou
     troubles.filter(|trouble| kinds::finder(&trouble.what) != Finder::Everybody)
 }
 
-/// Returns the headline and the HTML of the verdict. With `is_whole` the HTML lists the troubles.
+/// Returns the headline and the HTML of the verdict. With `is_whole` the HTML also lists the
+/// troubles.
 pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
     let of_cluster = view
         .watch

@@ -90,7 +90,7 @@ fn colour(name: &str) -> String {
     )
 }
 
-/// Returns as much of the end of a name as fits into a box, because the end says most.
+/// Shortens a name to fit a box. It keeps the end, which is the most specific part.
 fn label(name: &str, width: f64) -> String {
     let (room, letters) = (((width - 4.0) / LETTER) as usize, name.chars().count());
     match room {

@@ -160,7 +160,8 @@ fn walk(addresses: &mut [usize]) -> usize {
             let is_handler = || frame.symbol_address().addr() == on_signal as *const () as usize;
             beyond_handler += usize::from(beyond_handler > 0 || is_handler());
         } else if address != 0 {
-            // The innermost address is not one after a call, which is what the lookup of names expects.
+            // The symbol lookup expects return addresses and subtracts 1. The innermost address is
+            // the interrupted instruction itself, so add 1 to it.
             addresses[count] = address + usize::from(count == 0);
             count += 1;
         }

@@ -173,7 +173,7 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
     let own = KINDS
         .iter()
         .filter(|kind| matches!(kind.1, Finder::Watch | Finder::Everybody))
-        // The engine has the thresholds of these.
+        // Skip the kinds whose thresholds are defined in the engine.
         .filter(|kind| kind.0 != crate::kinds::BACKUP_OLD)
         .filter(|kind| !crate::kinds::concerns_other_regions(kind.0));
     assert!(

@@ -1,4 +1,5 @@
-//! Fuzzes the heads of volumes and the record of progress, with valid checksums: reads must not panic.
+//! Fuzzes the heads of index volumes and the record of progress, with valid checksums: reads must
+//! not panic.
 
 #![no_main]
 

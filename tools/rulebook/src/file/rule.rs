@@ -77,7 +77,8 @@ impl Reader<'_> {
             _ if rule.name.is_empty() => {
                 Some("the rule has no `name`; add one, because refusals are explained by it")
             }
-            // A rule that has lost its conditions would apply to everybody.
+            // Require `when`, because a rule whose conditions were omitted by mistake would apply
+            // to everybody.
             _ if !table.contains_key("when") => {
                 Some("the rule has no `when`; write  when = {}  if it is meant for every transfer")
             }

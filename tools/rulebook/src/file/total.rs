@@ -27,7 +27,8 @@ const PERIODS: [(&str, Every); 4] = [
     ("year", Every::Year),
 ];
 
-/// The start of 2030. A zone whose listed changes still differ from its rule after then has no usable rule.
+/// The start of 2030. A time zone is unusable if, after that date, its listed clock changes still
+/// differ from its recurring rule.
 const FUTURE: Timestamp = Timestamp::constant(1_893_456_000, 0);
 
 impl Reader<'_> {
@@ -143,7 +144,8 @@ fn regular_zone(name: &str, data: &[u8]) -> Option<Zone> {
     Zone::new(name, rule).filter(|_| is_regular)
 }
 
-/// Completes the start of a period to an instant of the year 1970. The day of a week becomes that of the month.
+/// Expands the typed start of a period to a full date and time in 1970. A weekday becomes the
+/// matching day among 1 to 7 January.
 fn in_1970(every: Every, begins: &str) -> Option<String> {
     Some(match every {
         Every::Day => format!("1970-01-01T{begins}"),

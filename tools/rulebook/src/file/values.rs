@@ -171,7 +171,7 @@ impl<'a> Reader<'a> {
             .map_or(std::slice::from_ref(value), |all| &all[..])
     }
 
-    /// Acts as [`Self::items`] where an empty list would make a rule do nothing, unnoticed.
+    /// Like [`Self::items`], but refuses an empty list, which would silently disable a rule.
     pub(super) fn some_items<'v, 'i>(
         &self,
         value: &'v Value<'i>,

@@ -2,7 +2,7 @@
 //!
 //! Every instant lies in exactly one period, also where the clocks change. The nodes know no time
 //! zones, and sum over intervals of one length since 1970. [`Every::interval`] finds the longest
-//! such interval that no boundary between periods divides.
+//! length at which no interval straddles two periods.
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -74,7 +74,7 @@ impl Every {
         numbers.fold(common_divisor(self.unit(), offset(first)), common_divisor)
     }
 
-    /// Returns whether two zones cut the same periods around these instants.
+    /// Returns whether two time zones give the same period boundaries around these instants.
     pub(super) fn agrees(self, one: &TimeZone, other: &TimeZone, instants: [u64; 2]) -> bool {
         let differs = |instant| offset_at(instant, one) - offset_at(instant, other);
         instants.map(|instant| differs(instant) % i128::from(self.unit())) == [0, 0]

@@ -105,7 +105,7 @@ fn periods(
     ledger: &Ledger,
     account: &Account,
 ) -> Result<Vec<Period>, Failure> {
-    // Nothing happened up to the time 0, which the nodes would take for no bound at all.
+    // Nothing happened up to time 0, and the nodes would read 0 as "no upper bound".
     if times.last == Some(0) {
         return Ok(Vec::new());
     }

@@ -117,7 +117,8 @@ pub(super) trait Benchmark {
 pub(super) struct Taken<B>(SharedFlags, PhantomData<B>);
 
 impl SharedFlags {
-    /// Converts the flags into the options of a benchmark, whose sessions may be those of `--clients`.
+    /// Converts the flags into a benchmark's options. `has_clients` says whether it uses
+    /// `--clients`.
     pub(super) fn options(&self, has_clients: bool) -> Result<Options, Failure> {
         self.check(has_clients)?;
         let mut start_flags = self.start_flags.clone();

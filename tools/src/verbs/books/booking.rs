@@ -31,7 +31,7 @@ pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// The operation that reports which of some ids a group has used.
     const FIND_USED: u8;
 
-    /// The other kind of event, whose timestamps this kind cannot have.
+    /// The other kind of event. An account and a transfer cannot share a timestamp.
     type Other: Booked;
 
     fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult>;
@@ -51,8 +51,9 @@ pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// Returns whether this event could have been stored as `stored`.
     fn agrees_with(&self, stored: &Self) -> bool;
 
-    /// Returns whether this event is certainly not the one that is stored. Where the two differ in less, such as
-    /// in a flag that an import has added, the ledger may still take one for a repetition of the other.
+    /// Returns whether this event is certainly not the stored one. A minor difference, such as a
+    /// flag that an import added, does not count, because the ledger may still treat the event as a
+    /// retry.
     fn contradicts(&self, stored: &Self) -> bool;
 
     /// Returns the status with which the event's own fields are refused, whatever the ledger's
@@ -209,7 +210,7 @@ impl Booked for Transfer {
     }
 }
 
-/// The number of ids in one lookup. Half of its reply stays free for duplicates.
+/// The number of ids in one lookup. It leaves half of the reply for ids that several groups have.
 pub(super) const IDS_AT_ONCE: usize = 4_000;
 
 /// Records by their id. Each group may have its own with the same id.
@@ -229,7 +230,8 @@ pub(crate) fn lookup<T: Booked>(
     Ok(found)
 }
 
-/// The status of an event whose chain begins like a stored one, but which is not stored like this.
+/// The status of an event that is missing or stored differently, although the first event of its
+/// chain already exists.
 const CHAIN_DIFFERS: &str = "exists_with_different_chain";
 
 /// The result of sending one chain: the ledger created it, already had it, or refused it.

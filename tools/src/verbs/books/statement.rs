@@ -82,7 +82,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
     let (first, last) = period(arguments)?;
     let ledger = arguments.connection.open()?;
     let account = &choose(&ledger, arguments)?;
-    // Without this end, the statement of a busy account would never catch up.
+    // Stop at the newest transfer so far, or the statement of a busy account would never end.
     let newest = ledger.newest()?;
     let mut filter = AccountFilter::new_zeroed();
     (filter.account_id, filter.limit) = (account.id, PAGE.into());

@@ -272,7 +272,8 @@ fn post(
 }
 
 impl Pendings {
-    /// Returns the stored transfers with these ids, if they are needed or several groups may have one.
+    /// Looks up the pending transfers, and warns of ids that several groups have. With one group,
+    /// the lookup is skipped unless `are_needed` is true.
     fn look_up(&self, ledger: &Ledger, are_needed: bool) -> Result<Vec<Transfer>, Failure> {
         if ledger.groups == 1 && !are_needed {
             return Ok(Vec::new());

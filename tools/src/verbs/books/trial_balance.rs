@@ -98,7 +98,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
     Ok(Answer::looked(table.format(format, "lines"), agrees))
 }
 
-/// Warns of those of these accounts that a lookup hides behind an account of an earlier group.
+/// Warns of each account whose id also exists in a lower group, which hides it from lookups.
 fn report_duplicates(ledger: &Ledger, page: &[Account]) -> Result<(), Failure> {
     for part in page
         .chunks(page.len().div_ceil(2))

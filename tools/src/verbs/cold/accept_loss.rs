@@ -1,4 +1,5 @@
-//! `quorate backup accept-loss` shows which old rows no node and no store has, and gives them up.
+//! `quorate backup accept-loss` shows which old rows are missing from every node and object store,
+//! and accepts their loss.
 
 use std::fmt::Write;
 use std::thread;
@@ -190,7 +191,8 @@ impl Arguments {
         });
         let mut rebuilding_at = None;
         loop {
-            // The first read waits for a leader, and has the usual errors. Only the leader's search counts.
+            // The first read only waits for a leader and reports the usual errors. The second asks
+            // the leader itself, because only its search for the rows counts.
             self.query_losses(client, group, GET_LOST_ROWS, &[])?;
             let reply = client.read_at_leader(group, GET_LOST_ROWS);
             let reply = reply.ok_or_else(|| uncertain("the group's leader does not answer"))?;
@@ -208,7 +210,8 @@ impl Arguments {
                     "the group's leader runs without --cold, so it has not looked in any store",
                 ));
             }
-            // The nodes find a rebuilt chapter only with their next examination.
+            // A rebuilt chapter counts as lost until the nodes next examine their files, so keep
+            // waiting for that long after a rebuild.
             if has_found && self.is_rebuilding(client, group)? {
                 rebuilding_at = Some(SystemClock.now());
             }

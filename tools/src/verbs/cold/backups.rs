@@ -32,7 +32,7 @@ const LOG_RATE: u64 = 10 << 20;
 /// The remedy for a restore point, a stored snapshot or a block that cannot be read.
 const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later restore point or an older snapshot, and only the listed times can be restored";
 
-/// The remedies for a chapter and for a file of a volume.
+/// The remedies for an unreadable chapter, and for an unreadable file of an index volume.
 const BRING_CHAPTER_BACK: &str = "a running cluster stores it again from a node's disk or from the log, and a restore uses that log too; otherwise bring the object back from another copy of the store";
 const MADE_AGAIN: &str =
     "no transfer is lost: a running cluster and a restore make this file again from the chapters";

@@ -45,7 +45,8 @@ pub(super) fn time(typed: &TypedTime) -> Result<u64, Failure> {
 }
 
 impl Session {
-    /// Returns the route to a time, which has the group `only` if that is given.
+    /// Returns the route (the stored objects to replay) that restores a time. Fails if `only` names
+    /// a group that the backup lacks.
     pub(crate) fn route(
         &mut self,
         at: Option<u64>,
@@ -68,7 +69,7 @@ impl Session {
         }
     }
 
-    /// Replays all groups of a route, or the group `only`.
+    /// Replays all groups from the backup along `route`, or just the group `only`.
     pub(super) fn replay(&mut self, route: &Route, only: Option<u64>) -> Result<Replayed, Failure> {
         let style = ProgressStyle::with_template("replaying {msg}: {bytes}, {bytes_per_sec}");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));

@@ -116,9 +116,9 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
     Ok(())
 }
 
-/// Fails if the new cluster would refuse one of these transfers. They are not `imported`, so a
-/// refusal would use up their ids. The test run therefore has other ids, and its chain ends in an
-/// invalid event.
+/// Does a dry run, and fails if the new cluster would refuse one of these transfers. They are not
+/// `imported`, so a real refusal would use up their ids. The dry run therefore has other ids, and
+/// its chain ends in an invalid event so that nothing is booked.
 fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
     let ids = Vec::from_iter(events.iter().map(|event| event.id.get()));
     let there = import

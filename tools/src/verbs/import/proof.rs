@@ -16,7 +16,6 @@ use crate::failure::Failure;
 const LOOKS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The result of the comparison.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) accounts: u64,

@@ -73,8 +73,8 @@ pub(super) fn of_transfers(import: &mut Import) -> Result<ResumePoint, Failure> 
         let page: Vec<Transfer> = import
             .target
             .request(|client| client.query_transfers(&filter))?;
-        // The source must know every transfer without the flag `imported`, which an earlier run has
-        // recreated. One imported transfer is checked too, as a sample.
+        // A transfer without the flag `imported` can only be one that an earlier run recreated, so
+        // the source must have them all. One imported transfer is checked too, as a sample.
         let is_imported = |one: &&Transfer| one.flags().has(TransferFlags::IMPORTED);
         let mut of_source: Vec<&Transfer> = page.iter().filter(|one| !is_imported(one)).collect();
         let mut imported = page.iter().filter(is_imported);

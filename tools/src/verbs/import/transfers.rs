@@ -162,7 +162,7 @@ impl Replay {
                 .target
                 .request(|client| client.create_transfers(&events))?;
             let mut all = Vec::from_iter(events.iter().zip(results));
-            // The transfer that has broken a chain is the one to report.
+            // Report the transfer that made its chain fail, and not those that failed with it.
             all.sort_by_key(|(_, result)| {
                 result.transfer_status() == Some(Status::LinkedEventFailed)
             });

@@ -48,7 +48,6 @@ pub(crate) struct Arguments {
     folder: PathBuf,
 }
 
-/// The result of verifying a folder.
 #[derive(Debug, Default, Serialize)]
 struct IntegrityReport {
     schema_version: u32,

@@ -128,7 +128,7 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Mani
         ..manifest
     };
     let mut files = vec![manifest, of(FileKind::Snapshot, manifest.number)];
-    // The chapters below the horizon are not in this folder, so the first number is unknown.
+    // The chapters of old history are not in this folder, so the first number is unknown.
     let has_retired = retired::folders(archive).is_ok_and(|folders| !folders.is_empty());
     let mut next = None;
     for name in all

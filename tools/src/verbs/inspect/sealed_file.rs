@@ -51,13 +51,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::looked(text, report.damage.is_empty()))
 }
 
-/// Returns the error for a path that cannot be read.
 pub(super) fn unreadable(error: &io::Error, path: &Path) -> Failure {
     let location = path.display().to_string();
     Failure::new(&disk::FILE_UNREADABLE, error.to_string(), location)
 }
 
-/// The report on one sealed segment.
 #[derive(Debug, Serialize)]
 pub(super) struct SegmentReport {
     schema_version: u32,
@@ -166,7 +164,7 @@ impl SegmentReport {
 
 /// Reads and verifies a file. Returns `None` if it is not a sealed segment.
 pub(super) fn look(path: &Path) -> io::Result<Option<SegmentReport>> {
-    // A node ends a segment at 32 MiB.
+    // This is ample, because a node ends a segment at 32 MiB.
     const BYTES_MAX: u64 = 256 << 20;
     let bytes = wal::whole_file::read(path, BYTES_MAX)?;
     if !is_sealed(&bytes, &bytes) {

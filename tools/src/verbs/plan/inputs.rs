@@ -16,7 +16,7 @@ use crate::refusal;
 use crate::verbs::status::bank::{fetch, in_no_region};
 use crate::verbs::{bench as benchmark, rules};
 
-/// The number of nodes that survive a failure, below which no default lies.
+/// The lower limit of the default number of nodes, which is the fewest that survive a failure.
 const NODES_MIN: usize = 3;
 
 fn wrong(cause: String, location: &str, fix: &str) -> Failure {
@@ -56,7 +56,7 @@ pub(super) fn gather(arguments: &Arguments) -> Result<(World, Request), Failure>
     Ok((world, request))
 }
 
-/// Adds to the error for a missing cluster that a plan of a new bank needs none.
+/// Adds a hint to the error for a missing cluster: planning a new bank needs no running cluster.
 fn name_both_ways(failure: Failure) -> Failure {
     match failure.is(&usage::NO_CLUSTER_NAMED) {
         true => failure.with_fix(vec![

@@ -140,7 +140,8 @@ impl Customers {
         })
     }
 
-    /// Returns each customer that has the mark, with whether it has it in every group that it concerns.
+    /// Returns each customer that has the mark. The flag is false for an owner that lacks the mark
+    /// in some group.
     fn marked(&self, client: &mut Client) -> Result<BTreeMap<u128, bool>, Failure> {
         let (connection, groups) = (&self.connection, client.layout().groups);
         let (page, marked) = if let Some(ledger) = self.ledger {
@@ -182,7 +183,7 @@ pub(super) fn mark(arguments: &MarkArguments, output: Output) -> Result<Answer, 
         None,
         output,
     )?;
-    // The marks are set, so a node that cannot tell whether they have an effect is no reason to fail.
+    // The marks are already set, so do not fail if the node cannot say whether they have an effect.
     let filter = MarkedFilter::new(customers.name, true, u32::MAX);
     if let Ok((page, _)) = rulebook::customers::marked_page(&mut client, 0, &filter) {
         _ = check_mark(customers.name, &page);
@@ -249,8 +250,8 @@ fn mark_list(arguments: &MarkArguments, list: &Path, output: Output) -> Result<A
     )
 }
 
-/// Fails if the name stands for two totals, and warns of rows that the total will never see. `policies`
-/// are the versions in force and waiting.
+/// Fails if two different totals have this name, and warns of rows that the total will never use.
+/// `policies` has the version in force and the one that is not yet in force.
 fn check_counts(name: &str, policies: &[Policy], rows: &[Count]) -> Result<(), Failure> {
     let rules = policies.iter().flat_map(|policy| &policy.rules);
     let rules = Vec::from_iter(rules.filter(|rule| rule.name == name && rule.total.is_some()));
@@ -305,8 +306,9 @@ pub(super) fn count(arguments: &CountArguments, output: Output) -> Result<Answer
     )
 }
 
-/// Sends amendments, and returns the results of those that were sent. The removals of a list follow only if
-/// every mark has been set, because a list with a refused row may be the wrong one.
+/// Sends amendments, and returns the results of those that were sent. With `--list`, marks are
+/// removed only after all new marks were set, because a refused row suggests that the list is the
+/// wrong file.
 fn amend(client: &mut Client, amendments: &[Amendment]) -> Result<Vec<CreateResult>, ClientError> {
     let (marks, removals) =
         amendments.split_at(amendments.partition_point(|one| !one.is_removal()));

@@ -61,7 +61,7 @@ pub(super) struct Review {
 #[derive(Clone, Copy)]
 struct Known<'a> {
     newest: Option<&'a Version>,
-    /// The policy in force, which is not the newest one while that waits.
+    /// The policy in force. It differs from the newest one until that takes effect.
     in_force: Option<&'a Policy>,
 }
 
@@ -193,8 +193,9 @@ fn review(
     })
 }
 
-/// Returns the approvers who must sign because they are new, and warns of the keys that nobody may have.
-/// A first version needs only two signatures, unless a key is a placeholder.
+/// Returns the new approvers who have yet to sign to prove that they hold their keys, and warns of
+/// keys that perhaps nobody holds. A first version needs only two signatures, so for it only
+/// approvers with a placeholder key are returned.
 fn unproven(version: &Version, newest: Option<&Policy>, warnings: &mut Vec<String>) -> Vec<String> {
     let (approvers, mut unproven) = (&version.policy().approvers, Vec::new());
     let signers = version.signers(approvers);

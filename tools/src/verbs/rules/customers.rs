@@ -58,7 +58,7 @@ pub(super) fn check_mark(mark: Name, page: &MarkedPage) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns each owner that has a mark with the number of groups in which it has it, and the head of
+/// Returns each marked owner with the number of groups in which it has the mark, and the head of
 /// group 0's answer.
 pub(super) fn marked_owners(
     connection: &Connection,

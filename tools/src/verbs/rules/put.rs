@@ -235,9 +235,9 @@ fn wait(
     Ok(is_in_force)
 }
 
-/// Commits one more entry in a group, which changes nothing. A node that restarts applies only the entries
-/// that a later one shows to be committed. Without it, a leader would not know the new residency when it
-/// first sends its log to the others.
+/// Commits a no-op entry in a group. A restarted node applies only the entries that a later entry
+/// shows to be committed. Without the no-op, a restarted leader would begin to replicate its log
+/// before it knows the new residency (the sites that may hold the data).
 fn confirm(connection: &Connection, client: &mut Client, group: u64) -> Result<(), Failure> {
     let no_limits = TableRows::default().as_bytes().to_vec();
     let reply = client.request(GroupId(group), RAISE_LIMITS, no_limits);

@@ -63,7 +63,8 @@ pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Fa
             argument: ANNEX,
         })?;
         let body = connection.receive(timeout)?.bulk;
-        // A node in no region answers with a page of its status, and so does one that reads its log.
+        // A node answers with a plain status page if it is in no region, or is still reading its
+        // log.
         let page: serde_json::Value =
             serde_json::from_slice(&body).map_err(|_| QueryError::Report)?;
         match page["storage"] == "starting" {

@@ -7,7 +7,6 @@ use engine::addresses::place::Place;
 
 use crate::nodes::{QueryError, in_parallel};
 
-/// The answer of a node.
 pub(super) struct NodeAnswer<T> {
     pub(super) node: u32,
     /// The nodes of the cluster as this node knows them. It is empty while the node starts.
@@ -53,8 +52,8 @@ impl MemberPoll {
             }
         }
         self.learn(&answers);
-        // A silent address that the user gave stands for one of the silent members, even if the
-        // cluster knows that member under another address.
+        // Avoid listing a node twice: a given address that does not answer counts as one of the
+        // silent members, even if the cluster knows that member under another address.
         let missing = self.members.len().saturating_sub(answers.len());
         if missing < silent.len() {
             let addresses = |host: &Place| host.resolve().unwrap_or_default();

@@ -15,7 +15,8 @@ use crate::failure::Failure;
 
 /// The polling interval of `--until` without `--watch`.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time in which a node notices a new file with a map. Until then all nodes agree on the old one.
+/// The time that a node needs to notice a changed map file. Until then, agreement between the nodes
+/// may still be about the old map.
 const FILE_NOTICED_NS: u64 = 3_000_000_000;
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {

@@ -1,8 +1,8 @@
 //! Finds the rows that the ledger is certain to refuse, before any is sent.
 //!
-//! Some refusals cannot be undone: a missing account spends the transfer's id, and an imported row
-//! cannot be booked after a row with a later timestamp. Balances and rules may change at any time,
-//! so they are not judged here.
+//! Some refusals cannot be undone: a transfer that names a missing account makes its id unusable
+//! for ever, and an imported row cannot be booked after a row with a later timestamp. Balances and
+//! rules may change at any time, so they are not judged here.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,9 +65,9 @@ fn out_of_order<T: Booked>(events: &[T], group_of: impl Fn(&T) -> Option<u64>) -
     found
 }
 
-/// Returns the rejections that follow from the cluster's accounts and transfers. A row that is
-/// booked as it stands has none, and neither has one whose id is spent, because a second load must
-/// get past what the first has done.
+/// Returns the rejections that follow from the cluster's accounts and transfers. Rows that are
+/// already stored unchanged, or whose id is spent (used up by a failed transfer), are not rejected,
+/// so that a file can be loaded a second time.
 pub(super) fn in_cluster<T: Booked>(
     events: &[T],
     pendings: &Pendings,
@@ -112,7 +112,8 @@ struct Books<'a> {
     hidden_accounts: BTreeSet<u128>,
     hidden_pendings: BTreeSet<u128>,
     closed: BTreeSet<(u128, u32)>,
-    /// The pending transfers of the rows so far, and the status of a further attempt on those that have ended.
+    /// The pending transfers that earlier rows create. `ended` has those that are already posted or
+    /// voided, each with the status that another attempt would get.
     made: BTreeSet<u128>,
     ended: BTreeMap<(u128, u32), &'static str>,
 }

@@ -10,8 +10,8 @@ use crate::client::{Ledger, unanswered};
 use crate::failure::Failure;
 use crate::verbs::books::booking::{Booked, ById, IDS_AT_ONCE, lookup};
 
-/// Returns those of these ids that a `T` has, or that are spent. A lookup shows no spent id, and shows nothing to
-/// a client that may pay but not read.
+/// Returns the ids that belong to a stored `T` or are spent (used up by a failure). A plain lookup
+/// would miss spent ids, and returns nothing to a client that may pay but not read.
 pub(super) fn used_ids<T: Booked>(
     ledger: &Ledger,
     ids: impl IntoIterator<Item = u128>,
