@@ -167,7 +167,8 @@ fn decode(text: &str) -> Option<Histogram<u64>> {
         STANDARD.decode(text).ok()?,
         STANDARD.decode(encode(&latencies())).ok()?,
     );
-    // The header has a cookie, the length of the rest, and the bounds. The library allocates what it says.
+    // The header has a magic number, the payload's length, and the histogram's bounds. The library
+    // allocates memory according to these untrusted fields, so they are checked first.
     let (head, rest) = bytes.split_first_chunk::<40>()?;
     let length = u32::try_from(rest.len()).ok()?.to_be_bytes();
     (head[..4] == empty[..4] && head[4..8] == length && head[8..] == empty[8..40]).then_some(())?;

@@ -38,7 +38,7 @@ const POLL_NS: u64 = 50_000_000;
 /// The number of requests that `fill` keeps in flight.
 const FILL_WINDOW: usize = 5;
 
-/// The pace of a load.
+/// Decides when the requests of a load are due, and sends them.
 #[derive(Clone, Debug)]
 pub(crate) struct Driver {
     queue: Arc<Mutex<Queue>>,
@@ -132,7 +132,8 @@ impl Driver {
         Ok(latencies)
     }
 
-    /// Paces a client that waits for its replies and records its own requests.
+    /// Calls `step` for each request when it is due. `step` must send the request, wait for the
+    /// reply, and record the outcome itself.
     pub(crate) fn repeat(
         &self,
         is_running: impl FnMut() -> bool,
@@ -210,7 +211,7 @@ impl Driver {
         }
     }
 
-    /// Returns a request together with those that may share its call.
+    /// Returns `first` and any further due requests that can be sent in the same call.
     fn merge(&self, first: Request, now: u64) -> Vec<Request> {
         let (mut requests, Range { start, end }) = (vec![first], self.period.clone());
         let is_due = |schedule: &Schedule| start + schedule.peek() < end.min(now + 1);

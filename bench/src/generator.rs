@@ -65,7 +65,7 @@ pub(crate) struct Generator<'a> {
     ticker: Ticker,
     carriers: Vec<Carrier>,
     /// The cross-group transactions. The poll tokens of their connections follow those of the
-    /// carriers.
+    /// connections in `carriers`.
     chains: Option<Chains>,
     shared: ThreadState<'a>,
     schedule: Option<Schedule>,
@@ -74,9 +74,10 @@ pub(crate) struct Generator<'a> {
     started: bool,
     /// True once the load has ended, so that no further request starts.
     closed: bool,
-    /// The free window slots in an open loop. Each entry is the index of a carrier.
+    /// The free slots in the sessions' request windows, in an open loop. Each entry is the index of
+    /// a connection in `carriers`.
     free_slots: VecDeque<usize>,
-    /// The time since which `places` has not been empty.
+    /// The time since which `free_slots` has not been empty.
     free_since: u64,
     pauses: BinaryHeap<Reverse<(u64, usize)>>,
     timer_at: u64,
@@ -86,7 +87,7 @@ pub(crate) struct Generator<'a> {
 const TICKER: Token = Token(usize::MAX);
 
 impl<'a> Generator<'a> {
-    /// Creates the carriers, without connecting them.
+    /// Creates the thread's sessions, without opening their connections.
     pub(crate) fn new(
         task: &Task,
         target: Access<'a>,
@@ -229,7 +230,8 @@ impl<'a> Generator<'a> {
         chains && self.carriers.iter().all(Carrier::is_settled)
     }
 
-    /// Starts the next request of a session on this carrier, either a batch or a cross-group chain.
+    /// Starts the next request of a session on the connection with this index, either a batch or a
+    /// cross-group chain.
     fn begin(&mut self, index: usize, departure: Departure) {
         let carrier = &mut self.carriers[index];
         if let Some(chains) = &mut self.chains
@@ -268,7 +270,7 @@ impl<'a> Generator<'a> {
         self.pump_chains(now)
     }
 
-    /// Starts a request for each free window slot of a carrier, in a closed loop.
+    /// Starts a request for each free window slot of a connection, in a closed loop.
     fn begin_free(
         &mut self,
         index: usize,
@@ -371,8 +373,8 @@ impl<'a> Generator<'a> {
         self.freed(index, freed)
     }
 
-    /// Handles `freed` newly free window slots of a carrier. A closed loop fills them at once, and
-    /// an open loop keeps them for its schedule.
+    /// Handles `freed` newly free window slots of a connection. A closed loop fills them at once,
+    /// and an open loop keeps them for its schedule.
     fn freed(&mut self, index: usize, freed: usize) -> Result<(), BenchError> {
         if freed == 0 {
             return Ok(());
@@ -418,7 +420,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Converts a protocol violation into an error that names the node, and schedules the end of
-    /// the carrier's backoff, if it has started one.
+    /// the connection's backoff, if it has started one.
     fn after(&mut self, index: usize, done: Result<(), ProtocolFault>) -> Result<(), BenchError> {
         let carrier = &mut self.carriers[index];
         let node = self.shared.target.nodes[carrier.node()].id;

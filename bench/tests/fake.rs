@@ -78,7 +78,7 @@ pub(crate) enum Fault {
     UnknownId,
     /// One transfer of a chain over two groups is acknowledged and not stored.
     HalfChain,
-    /// The replicas are below level 5.
+    /// The replicas reject cross-group intents, as a cluster below feature level 5 does.
     NoIntents,
 }
 
@@ -104,7 +104,6 @@ struct State {
     replicas: Vec<Vec<Group>>,
 }
 
-/// The reaction of a fake replica to a request.
 enum Reaction {
     Reply(Status, Vec<u8>),
     Nothing,

@@ -12,8 +12,8 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
         transfers_max: 100,
         ..Plan::new(3)
     });
-    // A new cluster stays at the level of the first release until its leader has received a message
-    // from every node.
+    // A new cluster allows only the features of the first release until its leader has received a
+    // message from every node.
     wait_for("the level", || {
         cluster.ask(&["limits"])["groups"][0]["transfers"] == 0
     });

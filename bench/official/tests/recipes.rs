@@ -9,7 +9,7 @@ use crate::{A, T, account, client, create, create_accounts, flagged, resolve, tr
 
 const EUROS: u32 = 1;
 const DOLLARS: u32 = 2;
-/// The ledgers of the limits on the number of payments and on their daily amount.
+/// The ledgers that implement two limits: on the number of payments, and on their daily amount.
 const REQUESTS: u32 = 3;
 const DAILY: u32 = 4;
 
@@ -73,7 +73,6 @@ impl Bank {
         resolve(self.new_id(), pending.id, F::VoidPendingTransfer, 0)
     }
 
-    /// Sends the transfers as one chain.
     fn chain(&self, transfers: &[tb::Transfer]) -> Vec<T> {
         let mut chain = transfers.to_vec();
         for one in &mut chain[..transfers.len() - 1] {
@@ -199,7 +198,8 @@ fn an_exchange_keeps_a_balance_within_its_bounds() {
 fn an_invariant_holds_for_single_payments_on_an_account_without_a_limit() {
     let bank = Bank::open();
     let guarded = |amount| {
-        // The probe moves the payee's debt, if there is one, to the customer, who has nothing left.
+        // The probe is a balancing transfer that makes the customer cover any overdraft of the
+        // payee. The customer has no money left, so an overdraft fails the chain.
         let payment = bank.pay(DOLLARS, PAYEE, OPERATOR, amount);
         let debt = bank.pay(DOLLARS, CUSTOMER, PAYEE, u128::MAX);
         let probe = with(F::BalancingCredit | F::Pending, debt);

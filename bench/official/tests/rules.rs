@@ -167,7 +167,7 @@ fn an_account_is_closed_and_reopened(cluster: &Cluster) {
         [T::Created; 2]
     );
     assert!(!is_closed(1));
-    // A transfer that failed while the account was closed has spent its id permanently.
+    // The id of a transfer that failed while the account was closed can never be used again.
     assert_eq!(
         create(&client, &[transfer(3, 1, 1, 2, 5)]),
         [T::IdAlreadyFailed]

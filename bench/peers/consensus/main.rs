@@ -26,7 +26,6 @@ mod theirs;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The number of members of a group.
 pub(crate) const MEMBERS: usize = 3;
 pub(crate) const ENTRY_BYTES: u64 = 128;
 
@@ -34,7 +33,8 @@ const GROUPS: [usize; 4] = [1, 64, 1_000, 10_000];
 const BATCHES: [u32; 3] = [1, 16, 256];
 /// The number of times that each implementation is measured in a cell. The median is reported.
 const SLICES: usize = 15;
-/// CPU time of one slice, in nanoseconds, unless one operation of each group takes longer.
+/// The CPU time of one measurement, called a slice, in nanoseconds. A slice is longer if one
+/// operation on every group takes more time.
 const SLICE_NANOS: u64 = 20_000_000;
 
 /// One implementation, with all its groups.
@@ -125,7 +125,7 @@ fn cell(contestants: &mut [Contestant], groups: usize, batch: u32) -> Vec<f64> {
         fills.push(contestant.calibrate(groups, batch));
         *done += groups.max(200);
     }
-    // A slice with many groups takes long: fewer slices are enough.
+    // With many groups each measurement takes long, so fewer of them are enough.
     let slices = if groups > 1_000 { 5 } else { SLICES };
     for _ in 0..slices {
         for (at, contestant) in contestants.iter_mut().enumerate() {

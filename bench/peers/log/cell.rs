@@ -22,7 +22,6 @@ impl FromStr for Mode {
     }
 }
 
-/// The workload of a cell.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Work {
     pub(crate) bytes: usize,

@@ -12,9 +12,9 @@ use crate::basics::text::{duration, grouped};
 use crate::measurement::report::SCHEMA_VERSION;
 use crate::throughput::details::RunFigures;
 
-/// With fewer runs in a report, no result has a chance below 5 %.
+/// The fewest runs per report with which a difference can be significant at the 5 % level.
 const RUNS_MIN: usize = 4;
-/// The number of standard deviations beyond which the chance of a result is below 5 %.
+/// The number of standard deviations beyond which a difference is significant at the 5 % level.
 const DEVIATIONS: f64 = 1.96;
 
 /// The name of a figure, whether more of it is better, and its value in a run.
@@ -114,8 +114,8 @@ fn median(sorted: &[f64]) -> Option<f64> {
     ))
 }
 
-/// Returns by how many standard deviations the values of `second` exceed those of the sorted `first` more
-/// often than chance would have it. It is the normal approximation of U, with a correction for continuity.
+/// Returns the z-score of the Mann-Whitney U test, with a continuity correction. It is positive if
+/// the values of `second` tend to exceed those of `first`, which must be sorted.
 fn deviations(first: &[f64], second: &[f64]) -> f64 {
     let wins = |value: &f64| {
         first.partition_point(|one| one < value) + first.partition_point(|one| one <= value)

@@ -101,8 +101,8 @@ fn sum_histograms<'a>(reports: &[&'a SavedReport]) -> BTreeMap<&'a str, Histogra
     sums
 }
 
-/// Returns the throughput of reports that cover `seconds` together. Each counts by the part that it
-/// covers.
+/// Returns the combined throughput of reports that together cover `seconds`. Each report's rate is
+/// weighted by its duration divided by `seconds`.
 fn merge_throughputs(
     reports: &[&SavedReport],
     seconds: f64,
@@ -124,7 +124,8 @@ fn merge_throughputs(
     }
 }
 
-/// Returns the first report, if all have histograms and the same conditions, and none has a run of another.
+/// Checks that the reports can be merged, and returns the first. All must have histograms and the
+/// same conditions, and no run may appear in two of them.
 fn check(reports: &[(String, SavedReport)]) -> Result<&SavedReport, String> {
     let ((first_name, first), mut ids) = (
         reports.first().ok_or("there is no report")?,

@@ -257,8 +257,8 @@ impl Options {
     }
 }
 
-/// Returns the batch size at which a rate makes about a thousand requests a second. Larger batches would
-/// give too few samples, and would stand for payments that wait to be sent.
+/// Returns the batch size at which a rate makes about a thousand requests a second. Larger batches
+/// would give too few samples, and would model clients that delay payments to fill a batch.
 pub fn batch_for(rate: f64) -> u32 {
     ((rate / 1_000.0) as u32).clamp(1, BATCH_MAX)
 }

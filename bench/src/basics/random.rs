@@ -4,7 +4,6 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::ops::Range;
 
-/// The seeded random number generator of one case.
 #[derive(Clone, Debug)]
 pub(crate) struct SeededRandom(ChaCha8Rng);
 
@@ -19,14 +18,12 @@ impl SeededRandom {
         Self(random)
     }
 
-    /// Draws a number from a range.
     pub(crate) fn within(&mut self, range: Range<usize>) -> usize {
         assert!(!range.is_empty(), "something to choose from");
         let choices = range.len() as u64;
         range.start + usize::try_from(self.0.next_u64() % choices).expect("below a usize")
     }
 
-    /// Draws one of the choices.
     pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.within(0..choices.len())]
     }

@@ -46,15 +46,15 @@ impl Sent {
 pub(crate) struct Audit {
     /// The ids of the accounts, in ascending order.
     accounts: Vec<u128>,
-    /// The time up to which a restored cluster must have the transfers. A restore never splits a
-    /// log entry, and a chain follows its decision, which is the post of its first transfer. So the
-    /// timestamp of the first transfer decides for batches and chains alike. Without a time,
-    /// timestamps are not compared.
+    /// The time to which the cluster was restored. If it is `None`, timestamps are not compared.
+    ///
+    /// The timestamp of a request's first transfer decides whether the whole request must be
+    /// present. This holds for a batch, because a restore never splits a log entry. It holds for a
+    /// cross-group chain, because posting its first transfer is its commit decision.
     pub(crate) restore_point: Option<u64>,
     findings: Mutex<Findings>,
 }
 
-/// The results of an audit so far.
 #[derive(Default)]
 pub(crate) struct Findings {
     /// The number of transfers that were looked up.
@@ -65,9 +65,10 @@ pub(crate) struct Findings {
     pub(crate) altered: u64,
     /// The number of accounts that are missing or have wrong balances.
     pub(crate) wrong_accounts: usize,
-    /// For each fault, the number of the first request that has it, and the count of all.
+    /// For each kind of error, the number of the first request that has it, and how many requests
+    /// do.
     faults: BTreeMap<&'static str, (u64, u64)>,
-    /// For each account, the pending and the posted debits, and then the same credits.
+    /// For each account, its pending debits, posted debits, pending credits and posted credits.
     sums: Vec<[u128; 4]>,
 }
 
@@ -177,7 +178,8 @@ impl Audit {
         request.outcome.timestamp().is_some_and(|at| at <= until)
     }
 
-    /// Names the fault of a request of which the cluster has these rows.
+    /// Returns what is wrong with a request, if anything, given the rows that the cluster stores
+    /// for it.
     fn judge(&self, request: &Sent, rows: &[Transfer], is_altered: bool) -> Option<&'static str> {
         let Some(stored) = rows.first().map(|row| row.timestamp.get()) else {
             return self.must_have(request).then_some("are missing");
@@ -204,7 +206,7 @@ impl Audit {
             let Some(index) = self.index(id.get()) else {
                 continue;
             };
-            // A post may be counted before its hold.
+            // A posting transfer may be counted before the pending transfer that it posts.
             let (sums, is_posted) = (&mut sums[index][side..], !flags.has(TransferFlags::PENDING));
             sums[usize::from(is_posted)] = sums[usize::from(is_posted)].wrapping_add(amount);
             if flags.has(TransferFlags::POST_PENDING_TRANSFER) {

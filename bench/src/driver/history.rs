@@ -2,7 +2,7 @@
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 
-/// A request that a session has taken.
+/// A request that a session has taken from the driver's queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request {
     /// The number from which the workload generates its transfers. The first is 0.

@@ -43,7 +43,6 @@ impl Script {
         if self.is_chain(number) { 2 } else { self.batch }
     }
 
-    /// Converts a rate of transfers to one of requests.
     pub(crate) fn requests_per_s(&self, transfers_per_s: f64) -> f64 {
         transfers_per_s * 1e3 / (2 * self.across + self.batch * (1000 - self.across)) as f64
     }
@@ -51,7 +50,8 @@ impl Script {
     /// Generates the transfers of a request.
     pub(crate) fn transfers(&self, number: u64) -> Vec<Transfer> {
         let mix = |value: u64| (value ^ self.seed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
-        // Chains recur at regular numbers, so among them round-robin could leave a group without batches.
+        // A load with chains picks the group by a hash. Chains recur at fixed intervals, so with
+        // round-robin they could take all turns of one group and leave it without batches.
         let first = match self.across {
             0 => number,
             _ => mix(number) >> 16,
@@ -77,7 +77,6 @@ impl Script {
         (0..self.len(number)).map(transfer).collect()
     }
 
-    /// Returns an audit of the accounts.
     pub(crate) fn audit(&self) -> Audit {
         Audit::new(self.accounts().map(|account| account.id.get()))
     }

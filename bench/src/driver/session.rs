@@ -31,7 +31,6 @@ pub(crate) type Reply = Result<Vec<CreateResult>, BenchError>;
 pub(crate) type Call = Pin<Box<dyn Future<Output = Reply>>>;
 type Sending<R> = Result<Pending<R>, LedgerClientError>;
 
-/// A session with a cluster.
 #[derive(Debug)]
 pub(crate) enum Session {
     /// A ledger client, and the timeout of its blocking calls.
@@ -103,7 +102,8 @@ impl Session {
         })
     }
 
-    /// Sends `events` with the operation of TigerBeetle's protocol, or else calls `native`.
+    /// Makes a blocking call. A gateway session sends `events` over TigerBeetle's protocol, and a
+    /// session with a ledger client calls `native`.
     pub(crate) fn call<T, R>(
         &self,
         operation: u8,
@@ -160,7 +160,6 @@ impl Event for Transfer {
     }
 }
 
-/// Returns a call that has ended with this reply.
 pub(crate) fn ended(reply: Reply) -> Call {
     Box::pin(std::future::ready(reply))
 }

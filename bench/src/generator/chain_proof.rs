@@ -3,9 +3,9 @@
 //! Every replica must have either both transfers of a chain or neither, and no money may stay
 //! reserved.
 //!
-//! - A group stores the transfer of a chain as it was sent. Below level 5 it stores two rows: a
-//!   reservation, and a posting transfer whose `pending_id` names that reservation. An aborted
-//!   chain there leaves the reservation and a row that voids it.
+//! - A group stores the transfer of a chain as it was sent. Below feature level 5 it stores two
+//!   rows: a reservation, and a posting transfer whose `pending_id` names that reservation. An
+//!   aborted chain there leaves the reservation and a row that voids it.
 
 use crate::basics::clock::nanos;
 use crate::basics::error::BenchError;
@@ -27,8 +27,8 @@ use zerocopy::IntoBytes;
 
 /// The interval at which replicas are polled until abandoned chains are resolved, in nanoseconds.
 const POLL_NS: u64 = 50_000_000;
-/// The bits that are added to a transaction's number to get the id of its first reservation, and
-/// the id of the row that voids that reservation.
+/// The bits that are added to a cross-group transaction's number to derive two ids: that of its
+/// first reservation (a pending transfer), and that of the row that voids the reservation.
 const RESERVATION: u128 = 1 << 4;
 const VOID: u128 = 2 << 4;
 /// The number of rows that one group may have for a chain: the transfer, its reservation, and the

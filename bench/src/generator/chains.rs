@@ -3,7 +3,8 @@
 //!
 //! - The load thread coordinates the two-phase commit itself, with the coordinator that a gateway
 //!   runs. Each sub-request goes to the leader of its group.
-//! - A cluster below level 5 rejects intents, and then gets reservations, as it does from a gateway.
+//! - A cluster below feature level 5 cannot prepare a chain as intents (validated but unexecuted
+//!   events). The thread then reserves the money with pending transfers, as a gateway does.
 //! - A chain occupies one slot in a session's window until it has ended.
 
 use crate::basics::error::ProtocolFault;
@@ -25,7 +26,6 @@ use transaction::sequence::Sequence;
 /// The reply to a sub-request, or the status with which its group rejected it.
 type Reply = Result<Vec<u8>, Status>;
 
-/// The outcome of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChainFate {
     /// The chain has started, and its outcome is not known.
@@ -45,7 +45,6 @@ pub(crate) struct ChainLog {
 }
 
 impl ChainLog {
-    /// Iterates over all chains and their outcomes.
     pub(crate) fn chains(&self) -> impl Iterator<Item = (BatchKey, ChainFate)> {
         let stream = self.stream;
         let fates = (0..).zip(&self.fates);
@@ -59,7 +58,6 @@ pub(crate) type WindowSlot = (usize, u32);
 /// A protocol violation, with the index of the node that committed it.
 pub(crate) type Fault = (usize, ProtocolFault);
 
-/// The chains of a load thread.
 pub(crate) struct Chains {
     per_thousand: u32,
     seed: u64,
@@ -72,13 +70,13 @@ pub(crate) struct Chains {
     waiting: BinaryHeap<Reverse<(u64, u32)>>,
     /// The highest timestamp in any reply so far. New chains are ordered after it.
     after: u64,
-    /// False once the cluster has rejected intents.
+    /// False once the cluster has rejected a request to prepare an intent. Chains then use
+    /// reservations.
     has_intents: bool,
     log: ChainLog,
     ended: Vec<WindowSlot>,
 }
 
-/// A chain in progress.
 struct OpenChain {
     coordinator: ChainCoordinator,
     slot: WindowSlot,
@@ -92,12 +90,13 @@ struct SubRequests {
     group: u32,
     next: u32,
     open: BTreeMap<u32, SubRequest>,
-    /// New replies, each after the chain's sequence number and the sub-request's index in its round.
+    /// The new replies, each as the chain's sequence number, the sub-request's index in its round,
+    /// and the reply itself.
     answered: Vec<(u32, usize, Reply)>,
 }
 
 struct SubRequest {
-    /// The chain that waits for the reply. Nobody waits for that to a notification.
+    /// The chain that waits for the reply. It is `None` for a notification, whose reply is ignored.
     chain: Option<u32>,
     index: usize,
     operation: u8,
@@ -158,7 +157,6 @@ impl Chains {
         self.running.is_empty()
     }
 
-    /// Returns the outcomes of all chains.
     pub(crate) fn into_log(self) -> ChainLog {
         self.log
     }
@@ -326,8 +324,9 @@ impl Chains {
         Ok(())
     }
 
-    /// Starts a chain again with reservations if its groups know no intents. Any other rejection
-    /// abandons the chain, which stays in doubt until the nodes' resolver ends it.
+    /// Handles a rejected sub-request. If the group does not support intents, the chain restarts
+    /// with the older protocol of reservations. Any other rejection abandons the chain, which stays
+    /// in doubt until the nodes resolve it themselves.
     fn rejected(&mut self, sequence: u32, status: Status, shared: &mut ThreadState) {
         let mut running = self.running.remove(&sequence).expect("it has not ended");
         let has_intents = matches!(running.coordinator, ChainCoordinator::Intents(_));

@@ -46,7 +46,6 @@ enum Greeting {
     Done,
 }
 
-/// A connection to a core of a node.
 #[derive(Debug)]
 pub(crate) struct Connection {
     wire: Wire<TcpStream>,

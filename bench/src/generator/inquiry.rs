@@ -58,7 +58,6 @@ pub(crate) struct NodeTally {
     pub(crate) findings: Vec<Finding>,
 }
 
-/// An expected transfer.
 struct Expected {
     key: BatchKey,
     position: u32,
@@ -332,7 +331,6 @@ impl NodeTally {
 }
 
 impl Sums {
-    /// Counts a stored transfer with this id.
     pub(crate) fn count(&mut self, id: u128) {
         self.found += 1;
         self.ids = self.ids.wrapping_add(id_hash(id).into());

@@ -42,7 +42,6 @@ pub(crate) trait Requests {
     ) -> Result<(), ProtocolFault>;
 }
 
-/// A connection to the current leader of a group.
 #[derive(Debug)]
 pub(crate) struct LeaderConnection {
     token: Token,
@@ -52,13 +51,13 @@ pub(crate) struct LeaderConnection {
     connected_before: bool,
     unsent: VecDeque<u32>,
     failures: u32,
-    /// The end of the current backoff. Before it, the line neither sends nor connects.
+    /// The end of the current backoff. Until then, nothing is sent and no connection is opened.
     paused_until: u64,
     reported_pause: u64,
 }
 
 impl LeaderConnection {
-    /// Creates a line that first connects to the node with index `node`.
+    /// Creates a connection that first tries the node with index `node`.
     pub(crate) fn new(token: Token, group: u32, node: usize) -> Self {
         Self {
             token,
@@ -73,7 +72,7 @@ impl LeaderConnection {
         }
     }
 
-    /// Returns the index of the node that the line currently uses.
+    /// Returns the index of the node that the connection currently uses.
     pub(crate) fn node(&self) -> usize {
         self.node
     }

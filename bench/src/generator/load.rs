@@ -11,7 +11,6 @@ use crate::generator::supervisor::{Loaded, Supervisor, Worker};
 use crate::generator::task::Task;
 use crate::generator::workload::Workload;
 
-/// The parameters of the load.
 pub(crate) struct Plan<'a> {
     pub(crate) supervisor: Supervisor<'a>,
     pub(crate) workload: &'a Workload,
@@ -20,7 +19,6 @@ pub(crate) struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// Runs the load and returns its results.
     pub(crate) fn run(
         &self,
         observers: &mut Observers,

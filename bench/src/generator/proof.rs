@@ -30,7 +30,6 @@ use std::time::Duration;
 
 /// The interval at which the verification polls the replicas and its own threads, in nanoseconds.
 const POLL_NS: u64 = 10_000_000;
-/// The largest number of findings in a report.
 const FINDINGS_MAX: usize = 50;
 
 /// The inputs of the verification: the cluster, the workload, and the outcomes that the clients

@@ -1,4 +1,4 @@
-//! Signs and puts the rules under which a benchmark runs.
+//! Signs and installs the ledger rules under which a benchmark runs.
 
 use std::fmt::Write;
 use std::io;
@@ -20,7 +20,7 @@ use crate::nodes::target::Target;
 
 const POLL_NS: u64 = 20_000_000;
 
-/// Returns the part of a file that comes before its rights and rules.
+/// Returns the header of a rules file, which precedes the clients' rights and the rules.
 fn head(cluster: u64, approvers: &[SigningKey]) -> String {
     let mut text =
         format!("cluster = \"{cluster}\"\nversion = 1\nfrom = 2000-01-01T00:00:00Z\n[approvers]\n");
@@ -82,7 +82,7 @@ pub(crate) fn many() -> String {
     text
 }
 
-/// Puts the rules, and waits until they are in force in every group.
+/// Installs the rules, and waits until they are in force in every group.
 pub(crate) fn put(
     target: &Target,
     rules: &str,

@@ -39,7 +39,6 @@ pub(crate) struct Snapshot {
     pub(crate) load_average: Option<f64>,
 }
 
-/// The counters of one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeSnapshot {
     pub(crate) cpu_ns: Option<u64>,
@@ -113,7 +112,7 @@ impl Snapshot {
     }
 }
 
-/// Returns the number of turns of each length from [`STALL_NS`] on.
+/// Counts the event loop turns that took at least [`STALL_NS`], by their duration.
 fn long_turns(turns: &Histogram<u64>) -> BTreeMap<u64, u64> {
     let buckets = turns
         .iter_recorded()

@@ -30,8 +30,8 @@ const AMOUNT_MAX: u64 = 1 << 14;
 
 /// The number of transfers in a cross-group chain.
 pub const CHAIN_EVENTS: usize = 2;
-/// The index within a batch that stands for the first transfer of a chain. No real batch is this
-/// long, so the ids of chains and batches cannot collide.
+/// The index within a batch from which the id of a chain's first transfer is derived. No real batch
+/// is this long, so the ids of chains and batches cannot collide.
 const CHAIN_POSITION: u32 = 0xFFFE;
 
 /// The identity of a batch. A stream is the sequence of batches from one load thread to one group.

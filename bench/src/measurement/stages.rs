@@ -63,7 +63,8 @@ pub(crate) fn encode(histogram: &Histogram<u64>) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Returns whether `count` samples are enough for a quantile such as 0.99, which needs five beyond it.
+/// Returns whether `count` samples are enough to report a quantile such as 0.99. At least five
+/// samples must lie above the quantile.
 pub fn are_enough(count: u64, quantile: f64) -> bool {
     count as f64 >= (5.0 / (1.0 - quantile)).round()
 }

@@ -137,7 +137,6 @@ impl Tally {
         }
     }
 
-    /// Returns the timeline that defines the measured window.
     pub(crate) fn timeline(&self) -> Timeline {
         self.timeline
     }

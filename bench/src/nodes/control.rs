@@ -17,9 +17,7 @@ use net::transport::Frame;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The default timeout for a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The default timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to one core of one node.
@@ -91,7 +89,6 @@ impl Control {
         })
     }
 
-    /// Returns the id of the node.
     pub(crate) fn node(&self) -> u32 {
         self.node
     }
@@ -107,7 +104,7 @@ impl Control {
         self.request_as(Caller::default(), kind, bulk, fill)
     }
 
-    /// Sends a request as `ask` does, with the client id and request number of `caller`.
+    /// Sends a request as `request` does, with the client id and request number of `caller`.
     pub(crate) fn request_as(
         &mut self,
         caller: Caller,

@@ -33,8 +33,9 @@ const RATE: f64 = 50_000.0;
 /// The number of disturbances during the load of `travel`. Each lasts half of its share of the run.
 const DISTURBANCES: u32 = 6;
 
-/// Erases a cluster under load, restores it, and compares loss and time with the targets. The store
-/// is a new part of `location`, or else a temporary folder. It ends early if `stopped` becomes true.
+/// Erases a cluster under load, restores it, and compares the data loss and the recovery time with
+/// the targets. The backup goes to a new folder or prefix in `location`, or else to a temporary
+/// folder. The drill ends early if `stopped` becomes true.
 pub fn erase(
     options: &Options,
     location: Option<&Location>,
@@ -112,8 +113,8 @@ pub fn travel(
     Ok(report)
 }
 
-/// Draws a time of the load. A uniform draw would hardly ever fall within a request, so three of
-/// four draws aim there.
+/// Chooses a random time during the load to restore to. A uniformly chosen time would hardly ever
+/// fall inside a request, so three of four choices are derived from a request's timestamp.
 fn choose_time(
     script: &Script,
     sent: &[Record],
@@ -128,9 +129,9 @@ fn choose_time(
         (!times.is_empty()).then(|| random.one_of(&times))
     };
     match nth % 4 {
-        // The chain is decided, and its second group has only an intent.
+        // At this time the chain is committed, but its second group has only prepared its part.
         0 => draw(true),
-        // The chain has intents, and is not decided.
+        // At this time the chain is prepared, but not yet committed.
         1 => Some(draw(true)? - 1),
         // Only the first transfer of the batch is older than the time.
         2 => draw(false),
@@ -230,7 +231,8 @@ impl<'a> Drill<'a> {
         DrillReport::new(self.rate, seconds, self.watcher.ages(period))
     }
 
-    /// After a calm period, kills a leader, takes the store away, or does both, for the same time.
+    /// Waits for one period, and then causes an outage of the same length: it kills a leader, makes
+    /// the object store unavailable, or does both.
     fn disturb(
         &self,
         fleet: &mut Fleet,

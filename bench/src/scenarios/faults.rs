@@ -380,7 +380,7 @@ impl Fault {
     }
 }
 
-/// The record that a failed case leaves for its reader.
+/// The information that is kept for debugging a failed case.
 #[derive(Default)]
 struct Evidence {
     story: Vec<String>,
@@ -417,7 +417,8 @@ fn in_bank(
 ) -> Result<u64, Trouble> {
     let ended = bank.begin().and_then(|()| procedure(&mut bank));
     let ended = ended.and_then(|()| bank.judge_answers());
-    // A false health report comes first, because it explains a wait that has timed out.
+    // The error about a false health report takes precedence, because it explains why a wait timed
+    // out.
     bank.judge_health().and(ended).inspect_err(|_| {
         evidence.folder = Some(bank.keep());
         evidence.story = std::mem::take(&mut bank.story);

@@ -62,7 +62,8 @@ impl<'a> Fleet<'a> {
         let mut nodes = Cluster::new(options, CLUSTER)?;
         let newer = nodes.program.clone();
         nodes.program = older.unwrap_or(&newer).to_owned();
-        // The load would reach the default limit of older versions within seconds.
+        // Older versions have a default limit of transfers that the load would reach within
+        // seconds.
         nodes.format_all(&["--transfers-max=2000000000"])?;
         nodes.program = newer;
         let mut fleet = Self::of(nodes, clock, stopped);
@@ -239,7 +240,8 @@ impl<'a> Fleet<'a> {
         serde_json::from_value(self.nodes.groups(index)?.into()).ok()
     }
 
-    /// Polls `look` until it finds something. `missing` describes that for the error of a timeout.
+    /// Polls `look` until it returns a value. `missing` names what is awaited, for the timeout
+    /// error.
     pub(crate) fn until<T>(
         &mut self,
         missing: &str,

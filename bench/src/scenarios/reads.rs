@@ -1,4 +1,4 @@
-//! The benchmark of payments beside the worst reads, which shows how much a reader can slow them.
+//! The benchmark that shows how much the most expensive reads slow down concurrent payments.
 //!
 //! It fills the ledger of one group, and then offers payments at a fixed rate. For half of the time
 //! twelve clients repeat the most expensive reads, each on its own connection to the leader. The
@@ -30,7 +30,7 @@ use crate::throughput::cluster::Cluster;
 const QUIET: Duration = Duration::from_secs(1);
 /// The time that the nodes get to start, and later to write their chapters.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// The default load, in batches per second, and the most transfers per second that it has.
+/// The default load in batches per second, and its upper limit in transfers per second.
 const BATCHES_PER_SECOND: f64 = 1_000.0;
 const RATE_MAX: f64 = 100_000.0;
 
@@ -50,9 +50,9 @@ pub struct ReadsReport {
     pub rate: f64,
     /// The latency of a batch while nobody reads, from the time at which it was due.
     pub alone: Summary,
-    /// The latency of a batch beside the reads.
+    /// The latency of a batch while the reads run.
     pub beside_reads: Summary,
-    /// The 99th percentile beside the reads, divided by that without them.
+    /// The 99th percentile latency while the reads run, divided by that without them.
     pub p99_ratio: f64,
     /// The number of elections during the measurement.
     pub elections: u64,

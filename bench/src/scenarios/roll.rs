@@ -153,7 +153,7 @@ impl Operator<'_> {
         let session = self.open()?;
         let mut driver = Driver::new(self.clock, None).lasting(2 * self.options.warmup);
         (driver.window, driver.timeout) = (self.options.clients as usize, TIMEOUT);
-        // Even without a warm-up, the period must have room for the first requests.
+        // The extra 10 ms let the first requests start even if the warm-up is zero.
         driver.period.end += 10_000_000;
         let records =
             driver.record_requests(&session, || true, |number| self.script.transfers(number))?;
@@ -172,7 +172,8 @@ impl Operator<'_> {
         // The killed leader may still be catching up. Killing the next one now would be a second
         // failure.
         self.fleet.await_all()?;
-        // The pause is short, because the next joining node must catch up with all its transfers.
+        // The pause is short, because the next joining node must catch up with all transfers made
+        // during it.
         self.pause(1)
     }
 

@@ -1,7 +1,7 @@
 //! The benchmark of regions that pay each other over long distances, simulated on one machine.
 //!
-//! Each node is placed at a site of an atlas of measured round-trip times. Relays between the nodes
-//! add those delays, and can cut a region off.
+//! Each node is placed at a site from the *atlas*, a table of sites and the round-trip times
+//! between them. Relays between the nodes add those delays, and can cut a region off.
 //!
 //! ```text
 //!  customers --> gateway of their region --> nodes at their sites --> relays --> other regions
@@ -12,7 +12,8 @@
 //! - Payments to remote regions have their own sessions, so that local payments never wait for
 //!   them.
 //! - In the end every payment must be complete or absent, and the debts between regions must match.
-//!   After the loss of a cluster, a payment may also be partial if it is in suspense and listed.
+//!   After the loss of a cluster, a payment may also be partial if the reconciliation lists it and
+//!   books it to a suspense account.
 
 pub mod atlas;
 mod bank;
@@ -61,7 +62,8 @@ pub struct WorldOptions {
     pub abroad: u32,
     /// The duration of the load.
     pub duration: Duration,
-    /// The region that is cut off for a part of the run. With `sites`, each site goes dark in turn.
+    /// The region that is cut off for a part of the run. The value `sites` instead pauses the nodes
+    /// of each site in turn.
     pub cut: Option<String>,
     /// True to kill a majority of the decision cluster for a part of the run, after any cut.
     pub kills_deciders: bool,
@@ -87,8 +89,8 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
     Ok(run_with(options, &atlas, bank::choose_sites(options, &atlas)?, None)?.0)
 }
 
-/// Runs the benchmark like [`run`], and also reports the latency in each second. Returns `None` unless
-/// the options make the sites go dark.
+/// Runs the benchmark like [`run`], and also reports the latency in each second. Returns `None`
+/// unless the options ask for an outage of each site in turn.
 #[doc(hidden)]
 pub fn run_with_dark_sites(options: &WorldOptions) -> Option<Result<DarkReport, BenchError>> {
     let run = || {

@@ -107,7 +107,6 @@ impl Check {
     }
 }
 
-/// A check in progress.
 struct CheckRun<'a> {
     settings: &'a Settings,
     size: u64,
@@ -120,7 +119,8 @@ impl CheckRun<'_> {
         (self.say)(&format!("        {text}"));
     }
 
-    /// Reports a figure that does not depend on the machine's speed.
+    /// Reports a figure that does not depend on the machine's speed, and fails the check unless
+    /// `holds`.
     fn demand(&mut self, holds: bool, text: &str) {
         self.has_passed &= holds;
         (self.say)(&format!("{:<8}{text}", if holds { "ok" } else { "MISSED" }));

@@ -380,8 +380,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Polls `look` until it finds something, and fails if a node exits meanwhile. `wanted`
-    /// describes that for the error of a timeout.
+    /// Polls `look` until it returns a value, and fails if a node exits meanwhile. `wanted` names
+    /// what is awaited, for the timeout error.
     pub fn until<T>(
         &mut self,
         wanted: &str,

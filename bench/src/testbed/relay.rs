@@ -16,7 +16,6 @@ use crate::testbed::{free_ports, loopback};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The state of a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// The relay forwards all bytes.
@@ -33,7 +32,7 @@ pub(crate) enum State {
 pub(crate) struct Relay {
     /// The address that stands in for the first port.
     pub(crate) address: SocketAddr,
-    /// The relay's number in the pump.
+    /// The relay's number in the forwarding thread (`pump`).
     number: usize,
 }
 
@@ -54,7 +53,6 @@ impl Relay {
         Ok(relay)
     }
 
-    /// Changes the state of the relay.
     pub(crate) fn set(&self, state: State) {
         pump::with(|pump| pump.set(self.number, state));
     }
@@ -98,7 +96,6 @@ impl Links {
         Self(links.cloned().collect())
     }
 
-    /// Changes the state of all these relays.
     pub(crate) fn set(&self, state: State) {
         self.0.iter().for_each(|(_, relay)| relay.set(state));
     }

@@ -119,7 +119,6 @@ impl Store {
         }
     }
 
-    /// Describes the store for a report.
     pub(crate) fn describe(&self) -> String {
         match self.folder {
             Some(_) => "a temporary folder".to_owned(),

@@ -11,8 +11,8 @@ pub const PERIOD: Duration = Duration::from_millis(10);
 /// The result of one attempt: what was found, or a description of what is still missing.
 pub type Attempt<T> = Result<T, String>;
 
-/// Repeats an attempt until it finds something or fails. The error of a timeout quotes what the
-/// last attempt has missed.
+/// Repeats an attempt until it returns a value or fails. A timeout error says what was still
+/// missing at the last attempt.
 pub fn poll<T, E: From<BenchError>>(
     timeout: Duration,
     period: Duration,

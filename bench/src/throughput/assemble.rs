@@ -101,7 +101,6 @@ impl Measured {
     }
 }
 
-/// Builds the report of one run.
 pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
     let stages = measured.stages();
     let mut report = Report {

@@ -132,7 +132,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Returns the ages during a period.
+    /// Returns statistics of the newest restore point's age during a period.
     pub(crate) fn ages(&self, period: Range<u64>) -> BackupAge {
         lock(&self.seen).ages(self.store.clone(), period)
     }

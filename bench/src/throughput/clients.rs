@@ -97,14 +97,15 @@ impl Existing {
     }
 }
 
-/// The choice of a load that is sent as applications do. The default is plain transfers through the ledger
-/// client, on a temporary cluster.
+/// The settings of a load that goes through a client library, as an application's does. The default
+/// is plain transfers through the ledger client, on a temporary cluster.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClientLoad {
-    /// True for the mix of a bank, and false for plain transfers.
+    /// True for the workload `bank`, which mixes several kinds of payments with reads. False for
+    /// plain transfers.
     pub is_bank: bool,
-    /// True to give plain transfers random ids. Those of a bank always are.
+    /// True to give plain transfers random ids. The workload `bank` always has random ids.
     pub has_random_ids: bool,
     /// True to use TigerBeetle's protocol.
     pub uses_gateways: bool,
@@ -129,7 +130,8 @@ impl ClientLoad {
         )
     }
 
-    /// Returns the options as this load runs them.
+    /// Checks the options, and adjusts the batch size, the window and the account limit to this
+    /// load.
     pub(crate) fn fit(&self, options: &Options) -> Result<Options, BenchError> {
         in_range(
             "--clients",
@@ -139,7 +141,8 @@ impl ClientLoad {
             "1 to 128 with this workload",
         )?;
         Ok(Options {
-            // A bank's request is one transfer longer if it ends with a chain.
+            // A request of the workload `bank` exceeds the batch size by one if it ends with a
+            // chain.
             batch: options.batch.min(BATCH_MAX - u32::from(self.is_bank)),
             window: 1,
             accounts_max: options
@@ -274,7 +277,8 @@ fn measure(
     } else {
         target.groups
     };
-    // Runs on several machines have the same seed, and may start within the same millisecond.
+    // The exact time and the process id keep this run's ids unique. Runs on several machines have
+    // the same seed, and may start within the same millisecond.
     let chance =
         crate::generator::workload::mix(SystemClock.now().0 ^ u64::from(std::process::id()) << 40);
     let mix = &Mix::new(
@@ -306,7 +310,8 @@ fn measure(
         }));
     }
     let mut loaded = supervisor.run(workers, observers, progress, watch)?;
-    // One session's gaps say nothing about a schedule that all sessions share.
+    // All sessions share one schedule, so the gaps between one session's requests cannot be used to
+    // test the arrival process.
     loaded.tally.gaps.clear();
     Ok(Measured {
         correctness: verification::verify(&sessions, mix, &sent, clock, progress)?,

@@ -52,8 +52,8 @@ pub struct Extras<'a> {
     /// True to judge every transfer by 64 rules, of which one keeps a total for each account. It cannot
     /// be combined with `certify`.
     pub rules: bool,
-    /// Lets the replicas back up, and measures the age of the backup. Each run uses a new part of this
-    /// store, or else a temporary folder.
+    /// Lets the replicas back up, and measures the age of the backup. Each run uses a new folder or
+    /// prefix in this object store, or a temporary folder with `Some(None)`.
     pub backup: Option<Option<&'a Location>>,
     /// Sends the load as applications do, instead of straight to the groups' leaders. It cannot be
     /// combined with `certify`, `scrape` or `rules`.
@@ -216,7 +216,8 @@ fn whole(
     };
     let measured = measured.and_then(|mut measured| {
         if let Some(watcher) = watcher {
-            // A backup that never stores the load would cost nothing, and flatter the rate.
+            // The backup must catch up with the load. One that uploads nothing would cost nothing,
+            // and make the rate look too high.
             let (timeline, during) = (measured.loaded.timeline, Phase::Settle);
             let check = || check_cancelled(progress, during).and_then(|()| watch(during));
             let last_second = timeline.close.saturating_sub(1_000_000_000);
@@ -231,7 +232,7 @@ fn whole(
     Ok(measured)
 }
 
-/// Adds what the replicas have printed to an error whose cause it often contains.
+/// Adds the replicas' stderr to an error, because it often shows the cause.
 fn with_replicas_messages(error: BenchError, cluster: &Cluster) -> BenchError {
     match error {
         BenchError::Late { .. } | BenchError::Connection { .. } | BenchError::Protocol { .. } => {

@@ -1,7 +1,8 @@
 //! Searches for the highest rate at which the 99th percentile of the latency stays within a goal.
 //!
-//! A closed loop first finds the capacity. Open loops then offer rising parts of it until two in a row miss
-//! the goal, because one may just have met a stall. Three more halve the gap above the highest that kept it.
+//! A closed loop first finds the capacity. Open loops then offer rising fractions of it until two
+//! runs in a row miss the goal, because a single miss may be due to a stall. Three more runs bisect
+//! the range above the highest rate that met the goal.
 
 use std::fmt;
 use std::time::Duration;
@@ -58,7 +59,8 @@ pub struct Sweep {
     pub report: DetailedReport,
 }
 
-/// Runs the sweep. If `fits_batches` is true, each step's batch fits its rate, up to `options.batch`.
+/// Runs the sweep. If `fits_batches` is true, each step's batch size is chosen for its rate, up to
+/// `options.batch`.
 ///
 /// # Errors
 /// Fails if one of its runs could not be completed.

@@ -7,7 +7,8 @@ use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
 impl State {
-    /// Returns whether a request asks for an intent that the replicas do not know.
+    /// Returns whether a request prepares a cross-group intent although the replicas do not support
+    /// intents.
     pub(super) fn rejects(&self, operation: u8, body: &[u8]) -> bool {
         let head = Reserve::read_from_prefix(body)
             .ok()
@@ -68,7 +69,8 @@ impl State {
 
     fn post(&mut self, group: usize, number: u128) -> Stands {
         self.chains += 1;
-        // The fault skips only calls with an even count, which are those of the group that decides.
+        // The fault drops every 20th post. Even-numbered posts belong to the group that decides a
+        // chain, so only that group is affected.
         let forgets = self.fault == Fault::HalfChain && self.chains.is_multiple_of(20);
         for replica in &mut self.replicas {
             let event = replica[group].reserved[&number];

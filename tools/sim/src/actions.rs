@@ -137,13 +137,15 @@ impl Flags {
 pub(crate) struct Actions {
     /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
     repairs: BTreeMap<usize, Repair>,
-    /// The time until which entries may have waited because of a repair.
+    /// The time until which a repair may have delayed log entries. The check of their timestamps
+    /// allows for that.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
-    /// The time by which leaders must have noticed that an original has replaced its stand-in.
+    /// The time by which leaders must have noticed that a node runs on its original folder again,
+    /// after it ran on a copy.
     noticed_by: u64,
-    /// The originals that may not know yet that they lack entries, each with the time until which
-    /// it therefore counts as damaged.
+    /// The nodes that have gone back from a copy to their original folder, and may not know yet
+    /// that they lack entries. Each counts as damaged until the given time.
     pub(crate) returned: BTreeMap<usize, u64>,
     pub(crate) health: HealthJudge,
 }
@@ -157,8 +159,9 @@ impl World {
         self.has_actions() && self.plan.asked.faults.contains(&action.comes_with())
     }
 
-    /// Returns the level with which the clusters of this run were formatted. It is an older one in
-    /// half of the runs that replace disks and have no membership change that sets a level.
+    /// Returns the feature level with which the clusters of this run were formatted. Half of the
+    /// runs that replace disks use the previous level, unless they have membership changes, which
+    /// set a level.
     pub(crate) fn founding_level(&self) -> u8 {
         let plan = &self.plan;
         let is_older = self.allows(Action::ReplaceDisks)

@@ -31,8 +31,8 @@ use crate::verdict::Scope;
 const ACCOUNTS: u64 = 12;
 /// The maximum length of each list of past requests or transfers that a client keeps for a group.
 const REMEMBERED: usize = 64;
-/// The seeds whose lookups of accounts are long enough to take several slices. The other seeds keep
-/// their recorded runs.
+/// The seeds whose account lookups are so long that a replica executes them in several slices.
+/// Other seeds are left unchanged, so that their recorded runs stay reproducible.
 const LONG_LOOKUPS: Range<u64> = 8_000_100..9_000_000;
 
 /// The generator of `bank` requests. There is one per client.
@@ -45,7 +45,7 @@ pub struct BankWorkload {
     requests: u64,
     transfers: u64,
     /// True if the client occasionally changes credit limits. Only one seed in four does, so that
-    /// the other seeds keep their recorded runs.
+    /// the recorded runs of the other seeds stay reproducible.
     changes_limits: bool,
     /// The maximum number of ids in a lookup of accounts.
     lookup_ids_max: u64,
@@ -54,7 +54,6 @@ pub struct BankWorkload {
     groups_known: BTreeMap<u64, GroupKnowledge>,
 }
 
-/// A client's knowledge of a group.
 #[derive(Debug, Default)]
 struct GroupKnowledge {
     has_accounts: bool,

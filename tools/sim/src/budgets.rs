@@ -14,8 +14,8 @@ use crate::world::World;
 
 /// The memory that each core may use for connections and queues.
 const CORE_BYTES: u64 = 8 << 20;
-/// The memory that each group may use for entries in progress, in addition to its window and its
-/// state.
+/// The memory that each group may use for entries in progress, in addition to its cache of recent
+/// entries and its state.
 const GROUP_BYTES: u64 = 2 << 20;
 /// The budget of an empty state machine, which covers its initial tables and a snapshot in
 /// progress.

@@ -4,14 +4,15 @@
 //!
 //! - Both versions apply commands by the same rules. Otherwise the handshake would refuse the
 //!   connection (`engine::config::RULES`), and there would be nothing to simulate.
-//! - Format 2 is format 3 without the floor for each origin, which exists only for sessions without
-//!   an origin in groups other than 0. The snapshots of the two versions therefore differ only in
-//!   the format number.
+//! - Format 2 is format 3 without the eviction floor (the highest evicted session number) for each
+//!   origin, which exists only for sessions without an origin in groups other than 0. The snapshots
+//!   of the two versions therefore differ only in the format number.
 
 /// The magic bytes of a snapshot that begins with sessions. The format number follows them.
 const MAGIC: &[u8] = b"QSES";
 const VERSION_AT: usize = 4;
-/// The offset of the four-byte count of floors.
+/// The offset of the four-byte count of eviction floors, each of which is a client identity's
+/// highest evicted session number.
 const FLOORS_AT: usize = 20;
 /// The format that the older version writes, which is also the newest that it reads.
 const OLDER: u8 = 2;

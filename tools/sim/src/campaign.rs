@@ -6,10 +6,10 @@
 //! - In every fifth round through the configurations, nodes are also added and removed under new
 //!   ids.
 //! - Seeds from [`stack::FIRST_SEED`] on run the production stack, which has its own
-//!   configurations. Seeds from [`stack::FIRST_BACKUP_SEED`] on add backups, and those from
-//!   [`stack::FIRST_HORIZON_SEED`] on a horizon, and from [`stack::FIRST_RULES_SEED`] on rules.
-//!   From [`stack::FIRST_STORE_SEED`] on, the store loses objects.
-//!   Each range has its own list of configurations.
+//!   configurations. Seeds from [`stack::FIRST_BACKUP_SEED`] on add backups, those from
+//!   [`stack::FIRST_HORIZON_SEED`] on move old history out of memory, and those from
+//!   [`stack::FIRST_RULES_SEED`] on add compliance rules. From [`stack::FIRST_STORE_SEED`] on, the
+//!   store loses objects. Each range has its own list of configurations.
 //! - A campaign reports its seeds, the simulated hours, the faults by kind, and the operations
 //!   checked.
 
@@ -100,7 +100,7 @@ pub struct Campaign {
     stack: Vec<Asked>,
     /// The worlds of the production stack with backups.
     backups: Vec<Asked>,
-    /// The worlds whose ledgers have a horizon.
+    /// The worlds whose ledgers move old history out of memory.
     horizons: Vec<Asked>,
     /// The worlds whose regions have rules.
     ruled: Vec<Asked>,

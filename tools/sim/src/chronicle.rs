@@ -55,7 +55,7 @@ struct Inner {
     groups: BTreeMap<Scope, BTreeMap<u64, Applied>>,
     /// The ledgers after each entry, in worlds with backups.
     books: BTreeMap<Scope, BTreeMap<u64, Books>>,
-    /// The twins of the ledgers, in worlds with a horizon.
+    /// A reference ledger for each group, in worlds where replicas move old history out of memory.
     twins: BTreeMap<Scope, twin::Twin>,
     /// The total size of each group's commands.
     agreed_bytes: BTreeMap<Scope, u64>,

@@ -34,7 +34,6 @@ const MILLISECOND: u64 = 1_000_000;
 const ATTEMPT_NS: u64 = 1_200 * MILLISECOND;
 /// The timeout of a request, over all its attempts.
 const TIMEOUT_NS: u64 = 15_000 * MILLISECOND;
-/// The timeout of a request to a remote region.
 const REMOTE_TIMEOUT_NS: u64 = 3_000 * MILLISECOND;
 /// The number of attempts after which a write drops its durability option, because a required node
 /// may be permanently gone.
@@ -295,9 +294,9 @@ impl Client {
             self.leaders.remove(&scope);
             let (is_once, is_sent) = (current.request.is_once, current.is_sent);
             let core = self.core_of(scope.group);
-            // Sometimes the connection is kept, and its answer comes late. One that never opened
-            // may be dead: the simulated network resets a forgotten stream only when something is
-            // written to it.
+            // The connection is sometimes kept after a timeout, to test late answers. One that
+            // never finished opening is always closed. It may be dead, and the simulated network
+            // would reveal that only on a write.
             if (self.chance.permille(600) || !is_sent)
                 && let Some(wire) = self.wires.remove(&(scope.cluster, node, core))
             {

@@ -44,7 +44,8 @@ fn byte_of(disk: &MemoryDisk, slot: u32, byte: u64) -> Option<u8> {
 }
 
 /// The lowest seed whose runs also truncate, remove and exchange single files, and scatter damage
-/// in clusters that keep an archived log. Lower seeds keep their recorded runs.
+/// in clusters that keep an archived log. Lower seeds do not, so their recorded runs stay
+/// reproducible.
 pub(crate) const PARTIAL_LOSSES: u64 = 6_000_000;
 
 /// The number of attempts to find a write on the disk that may be damaged.
@@ -198,8 +199,8 @@ impl World {
         };
         let (is_marked, outlives_power) = disk.is_marked(slot, offset);
         if !is_marked {
-            // The watermarks do not cover this write, for example after a power loss, so the node
-            // could not detect that it is missing.
+            // The watermarks file does not record this write as durable, for example after a power
+            // loss, so the node could not detect that it is missing.
             return false;
         }
         if !outlives_power {
@@ -250,8 +251,8 @@ impl World {
         self.sealed_judges.excuse(node);
     }
 
-    /// Returns whether only the node's watermarks record that it lost data. A power failure would
-    /// delete that record too.
+    /// Returns whether only the node's watermarks file records that it lost data. A power failure
+    /// would delete that record too.
     pub(crate) fn depends_on_watermarks(&mut self, node: usize) -> bool {
         if self.remembering.contains(&node) && self.is_whole(node) {
             self.remembering.remove(&node);
@@ -288,7 +289,7 @@ impl World {
     /// Stops counting the nodes that have recovered as damaged.
     pub(crate) fn clear_suspects(&mut self) {
         for node in self.suspects.clone() {
-            // A start finds a hole in the log again until a snapshot covers it.
+            // Every restart detects the same hole in the log again, until a snapshot covers it.
             let has_hole = (self.nodes[node].replicas()).any(|one| one.files.corrupt.0 > 0);
             if !self.scarred.contains(&node)
                 && self.is_whole(node)

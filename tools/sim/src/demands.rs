@@ -16,8 +16,8 @@ use crate::node::Node;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The lowest seed in which clients of the ledger also use consistency options. Lower seeds keep
-/// their recorded runs.
+/// The lowest seed in which clients of the ledger also use consistency options. Lower seeds do not,
+/// so their recorded runs stay reproducible.
 pub const DEMANDING: u64 = 4_000_000;
 
 impl World {

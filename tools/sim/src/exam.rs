@@ -170,16 +170,16 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
 /// Returns a configuration with one operator action and the kind of fault that enables it.
 fn acting(seed: u64, settled: Asked) -> Asked {
     let action = Action::ALL[((seed - actions::FIRST_SEED) % Action::ALL.len() as u64) as usize];
-    // Most faults are mild, so that the cluster is healthy enough for the action. Replacing disks
-    // gets no leadership transfers, because a new leader would announce a missing level and hide
-    // the bug.
+    // Most faults are mild, so that the cluster is healthy enough for the action. Runs that replace
+    // disks have no leadership transfers, because a new leader would announce the missing feature
+    // level and so hide the bug.
     let mut faults = match action {
         Action::ReplaceDisks => vec![Kind::SlowDisk; 5],
         _ => vec![Kind::Transfer; 5],
     };
     faults.push(action.comes_with());
-    // A leader that keeps the match index of a replaced copy probes without a pause, which is slow
-    // to simulate.
+    // `StandIn` runs are short. A leader that keeps a stale match index for the returned node
+    // probes it without a pause, which is slow to simulate.
     let seconds = if action == Action::StandIn { 4 } else { 25 };
     Asked {
         topology: Topology::one_site("exam", 3, 2),
@@ -273,8 +273,8 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     let mut kinds = [0, MOVING, LOSING, CLOCKS];
     let first = candidate.seeds.first().copied().unwrap_or(0);
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
-    // Only the worlds with actions, with the production stack or with backups reach the faults that
-    // belong to them.
+    // Some bugs can show only in one range of seeds, such as that with backups. The range of the
+    // first known seed is therefore tried first.
     let own = [
         stack::FIRST_STORE_SEED,
         stack::FIRST_RULES_SEED,

@@ -21,7 +21,8 @@ use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
 const SECOND: u64 = 1_000_000_000;
-/// The time for which a cluster must have been healthy before its groups must have their level.
+/// The time for which a cluster must have been healthy before its groups must have reached the
+/// feature level with which they were formatted.
 const LEVEL_NS: u64 = 2 * SECOND;
 
 /// The health reports so far and the writes that are waiting. There is one per world.
@@ -193,7 +194,8 @@ impl World {
         let founded = self.founding_level();
         for node in &self.nodes {
             let healthy_since = self.actions.health.healthy_since.get(&node.cluster);
-            // A successor has the level of its backup, which may be from before the founding had ended.
+            // A restored cluster is exempt. It has the feature level of its backup, which may have
+            // been made before the original cluster reached its initial level.
             let is_due = healthy_since.is_some_and(|since| self.now - since >= LEVEL_NS)
                 && node.cluster_number == crate::node::cluster_id(node.cluster);
             for replica in node.replicas() {

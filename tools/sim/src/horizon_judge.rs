@@ -4,7 +4,7 @@
 //! - When a run has ended, every chapter is on a majority of its group's nodes or in the store.
 //! - By then, each replica maps only its newest chapters, and its disk keeps to its limit.
 //!
-//! The replies are checked by the twin ledger of the [`crate::chronicle`].
+//! The replies are checked by the reference ledger of the [`crate::chronicle`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,10 +25,12 @@ const MILLISECOND: u64 = 1_000_000;
 /// A request to the store may back off for half a minute.
 const SETTLED_NS: u64 = 90_000 * MILLISECOND;
 
-/// The number of chapters in a volume, which enter and leave the old history together.
+/// The number of chapters that one index volume covers. They enter and leave the old history
+/// together.
 const VOLUME: usize = 8;
 
-/// The most chapters that a settled replica maps: two volumes, and those of the next.
+/// The most chapter files that a replica may map after its maintenance is done: those of two index
+/// volumes, and those of the volume being filled.
 const MAPPED_MAX: u64 = 3 * VOLUME as u64;
 
 const KEPT: &str = "every row is on a quorum or in the store";
@@ -151,7 +153,8 @@ impl World {
         nodes.retain(|node| members.as_ref().is_none_or(|all| all.contains(&node.id)));
         let (mut copies, mut rows) = (BTreeMap::<u64, usize>::new(), 0);
         for node in &nodes {
-            // A group below the level of the horizon has no old history.
+            // A group whose feature level is too low keeps all history in memory, and has no
+            // report.
             let Some(report) = node.old_history(scope) else {
                 continue;
             };
@@ -174,12 +177,13 @@ impl World {
     }
 
     fn judge_bounds(&self, node: &Node, scope: Scope, report: &Report) -> Result<(), Broken> {
-        // A restore may leave later chapters of the lost timeline, which the new ones replace in
-        // turn.
+        // Chapters above the horizon are not counted. A restore may leave such files from after the
+        // restored time, until new chapters replace them.
         let end = report.horizon / SMALL_CHAPTER_ROWS as u64;
         let own = (node.old_chapters())
             .filter(|(name, _)| name.group == scope.group && name.number < end);
-        // A snapshot may still need a part of the newest volume.
+        // The chapters of the newest index volume are not counted, because a snapshot may still
+        // need some.
         let bytes: u64 = Vec::from_iter(own)
             .iter()
             .rev()

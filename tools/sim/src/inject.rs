@@ -345,7 +345,6 @@ impl World {
         both_ways(node, others)
     }
 
-    /// Returns the other nodes of the same cluster.
     fn peers_of(&self, node: usize) -> Vec<Machine> {
         let members = self.nodes[node].members.iter().copied();
         members.filter(|other| *other != node).collect()

@@ -44,8 +44,8 @@ struct Group {
     invariants: RaftInvariants,
     /// The nodes whose own logs have listed them as members.
     have_learned: BTreeSet<NodeId>,
-    /// The nodes that forgot acknowledgements without a sign on their disks, each with the term in
-    /// which it did. The leader of that term overestimates the node until it rejects an append.
+    /// The nodes whose disks were rolled back undetectably, each with the term of the rollback.
+    /// That term's leader has too high a match index for the node until the node rejects an append.
     reverted: BTreeMap<NodeId, u64>,
 }
 

@@ -30,7 +30,8 @@ impl Kept {
         } else if is.keeps_vote {
             (self.term, self.vote, self.has_lost_votes) = (is.term, is.vote, false);
         } else if raft.damage() == Damage::Entries {
-            // The end of a repair writes the vote again, so no turn may end with it durable.
+            // The end of a repair writes the vote again, so the checker may never observe the vote
+            // as durable at the end of a turn.
             self.has_lost_votes = true;
         }
         let term_at = |index| raft.term_at(Index(index)).map(|term| term.0);

@@ -40,7 +40,8 @@ pub(crate) fn open_transactions(ledger: &Ledger) -> Vec<OpenTransaction> {
     read(ledger, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes())
 }
 
-/// Returns the state of a transaction. An open intent has an outcome if its decision is deferred.
+/// Returns the state of a cross-group transaction in this ledger. A part that is still open can
+/// already have an outcome, if its decision is deferred.
 pub(crate) fn state_of(ledger: &Ledger, number: u128) -> Answer {
     let request = Resolve {
         number: number.into(),

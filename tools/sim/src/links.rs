@@ -49,7 +49,6 @@ impl World {
         }
     }
 
-    /// Applies one change to each of these directed links.
     pub(crate) fn change_links(&self, pairs: &[(Machine, Machine)], change: impl Fn(&mut Link)) {
         for (from, to) in pairs {
             self.network.change(*from, *to, &change);

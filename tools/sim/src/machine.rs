@@ -36,7 +36,7 @@ pub enum Workload {
 /// slice. Runs with lower seeds end before their first chapter is full.
 pub const SMALL_CHAPTERS: u64 = 8_000_000;
 
-/// The number of rows in such a chapter.
+/// The number of rows in a chapter from the seed `SMALL_CHAPTERS` on.
 pub(crate) const SMALL_CHAPTER_ROWS: usize = 16;
 
 /// The kind of state machine that the replicas of a run use.

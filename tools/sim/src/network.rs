@@ -22,7 +22,7 @@ use crate::chance::Chance;
 const WINDOW_BYTES: usize = 1 << 20;
 /// The maximum size of a piece, the unit in which bytes are delivered.
 const PIECE_BYTES: usize = 64 << 10;
-/// The maximum number of buffers that are kept for reuse, and below it their maximum size.
+/// The maximum number of buffers that are kept for reuse, and the maximum size of each.
 const SPARES_MAX: usize = 64;
 const SPARE_BYTES_MAX: usize = 16 << 10;
 /// The maximum delay of a retransmission after a partition has healed.
@@ -462,8 +462,8 @@ impl World {
             return bytes.len();
         }
         if wire.is_gone[to] {
-            // The kernel accepts the bytes; the other machine, if it answers, does not know the
-            // stream.
+            // The write succeeds locally. If the other machine is reachable, it does not know the
+            // stream and resets it.
             if self.has_power[receiver] && !link.is_cut && !back.is_cut {
                 let noticed_at = self.now + self.way(link) + self.way(back);
                 self.wires[end.wire].torn_at[from] = Some(noticed_at);

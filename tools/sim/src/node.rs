@@ -63,7 +63,8 @@ pub struct Node {
     pub object_store: Option<SimObjectStore>,
     /// The store that the cluster used before, which the node only reads.
     pub(crate) previous_store: Option<SimObjectStore>,
-    /// The record in the node's folder of what it has found at a store's address.
+    /// The kind of object store that the node has found at a store's address, as recorded in its
+    /// data folder.
     pub(crate) known_store: Option<(SimObjectStore, Found)>,
     /// The bytes of old history that the node may keep, if there is a limit.
     pub(crate) disk_limit: Option<u64>,
@@ -296,8 +297,8 @@ impl Node {
         options
     }
 
-    /// Returns whether a core of a restored cluster has no state at all. Production takes that for a
-    /// replaced disk.
+    /// Returns whether a core of a restored cluster has no state at all. Production treats such a
+    /// core as having a replaced disk.
     fn lacks_restored_state(&self, core: u16) -> bool {
         let names = || self.stores[usize::from(core)].names();
         self.is_restored() && names().iter().all(|name| name.kind != FileKind::Manifest)
@@ -420,7 +421,6 @@ impl Node {
     }
 }
 
-/// Formats an error and its cause as one line.
 fn why(error: &OpenError) -> String {
     let cause =
         std::error::Error::source(error).map_or_else(String::new, |cause| format!(": {cause}"));

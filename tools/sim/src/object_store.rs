@@ -53,8 +53,8 @@ const BYTES_MAX: u64 = 64 << 20;
 const BUDGET_BYTES: usize = 1 << 20;
 /// The size of each core's cache of downloaded files.
 const CACHE_BYTES: u64 = 1 << 20;
-/// The minimum age at which an unreferenced object is deleted, and below it the interval of a
-/// group's store maintenance. Both are in seconds, and short enough to take effect within a run.
+/// The minimum age at which an unreferenced object is deleted, and the interval of a group's store
+/// maintenance. Both are in seconds, and short enough to take effect within a run.
 const GRACE: u64 = 8;
 const EVERY: u64 = 2;
 /// The sizes of a manifest's pages, which are small enough to make a tree within a run.
@@ -119,7 +119,6 @@ impl SimObjectStore {
         }
     }
 
-    /// Creates an empty store whose latency lies within `latency_ns`.
     fn new(seed: u64, latency_ns: (u64, u64), key_provider: Option<SimKeyProvider>) -> Self {
         let mut random = Chance::named(seed, "object store");
         let random = Box::new(move || random.roll());
@@ -314,7 +313,7 @@ pub(crate) struct Way {
     object_store: SimObjectStore,
     /// The node whose uploader has the connection.
     node: Option<usize>,
-    /// True once the connection has reached the store itself, and not only its bare mount point.
+    /// True once the connection has reached the mounted store, and not only its empty mount point.
     knows_store: bool,
     waiting: Vec<(u64, u64, Task)>,
 }

@@ -173,12 +173,12 @@ impl Plan {
         has_backup(self.seed, &self.asked)
     }
 
-    /// Returns whether the ledgers move their horizons.
+    /// Returns whether the ledgers move old history out of memory.
     pub(crate) const fn has_horizon(&self) -> bool {
         self.seed >= crate::stack::FIRST_HORIZON_SEED
     }
 
-    /// Returns whether compliance officers put rules into the regions.
+    /// Returns whether compliance officers install rules in the regions.
     pub(crate) const fn has_rules(&self) -> bool {
         self.seed >= crate::stack::FIRST_RULES_SEED && self.seed < crate::stack::FIRST_STORE_SEED
     }
@@ -188,7 +188,8 @@ impl Plan {
         has_store_losses(self.seed, &self.asked)
     }
 
-    /// Returns whether payments take shortcuts, and nodes take new maps while they run.
+    /// Returns whether a payee's region may send its vote straight to the decision cluster, and
+    /// whether running nodes are given new region maps.
     pub(crate) const fn has_routes(&self) -> bool {
         use crate::stack::{FIRST_ROUTING_SEED, FIRST_SEED, FIRST_STORE_SEED};
         self.seed >= FIRST_ROUTING_SEED

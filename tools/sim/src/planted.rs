@@ -29,8 +29,8 @@ pub(crate) fn plant(planted: &Planted) {
     });
     transaction::mutants::plant(match planted.mutant {
         Some(Mutant::Chains(mutant)) => Some(mutant),
-        // The gateway tolerates this bug, because replicas of older versions have it. Its guard is
-        // therefore disabled too.
+        // The gateway tolerates this bug, because replicas of older versions have it. The gateway's
+        // workaround is therefore disabled too.
         Some(Mutant::Turn(shard::mutants::Mutant::AnyReplicaRefuses)) => {
             Some(transaction::mutants::Mutant::AnyRefusalIsFinal)
         }

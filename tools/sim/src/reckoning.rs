@@ -130,7 +130,8 @@ fn wrong(scope: Scope, index: u64, what: String) -> Result<(), Broken> {
 
 impl Reckoning {
     fn apply(&mut self, applied: &Applied) -> Vec<CreateResult> {
-        // The entries that manage old history take no timestamp, and so let nothing expire.
+        // Entries that manage old history do not advance the ledger's clock, so they expire no
+        // pending transfer.
         if Operation::find(applied.operation).is_none() {
             return Vec::new();
         }

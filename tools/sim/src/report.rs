@@ -232,7 +232,6 @@ impl Report {
     }
 }
 
-/// Formats names with their counts.
 fn count_list(counts: &BTreeMap<&str, u64>) -> String {
     let words = counts.iter().map(|(name, count)| format!("{name} {count}"));
     Vec::from_iter(words).join(", ")

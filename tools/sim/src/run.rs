@@ -194,7 +194,8 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
 }
 
 fn bound_ns(world: &World) -> u64 {
-    // A restore copies the old history, whose files are tiny here, with several requests for each.
+    // A restore needs extra time to copy the old history. Its simulated files are tiny, and each
+    // takes several requests to the store.
     let copying_ns = u64::from(world.plan.has_horizon() && world.plan.has_backup()) * WELL_NS;
     WELL_NS + travel_ns(world) + fetching_ns(world) + copying_ns
 }
@@ -255,8 +256,9 @@ fn recover(world: &mut World, healed_at: u64) -> Result<u64, Broken> {
                 let mut replicas = world.replicas_of(**scope);
                 replicas.any(|replica| replica.raft.role() == Role::Leader)
             };
-            // A client sends one request at a time, so a group that does not answer it also keeps
-            // its writes from the other groups.
+            // The error preferably names a group that a client is waiting for. A client sends one
+            // request at a time, so the other groups may lack a write only because that client is
+            // blocked.
             let is_awaited = |scope: &&Scope| {
                 let mut awaited = world.clients.iter().filter_map(|client| client.waits_for());
                 awaited.any(|request| request.scope == **scope)

@@ -38,8 +38,8 @@ impl World {
         // From here on, any good copy may be the last one, so the cluster is exempt from further
         // damage.
         self.scattered.insert(cluster);
-        // After a loss of power, damage in the last writes looks like writes that were never
-        // completed.
+        // The nodes must not lose power if their last writes are damaged, because that damage would
+        // look like writes that never completed.
         let is_last = |(member, core, (slot, offset, _)): &(usize, usize, (u32, u64, u64))| {
             let last = self.nodes[*member].disks[*core].written_before(3);
             last.is_some_and(|(newest, from)| *slot == newest && *offset >= from)

@@ -2,8 +2,8 @@
 //!
 //! - Every applied entry of every group is in a log, in a sealed segment, or in the object store.
 //! - A sealed segment never changes, and its entries are the committed ones.
-//! - Entries that a receipt reports as stored are read back from the object store at the end of a
-//!   run, and compared byte for byte.
+//! - Entries that an upload receipt reports as stored are read back from the object store at the
+//!   end of a run, and compared byte for byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub struct SealedJudges {
     alike: BTreeMap<(Scope, u64, u64), (usize, u128)>,
     /// The hash of every sealed entry.
     entries: BTreeMap<(Scope, u64), u64>,
-    /// The chapters below the horizon that each node had at the last look.
+    /// The chapter files of old history that each node had at the last check.
     pub(crate) old_chapters: BTreeMap<usize, BTreeSet<wal::archive::Name>>,
     /// The number of sealed entries that were compared with the applied log.
     pub compared: u64,
@@ -141,7 +141,8 @@ impl SealedJudges {
     }
 
     /// Checks that all segments in the manifests of a cluster's object store can be read, contain
-    /// the committed entries, and cover everything that receipts confirm and retention keeps.
+    /// the committed entries, and cover everything that upload receipts confirm and retention
+    /// keeps.
     ///
     /// # Errors
     /// Returns the first violation.

@@ -13,9 +13,7 @@ pub(crate) struct Seen {
     pub(crate) role: Role,
     /// The replica's vote in the current term.
     pub(crate) vote: Option<NodeId>,
-    /// The commit index.
     pub(crate) commit: u64,
-    /// The applied index.
     pub(crate) applied: u64,
     /// The index of the last log entry.
     pub(crate) last: u64,

@@ -12,7 +12,6 @@ use crate::plan::Asked;
 use crate::run::{self, Outcome};
 use crate::topology::Topology;
 
-/// The maximum number of runs that shrinking tries.
 const RUNS_MAX: u32 = 400;
 
 /// The smallest failing run that was found.

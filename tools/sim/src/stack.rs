@@ -15,14 +15,14 @@
 //!
 //! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
 //! uploader and restore point maker. The operator then erases, restores and reconciles clusters
-//! (`disasters`), and `backup_judge` checks the stores. From seed [`FIRST_RULES_SEED`] on, `officers`
-//! put versions of the rules and freeze accounts.
+//! (`disasters`), and `backup_judge` checks the stores. From seed [`FIRST_RULES_SEED`] on,
+//! `officers` install versions of the rules and freeze accounts.
 //!
-//! In the upper half of each of these ranges of seeds, payments take shortcuts, and nodes take new maps
-//! while they run (`maps`).
+//! In the upper half of each of these ranges of seeds, a payee's region may send its vote straight
+//! to the decision cluster, and running nodes are given new region maps (`maps`).
 //!
-//! In the last three fifths of each such half, the payers of a region share the production ledger client
-//! (`ledger_client`), and sites go dark.
+//! In the last three fifths of each such half, the payers of a region share the production ledger
+//! client (`ledger_client`), and entire sites stop answering.
 //!
 //! From seed [`FIRST_STORE_SEED`] on, only the uploaders and the restore point makers run, and
 //! `stores` replaces the payers and the operator.
@@ -79,8 +79,9 @@ pub(crate) const FIRST_OWNERS_SEED: u64 = 41_000_000;
 #[doc(hidden)]
 pub const FIRST_STORE_SEED: u64 = 50_000_000;
 
-/// The first seed whose payments take shortcuts, and whose nodes take new maps while they run. The same
-/// holds from the middle of each later range on.
+/// The first seed in which a payee's region may send its vote straight to the decision cluster, and
+/// running nodes are given new region maps. The same holds in the upper half of each later range of
+/// seeds.
 pub const FIRST_ROUTING_SEED: u64 = 15_000_000;
 
 /// The first seed whose payers share a ledger client. The same holds two million seeds after the start and
@@ -93,7 +94,7 @@ const SECOND: u64 = 1_000 * MILLISECOND;
 /// The time that an uploader needs to wake up, or to take its next turn.
 const UPLOADER_TURN_NS: u64 = MILLISECOND / 10;
 
-/// A party that acts in the stack.
+/// A participant of the production stack that gets turns in the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Actor {
     /// The gateway and the services of the node with this number.

@@ -130,7 +130,6 @@ struct Vacancy {
 }
 
 impl World {
-    /// Stops the leader of a group, if it has one.
     fn stop_leader(&mut self, scope: Scope, ending: Ending) -> Option<Vacancy> {
         let (leader, _) = self.leader_of(scope)?;
         let term = self.nodes[leader].replica(scope)?.raft.term().0;

@@ -98,8 +98,8 @@ fn entries(
         let is_wrong = applied.time > right + AHEAD_NS || applied.time + BEHIND_NS < right;
         let before = written.partition_point(|(seen_at, _)| *seen_at < applied.seen_at);
         let elsewhere = written[..before].last().map_or(0, |(_, time)| *time);
-        // A group may follow another group whose time is ahead, but may not exceed that time by
-        // more than the duration of the run so far.
+        // A group may adopt the time of another group that is ahead. It may exceed that time by at
+        // most the duration of the run so far.
         let is_followed = elsewhere > right && applied.time <= elsewhere + applied.seen_at;
         let is_wrong = is_wrong && !(is_followed && applied.time > right);
         // Entries that the group generates itself have the time 0.

@@ -119,7 +119,7 @@ pub struct World {
     /// The clusters that are exempt from further damage, because any good copy in them may be the
     /// last.
     pub(crate) scattered: BTreeSet<usize>,
-    /// Nodes whose knowledge of their losses may be only in their watermarks.
+    /// The nodes whose loss of data may be recorded only in their watermarks file.
     pub(crate) remembering: BTreeSet<usize>,
     /// The bits that were flipped on the disks of running nodes.
     pub(crate) rotting: Vec<SilentCorruption>,

@@ -15,7 +15,6 @@ const OTHERS: u64 = 40;
 /// The seeds that are searched for the false alarm. The seed that shows it changes when the
 /// simulator changes.
 const FALSE_ALARMS: std::ops::Range<u64> = 0..80;
-/// The minimum number of candidates in the exam.
 const CANDIDATES_MIN: usize = 36;
 
 #[test]

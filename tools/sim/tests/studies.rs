@@ -44,7 +44,8 @@ fn a_flapping_leader_hands_over_and_clients_are_served_nine_tenths_of_the_time()
         let now = run(Planted::default(), rhythm);
         assert!(now.outages <= 2 && now.served_percent >= 90, "{now}");
     }
-    // The shortest outages are noticed only if they fall well between the heartbeats.
+    // The shortest outages are noticed only if they happen to have the right timing relative to the
+    // heartbeats.
     let [before, now] = [without_adaptation(), Planted::default()].map(|it| run(it, shortest));
     assert!(
         2 * now.outages <= before.outages && now.served_percent >= 90,

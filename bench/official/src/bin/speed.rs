@@ -224,7 +224,6 @@ fn main() {
     }
 }
 
-/// The measurements of one run of a case.
 struct Run {
     moved: u64,
     seconds: f64,

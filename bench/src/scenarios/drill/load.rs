@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The lowest id of the accounts and transfers that show that a restored cluster serves.
 const PROBES: u128 = 1 << 100;
-/// The time after which such a transfer is sent again.
+/// The timeout after which a transfer that probes a restored cluster is sent again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to a cluster as soon as one of its nodes answers.
@@ -41,7 +41,8 @@ pub(super) fn open_accounts(fleet: &mut Fleet, script: &Script) -> Result<u64, B
     Ok(newest)
 }
 
-/// Returns when every group has acknowledged a transfer, which the load's accounts do not see.
+/// Waits until every group has acknowledged a new transfer. These transfers use separate accounts,
+/// so the balances of the load's accounts do not change.
 pub(super) fn pay_in_every_group(fleet: &mut Fleet, script: &Script) -> Result<(), BenchError> {
     let session = Session::Native(connect(fleet)?, PROBE_TIMEOUT);
     let transfer = |ledger: u64| {

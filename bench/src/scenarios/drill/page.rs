@@ -17,7 +17,8 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// Allows a loss of the last `loss`, and `recovery` until the new cluster serves.
+    /// Creates targets under which the writes of the last `loss` before the disaster may be lost,
+    /// and the restored cluster must serve within `recovery`.
     #[must_use]
     pub fn new(loss: Duration, recovery: Duration) -> Self {
         Self { loss, recovery }
@@ -47,7 +48,7 @@ pub(super) struct Restored {
     pub(super) serves_s: f64,
     pub(super) transfers: u64,
     pub(super) chains: u64,
-    /// The number of acknowledged transfers that are later than the time.
+    /// The number of acknowledged transfers that are later than the restored time.
     pub(super) transfers_after: u64,
     pub(super) faults: Vec<String>,
 }
@@ -95,7 +96,6 @@ impl DrillReport {
         }
     }
 
-    /// Counts the outcomes of the load.
     pub(super) fn count(&mut self, script: &Script, sent: &[Record]) {
         for one in sent {
             match one.outcome {

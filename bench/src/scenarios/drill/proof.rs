@@ -9,20 +9,20 @@ use crate::scenarios::drill::load::connect;
 use crate::scenarios::fleet::Fleet;
 use ledger::transfer::Transfer;
 
-/// The results of a verification.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// The numbers of transfers and of chains that the cluster has.
     pub(super) transfers: u64,
     pub(super) chains: u64,
-    /// The number of acknowledged transfers that are later than the time.
+    /// The number of acknowledged transfers that are later than the restored time.
     pub(super) transfers_after: u64,
     pub(super) faults: Vec<String>,
     /// For each request, the timestamp of its first transfer if the cluster has it.
     timestamps: Vec<Option<u64>>,
 }
 
-/// Verifies the cluster that got the load, and replaces each doubt by the outcome in that cluster.
+/// Verifies the cluster that got the load, and updates each unanswered request with its actual
+/// outcome in that cluster.
 pub(super) fn settle_doubts(
     fleet: &mut Fleet,
     script: &Script,

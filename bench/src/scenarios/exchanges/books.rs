@@ -6,7 +6,8 @@ use ledger::transfer::{Transfer, TransferFlags};
 use crate::generator::workload::mix;
 
 const LEDGERS: [u32; 2] = [1, 2];
-/// Each ledger has this many customers. The liquidity account and the source of all money follow.
+/// The number of customer accounts in each ledger. After them come the liquidity account and the
+/// account that funds all others.
 const CUSTOMERS: u64 = 1_000;
 const LIQUIDITY: u64 = CUSTOMERS;
 const SOURCE: u64 = CUSTOMERS + 1;

@@ -107,7 +107,6 @@ impl Books {
 }
 
 impl Payment {
-    /// Returns true if a request was answered `created`.
     pub(super) fn was_created(&self) -> bool {
         self.answered(PaymentAnswer::Created).next().is_some()
     }
@@ -120,7 +119,8 @@ impl Payment {
     fn finding(&self, losses: &[Loss], books: &[Books]) -> Option<&'static str> {
         let first_sent_at = self.attempts.iter().map(|one| one.sent_at).min()?;
         let is_there = |(cluster, transfer): &(usize, Transfer)| books[*cluster].has(transfer);
-        // Checks the payment on the assumption that it happened between these times.
+        // A payment made between these times counts as complete if each of its transfers is stored,
+        // or may have been lost with its cluster's data.
         let is_complete = |from, until| {
             self.transfers
                 .iter()

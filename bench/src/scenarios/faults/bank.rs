@@ -55,7 +55,6 @@ pub(super) struct Plan {
     pub(super) takes_snapshots: bool,
 }
 
-/// The bank of one case.
 #[derive(Debug)]
 pub(super) struct Bank {
     // The fields are dropped in this order: clients, nodes, folder.
@@ -69,7 +68,7 @@ pub(super) struct Bank {
     pub(super) random: SeededRandom,
     pub(super) clock: Clock,
     pub(super) losses: Vec<Loss>,
-    /// The steps so far, for the reader of a failure.
+    /// The steps so far, which a failure prints.
     pub(super) story: Vec<String>,
 }
 
@@ -128,7 +127,8 @@ impl Bank {
             groups: if index < NORTH { GROUPS } else { 1 },
             ..self.options.clone()
         };
-        // The numbers differ from case to case, so that no node is taken for one of another case.
+        // Cluster numbers differ from case to case, so that a node is never mistaken for a node of
+        // another case.
         let number = self.clock.started_unix_ms() % (1 << 28) * 8 + index as u64 + 1;
         Ok(Cluster::new(&options, NAMES[index], number)?)
     }
@@ -190,20 +190,19 @@ impl Bank {
         Ok(self.clusters[cluster].ports.session(0, TRIES)?)
     }
 
-    /// Records a step that concerns a cluster.
     pub(super) fn log(&mut self, cluster: usize, step: &str) {
         let seconds = self.clock.now() as f64 / 1e9;
         let name = NAMES[cluster];
         self.story.push(format!("{seconds:.1} s {name}: {step}"));
     }
 
-    /// Records a step that may stop the writes of a cluster.
+    /// Records a step that may interrupt a cluster's writes, and tells the cluster's health monitor
+    /// that a fault begins.
     pub(super) fn strike(&mut self, cluster: usize, step: &str) {
         self.log(cluster, step);
         self.monitors[cluster].strike();
     }
 
-    /// Starts a node with further flags.
     pub(super) fn start(
         &mut self,
         cluster: usize,
@@ -245,7 +244,6 @@ impl Bank {
             .try_for_each(|&node| self.start(cluster, node, &[]))
     }
 
-    /// Kills nodes of a cluster.
     pub(super) fn kill(&mut self, cluster: usize, nodes: &[usize]) -> Result<(), Trouble> {
         let ids: Vec<usize> = nodes.iter().map(|node| node + 1).collect();
         self.strike(cluster, &format!("kill {ids:?}"));
@@ -324,8 +322,9 @@ impl Bank {
         })
     }
 
-    /// Stops the payers, and waits until no transaction is open. After a loss under load a decision
-    /// may be gone; then a region may keep open transactions if it reports them as stuck.
+    /// Stops the payers, and waits until no transaction is open. A cluster that lost data under
+    /// load may have lost a commit decision. In that case a region may keep open transactions, if
+    /// it reports them as stuck.
     pub(super) fn settle(&mut self) -> Result<(), Trouble> {
         self.payers.stop()?;
         let may_be_stuck = self.losses.iter().any(|loss| loss.was_under_load);

@@ -68,7 +68,6 @@ impl Cluster {
         })
     }
 
-    /// Lists the indexes of the nodes.
     pub(super) fn all(&self) -> Vec<usize> {
         (0..self.nodes.count()).collect()
     }
@@ -79,7 +78,6 @@ impl Cluster {
         Ok(self.nodes.format(node, FORMAT_FLAGS)?)
     }
 
-    /// Lists the flags of a node.
     pub(super) fn flags(&self, node: usize, regions: &Regions) -> Vec<String> {
         let ports = self.nodes.ports[node];
         let own = vec![

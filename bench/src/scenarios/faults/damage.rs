@@ -206,7 +206,6 @@ fn sent_bytes(head: &[u8], payload: &[u8]) -> u64 {
     }
 }
 
-/// Flips one bit of the byte at an offset of a file.
 pub(crate) fn flip_bit(path: &Path, offset: u64) -> Result<(), Trouble> {
     change(path, |file| {
         let mut byte = [0];

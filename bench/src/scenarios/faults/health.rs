@@ -23,7 +23,6 @@ pub(super) struct Observations {
     pub(super) strikes: Vec<u64>,
 }
 
-/// A report of health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HealthReport {
     pub(super) at: u64,

@@ -39,11 +39,9 @@ pub(crate) struct Shape {
     pub(crate) batch: u32,
     /// True if the nodes reach each other through relays, so that their links can be cut.
     pub(crate) has_links: bool,
-    /// True if some nodes have small disks.
     pub(crate) has_small_disks: bool,
 }
 
-/// The cluster of one case.
 #[derive(Debug)]
 pub(crate) struct Lab {
     // The fields are dropped in this order: clients, nodes, disks.
@@ -203,7 +201,6 @@ impl Lab {
         self.story.push(what);
     }
 
-    /// Starts a node with further flags.
     pub(crate) fn start(&mut self, node: usize, flags: &[&str]) -> Result<(), Trouble> {
         let words = [&["start"], flags].concat().join(" ");
         self.record(format!("{words} {}", self.nodes.id(node)));
@@ -223,7 +220,6 @@ impl Lab {
         Ok(self.nodes.signal(node, Signal::STOP)?)
     }
 
-    /// Resumes a paused node.
     pub(crate) fn resume(&mut self, node: usize) -> Result<(), Trouble> {
         self.record(format!("resume {}", self.nodes.id(node)));
         Ok(self.nodes.signal(node, Signal::CONT)?)

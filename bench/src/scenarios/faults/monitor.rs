@@ -21,7 +21,8 @@ use std::time::Duration;
 const PERIOD_NS: u64 = 250_000_000;
 /// The number of times that a write is sent before a new session takes over.
 const TRIES: u32 = 3;
-/// The writes create accounts in this ledger and the next ones, which no region keeps.
+/// The monitor's test writes create accounts in this ledger and the next ones, which are assigned
+/// to no region.
 const FIRST_LEDGER: u32 = 10;
 
 /// The observer of one cluster. Its threads end when it is dropped.
@@ -39,7 +40,6 @@ struct MonitorState {
 }
 
 impl Monitor {
-    /// Begins to observe a cluster.
     pub(super) fn start(ports: &Ports, clock: Clock) -> Result<Self, BenchError> {
         let mut monitor = Self {
             shared: Arc::new(MonitorState {
@@ -62,7 +62,6 @@ impl Monitor {
         self.shared.seen().strikes.push(self.shared.clock.now());
     }
 
-    /// Returns the observations so far.
     pub(super) fn observations(&self) -> Observations {
         self.shared.seen().clone()
     }
@@ -87,7 +86,7 @@ impl MonitorState {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records every source that reports health.
+    /// Polls `quorate status` and each node's `/ready`, and records every healthy answer.
     fn poll(&self) {
         let record = |node| {
             let at = self.clock.now();

@@ -35,7 +35,6 @@ pub(super) struct Payers {
     created: Vec<Arc<Created>>,
 }
 
-/// The properties of one payer.
 #[derive(Clone, Debug)]
 pub(super) struct PayerOptions {
     /// The index of its region, 0 or 1.
@@ -75,7 +74,6 @@ struct Exchange {
 }
 
 impl Payers {
-    /// Returns an empty set of payers.
     pub(super) fn new() -> Self {
         Self {
             idle: Vec::new(),

@@ -72,7 +72,7 @@ pub(super) fn change_map(bank: &mut Bank) -> Result<(), Trouble> {
         bank.log(DE, &format!("node {} gets the new map", node + 1));
         bank.start(DE, node, &[])?;
         for _ in nth..2 {
-            // The payer with the index of a node prefers the gateway of that node.
+            // Payer number `node` prefers the gateway of this node.
             bank.await_created("the node with the new map pays", |new| new[node][1] >= 3)?;
             bank.kill(DE, &[node])?;
             bank.await_created("the other nodes go on", |new| {

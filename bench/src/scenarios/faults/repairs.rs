@@ -82,7 +82,7 @@ pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
         bank.clusters[DE].format(node)?;
         bank.start(DE, node, &["--lost-disk"])?;
     }
-    // The outage lasts long enough that a false health report during it cannot be excused.
+    // The outage outlasts the health checker's grace periods, so a false health report is detected.
     bank.expose(NOTICE_LIMIT_NS + WRITE_LIMIT_NS + EXPOSURE_NS)?;
     bank.kill(DE, lost)?;
     for &node in lost {
@@ -191,7 +191,7 @@ pub(super) fn few_mappings(bank: &mut Bank) -> Result<(), Trouble> {
     check_chapters(bank, batches)
 }
 
-/// Flips one bit on each node, each in another chapter.
+/// Flips one bit in a chapter file on each node, choosing a different chapter on each.
 pub(super) fn bad_chapters(bank: &mut Bank) -> Result<(), Trouble> {
     let batches = fill_chapters(bank)?;
     bank.stop_all(DE)?;
@@ -232,7 +232,7 @@ fn await_replication(bank: &mut Bank) -> Result<(), Trouble> {
     })
 }
 
-/// Tries to create the side accounts through each gateway of the copies.
+/// Tries to create `SIDE_ACCOUNTS` through the gateway of each copied node.
 fn write_trial(trial: &Cluster, copied: &[usize]) {
     for &node in copied {
         let session = trial.ports.session_at(&[trial.ports.gateways[node]], 2);
@@ -248,7 +248,8 @@ fn side_accounts(bank: &Bank) -> Result<Vec<Account>, Trouble> {
 }
 
 /// Starts a node under the limit that `ulimit` sets with `flag`. Returns true once it has read its
-/// folder, and false if it ends first. A node that runs without the means to answer is killed.
+/// folder, and false if it ends first. A node that does neither in time is killed, which also
+/// returns false.
 fn starts_under(bank: &mut Bank, node: usize, flag: &str, limit: u64) -> Result<bool, Trouble> {
     let mut command = Command::new("sh");
     let script = format!("ulimit {flag} {limit} && exec \"$@\"");
@@ -293,8 +294,8 @@ fn fill_chapters(bank: &mut Bank) -> Result<u64, Trouble> {
     )))
 }
 
-/// Returns true if a manifest of group 0 was written after its sixth chapter. The log has then
-/// been truncated, and only the snapshot leads to the first three chapters.
+/// Returns true if a manifest of group 0 was written after its sixth chapter. The log has then been
+/// truncated, so a restart can find the first three chapter files only through the snapshot.
 fn has_late_snapshot(folder: &Path) -> bool {
     let written_at = |file: &PathBuf| fs::metadata(file).and_then(|file| file.modified()).ok();
     let sixth = files(folder, "chapter").get(5).and_then(written_at);

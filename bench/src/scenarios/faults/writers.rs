@@ -30,7 +30,6 @@ const GIVE_UP_NS: u64 = 5_000_000_000;
 /// One in this many batches has a transfer from an account to itself.
 const REFUSED_ONE_IN: u64 = 8;
 
-/// The writers of all groups.
 #[derive(Debug)]
 pub(crate) struct Writers {
     shared: Arc<WritersState>,
@@ -48,7 +47,6 @@ struct WritersState {
 }
 
 impl Writers {
-    /// Begins to write to every group.
     pub(crate) fn start(
         target: &Target,
         workload: &Workload,

@@ -1,4 +1,4 @@
-//! The ledger that the reads search, and the payments beside them.
+//! The ledger that the reads search, and the payments that run at the same time.
 //!
 //! The ledger is the worst case for the indexes. Every transfer debits the same account and
 //! has the same user data, and all amounts have the same magnitude.
@@ -24,7 +24,6 @@ use crate::nodes::target::Target;
 pub(super) const BUSY_ACCOUNT: u128 = 1;
 /// The `user_data_64` of every transfer in the ledger.
 pub(super) const USER_DATA: u64 = 1;
-/// The amount of every transfer.
 pub(super) const AMOUNT: u128 = 4;
 
 /// A client of the filled ledger.

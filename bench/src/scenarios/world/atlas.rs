@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 /// The size limit of each of the two files.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The prefix that selects the built-in atlas if there are no files of that name.
+/// The prefix that selects the built-in sites and round-trip times if there are no files of that
+/// name.
 pub const BUILT_IN: &str = "bank20x5";
 /// The sentence that tells a user that the round trips are not measured.
 pub const BUILT_IN_NOTICE: &str =
@@ -79,7 +80,7 @@ impl Atlas {
         self
     }
 
-    /// Returns true if [`Self::read`] gives the built-in atlas for this prefix.
+    /// Returns true if [`Self::read`] gives the built-in sites and times for this prefix.
     pub fn is_built_in(prefix: &Path) -> bool {
         prefix.ends_with(BUILT_IN)
             && !["sites", "rtt"]
@@ -302,7 +303,8 @@ impl Table {
             .position(|it| it.eq_ignore_ascii_case(name))
     }
 
-    /// Returns the positions of these columns, which are the first ones unless the header has all names.
+    /// Returns the positions of the columns with these names. If the header lacks any of the names,
+    /// it returns the first `N` positions instead.
     fn columns<const N: usize>(&self, names: [&str; N]) -> [usize; N] {
         let found = names.map(|name| self.column(name));
         let is_named = found.iter().all(Option::is_some);

@@ -46,9 +46,10 @@ pub(crate) struct Region {
     /// The cluster's map, in which the other clusters have the addresses of relays.
     map: Vec<MapEntry>,
     nodes: Mutex<Cluster>,
-    /// The stores of a cluster that will be lost and of its successor. Other clusters have none.
+    /// The object stores for the backups of a cluster that the run will erase, and of its restored
+    /// replacement. Other clusters have none.
     pub(crate) stores: Vec<Store>,
-    /// A flag that ends the sessions with the founding cluster when that is lost.
+    /// A flag that is set when the original cluster is erased, to end the client sessions with it.
     pub(crate) is_gone: Arc<AtomicBool>,
     /// The number of the restored cluster.
     pub(crate) successor: OnceLock<u64>,
@@ -130,11 +131,11 @@ pub(crate) const PAYEE: u128 = 2;
 pub(crate) const SUSPENSE: u128 = 9;
 /// The name of the decision cluster.
 pub(crate) const DECISIONS: &str = "decisions";
-/// The time within which the first node of a pinned cluster must lead.
+/// The timeout for moving a cluster's leadership to its first node.
 const PIN_LIMIT: Duration = Duration::from_secs(60);
 /// The time that a node has to answer after its start.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// The time after which a customer leaves a gateway that may be dark.
+/// The time after which a customer tries another gateway, because its own may be at a paused site.
 const DARK_RESEND: Duration = Duration::from_secs(1);
 /// The flags that keep the logs of the many nodes small.
 pub(crate) const SEGMENT: [&str; 2] = ["--segment", "16MiB"];
@@ -272,7 +273,6 @@ impl Bank {
         self.folder.path()
     }
 
-    /// Returns the path of a cluster's map.
     pub(crate) fn map_of(&self, region: &Region) -> PathBuf {
         self.maps.folder().join(region.map_file())
     }
@@ -378,7 +378,8 @@ pub(crate) fn choose_sites(
         decides,
     };
     let (mut placement, nodes) = (Vec::new(), options.replicas as usize);
-    // Of four nodes, one site would have half.
+    // With four nodes at three sites, one site has two nodes, and its outage would leave no
+    // majority.
     if options.has_dark_sites()
         && (nodes < SITES || nodes == 4 || (1..3).contains(&options.decision_nodes))
     {

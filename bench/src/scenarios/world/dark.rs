@@ -1,4 +1,4 @@
-//! The run in which each site goes dark in turn, and its report of the latency over time.
+//! The run in which each site fails ("goes dark") in turn, and its report of the latency over time.
 //!
 //! The processes of a dark site are paused, so they neither answer nor close their connections.
 
@@ -42,7 +42,7 @@ struct Second {
     refused: usize,
 }
 
-/// The report of a run with dark sites.
+/// The report of a run in which each site fails in turn.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct DarkReport {

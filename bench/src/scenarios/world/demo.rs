@@ -67,8 +67,8 @@ pub struct Demo {
     bank: Bank,
     nodes: Vec<DemoNode>,
     regions: Vec<DemoRegion>,
-    /// UDP sockets on the numbers of the usual ports, which keep a second demo from taking those of
-    /// a node that is not running.
+    /// UDP sockets that act as locks on the default TCP port numbers. They keep a second demo from
+    /// taking the ports of a node that is currently down.
     _port_locks: Vec<UdpSocket>,
 }
 

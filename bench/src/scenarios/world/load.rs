@@ -28,13 +28,13 @@ const REMOTE_SESSIONS: u64 = 24;
 const BATCH_MAX: usize = 2_000;
 /// The interval at which a waiting thread checks whether the run was stopped.
 const POLL: Duration = Duration::from_millis(50);
-/// The time in which the nodes measure each other and choose their routes over the decision clusters.
+/// The time that the nodes get to measure their round trips, and to choose a decision cluster for
+/// payments to each region.
 const SURVEY_NS: u64 = 6_000_000_000;
 /// The lowest id of the cross-region payments that are made before the load, to open connections
 /// and find the leaders.
 const FIRST: u128 = 1 << 96;
 
-/// One payment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Payment {
     pub(crate) id: u128,
@@ -101,7 +101,7 @@ pub(crate) fn run(
         let start = |load| scope.spawn(move || pay(bank, load, period.clone(), clock));
         let sessions: Vec<_> = loads.into_iter().map(start).collect();
         let loss = disturb(bank, outages, begin, clock).inspect_err(|_| {
-            // No successor will come, so the sessions that wait for one must fail.
+            // The lost cluster will not be restored, so the sessions that wait for it must fail.
             for region in &bank.regions {
                 region.is_gone.store(true, Ordering::Relaxed);
                 region.successor.get_or_init(|| region.cluster);
@@ -173,7 +173,8 @@ fn sessions(
         if rate <= 0.0 || payees.is_empty() {
             continue;
         }
-        // The regions take turns too, because they would otherwise all need the processors at once.
+        // The schedules of the regions are staggered too, so that they do not all need the
+        // processors at once.
         let (regions, rate) = (ledger_regions.len() as u32, rate / sharing as f64);
         let turn = (session % sharing) as u32 * regions + from as u32;
         let number = (from as u64) << 32 | session;

@@ -22,7 +22,7 @@ use std::time::Duration;
 const SUCCESSOR: u64 = 1_000;
 /// The id of the transfer that shows that the restored region takes local payments.
 const PROBE: u128 = 1 << 100;
-/// The time that the backup has to reach the load.
+/// The timeout for the backup to cover everything before the start of the load.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The course of a loss and of its recovery.

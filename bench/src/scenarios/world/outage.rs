@@ -8,7 +8,6 @@ use std::time::Duration;
 /// A payment counts as late if it takes at least this many nanoseconds.
 const IN_TIME_NS: u64 = 1_000_000_000;
 
-/// The kind of an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// All links of the region with this index are cut.

@@ -20,7 +20,8 @@ pub struct Pair {
     pub from: String,
     /// The payee's region.
     pub to: String,
-    /// The round-trip time between the first nodes of both regions, according to the atlas.
+    /// The round-trip time between the first nodes of both regions, according to the table of
+    /// sites.
     pub round_trip_ms: f64,
     /// The number of payments that were created.
     pub created: usize,
@@ -68,7 +69,7 @@ impl Pair {
 pub struct Cluster {
     /// The name of the cluster.
     pub name: String,
-    /// The latitude and longitude of each node for which the atlas has them.
+    /// The latitude and longitude of each node whose site has known coordinates.
     pub positions: Vec<[f64; 2]>,
     /// The outcomes of the customers' payments in each period of the run. It is empty for the
     /// decision cluster.
@@ -148,7 +149,7 @@ pub struct WorldReport {
     pub cut: Option<String>,
     /// The duration of the load, in seconds.
     pub duration_s: f64,
-    /// The number of countries in the atlas.
+    /// The number of countries in the table of sites.
     pub countries: usize,
     /// The regions, followed by the decision cluster if there is one.
     pub clusters: Vec<Cluster>,
@@ -240,8 +241,8 @@ impl WorldReport {
         }
     }
 
-    /// Returns a sentence that extrapolates the rate of the slowest region to all countries of the
-    /// atlas.
+    /// Returns a sentence that extrapolates the rate of the slowest region to all countries in the
+    /// table of sites.
     pub(crate) fn product(&self) -> String {
         let in_time = |region: &Cluster| {
             region

@@ -1,6 +1,6 @@
 //! The verification after the load: no transaction is open, every payment is stored as it was sent
-//! or is absent, and the debts between regions match. After a loss, a partial payment must be listed
-//! and in suspense.
+//! or is absent, and the debts between regions match. After a loss, a partial payment must be
+//! listed by the reconciliation and booked to a suspense account.
 
 use crate::basics::error::BenchError;
 use crate::basics::worker::check_stopped;

@@ -1,5 +1,5 @@
-//! The transfers of a check, each of which follows from its number, and the proof that the ledger
-//! still answers for the oldest ones.
+//! Generates the transfers of a check from their sequence numbers, and verifies that the ledger can
+//! still answer requests about the oldest ones.
 
 use std::ops::Range;
 
@@ -23,7 +23,8 @@ pub(super) const CHAPTER: u64 = 1 << 16;
 
 const ACCOUNTS: u64 = 10_000;
 
-/// The account whose statement is checked. It pays in every so many of the first transfers.
+/// The account whose statement is checked. It pays in one of every `RARE_EVERY` transfers below the
+/// number `RARE_UNTIL`.
 const RARE_ACCOUNT: u128 = 1;
 const RARE_EVERY: u64 = 9_973;
 const RARE_UNTIL: u64 = 7 * CHAPTER;
@@ -41,11 +42,11 @@ pub(super) struct Books {
     has_random_ids: bool,
     /// The number of the next transfer.
     pub(super) next: u64,
-    /// The number of the next hold to post.
+    /// The number of the next pending transfer to post.
     posted: u64,
 }
 
-/// Returns the pace of the payments, which begins now.
+/// Returns a driver that sends payments at a fixed rate, starting at once.
 pub(super) fn steady(clock: Clock) -> Driver {
     Driver::steady(clock, BATCHES_PER_S)
 }
@@ -112,7 +113,7 @@ impl Books {
         }
     }
 
-    /// Returns a new transfer that posts the oldest hold that is still open.
+    /// Returns a new transfer that posts the oldest pending transfer that is still open.
     fn post(&mut self) -> Transfer {
         (self.next, self.posted) = (self.next + 1, self.posted + 1);
         let post = Transfer::new(self.id(self.next - 1), 1, 1).posting(self.id(self.posted - 1));
@@ -131,8 +132,8 @@ impl Books {
         Ok(())
     }
 
-    /// Sends batches at the driver's pace, and returns their latencies. Every 200th batch also posts
-    /// an old hold if `posts` is set.
+    /// Sends batches at the driver's pace, and returns their latencies. Every 200th batch also
+    /// posts an old pending transfer if `posts` is set.
     pub(super) fn pay(
         &mut self,
         session: &Session,
@@ -208,8 +209,9 @@ impl Books {
         Ok(statement)
     }
 
-    /// Proves that the ledger answers for its first transfers and for a sample of `numbers`, and that
-    /// one of its first holds can be posted. Returns the answers, which have the ledger's timestamps.
+    /// Verifies the ledger's answers about its first transfers and about a sample of `numbers`, and
+    /// that one of its first pending transfers can be posted. Returns the answers, which have the
+    /// ledger's timestamps.
     pub(super) fn prove(&mut self, numbers: Range<u64>) -> Result<Vec<Transfer>, BenchError> {
         let length = numbers.end - numbers.start;
         let sample = (0..200).map(|nth| numbers.start + scatter(nth, length));

@@ -15,14 +15,15 @@ const GB: u64 = 1_000_000_000;
 /// The number of restarts of which a full run takes the median.
 const RESTARTS: usize = 7;
 
-/// The flags of a node whose log leaves the store again soon, so that a small disk holds a long run.
+/// The flags of a node whose uploaded log soon expires from the object store, so that a long run
+/// fits on a small disk.
 const FLAGS: &str = "--cold-disk=4GiB --snapshot-after=1GiB --log-keep=2GiB --cold-compression=lz4 \
     --cold-retention=expire:20s --cold-chores-every=10s --cold-grace=60s";
 
-/// The flags that replace the first three in a quick run.
+/// The flags that replace the first three of `FLAGS` in a quick run.
 const QUICK_FLAGS: &str = "--cold-disk=64MiB --snapshot-after=32MiB --log-keep=64MiB";
 
-/// The figures of a stretch of transfers.
+/// The measurements taken while one range of transfers was sent.
 #[derive(Clone, Copy)]
 struct Stretch {
     rate: f64,
@@ -169,7 +170,8 @@ pub(super) fn rising(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
 
 pub(super) fn random(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let (tenth, mut rates) = (run.size / 10, Vec::new());
-    // The cache has room for the entries of all ids, and for a merge of a quarter of them.
+    // The cache has room for the index entries of all ids, and for merging a quarter of those
+    // entries.
     let cache = format!("--history-cache={}", run.size * 13 + (64 << 20));
     for (has_random_ids, tenths) in [(false, 2), (true, 10)] {
         let site = open(run, false, &cache)?;

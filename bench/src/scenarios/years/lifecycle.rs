@@ -1,4 +1,5 @@
-//! The checks that new disks, upgrades and restores keep the answers for the oldest transfers.
+//! The checks that the oldest transfers stay readable after disk replacements, upgrades and
+//! restores.
 
 use super::CheckRun;
 use super::books::{Books, CHAPTER};
@@ -46,7 +47,8 @@ pub(super) fn newcomer(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
         duration(took)
     );
     run.expect(took < 60 * SECOND, &text);
-    // Only the newcomer has the newest entries, so it must lead when the other node returns.
+    // Node 0 misses the next writes, and then node 1 is killed. Only the new node then has the
+    // newest entries, so it must become leader when node 0 returns.
     site.nodes.kill(&[0])?;
     books.fill(books.next + CHAPTER, || ())?;
     site.nodes.kill(&[1])?;
@@ -64,7 +66,8 @@ pub(super) fn newcomer(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let text = format!(
         "the oldest lookup took {of_lookup} reads from the store, and a statement with 45 lines {of_statement}"
     );
-    // In a quick run the newcomer may have got everything from the log.
+    // In a quick run the new node may have received everything through the log, and so may need no
+    // read from the object store.
     let least = u64::from(!run.settings.is_quick);
     run.demand((least..=12).contains(&of_lookup), &text);
     run.demand(

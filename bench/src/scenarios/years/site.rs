@@ -26,7 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// then.
 const FORGET_AFTER: Duration = Duration::from_secs(20);
 
-/// A store that deletes old history keeps the first chapters of each run of this many.
+/// When `forget` deletes old history from the object store, it keeps the first `KEPT` of every this
+/// many chapter files.
 pub(super) const KEPT_EVERY: u64 = 512;
 const KEPT: u64 = 16;
 
@@ -120,7 +121,6 @@ impl Site {
         Ok(())
     }
 
-    /// Runs a `quorate` command on the cluster.
     pub(super) fn command(&self, words: &[&str]) -> Result<Value, BenchError> {
         report_of(&mut self.nodes.remote_command(words))
     }
@@ -242,7 +242,8 @@ impl Site {
     }
 }
 
-/// Returns true for most chapters, and for the tables of ids except the first of each height.
+/// Returns whether `forget` deletes this file. It deletes most chapters, and the id tables of all
+/// index volumes except the first of each height.
 const fn is_forgotten(file: u64) -> bool {
     let (height, kind, index) = (file >> 59 & 15, file >> 57 & 3, file & ((1 << 57) - 1));
     match height {

@@ -80,7 +80,8 @@ pub(super) fn outage(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let (before, seconds) = (books.next, if run.settings.is_quick { 5 } else { 600 });
     site.store.set_away(true)?;
     let payer = site.client()?;
-    // These need the store, and share the payments' client as the callers of the HTTP API do.
+    // These repeats of old transfers need the object store. They share one client with the
+    // payments, as callers of the HTTP API do.
     let repeat = |nth| payer.create_transfers(&[books.transfer(scatter(nth, run.size / 4))]);
     let repeats: Result<Vec<_>, _> = (1..=16).map(repeat).collect();
     let driver = steady(site.clock).lasting(Duration::from_secs(seconds));

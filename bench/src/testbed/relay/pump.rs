@@ -24,10 +24,12 @@ use crate::basics::worker::spawn;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The largest number of chunks that are queued in one direction of a connection.
 const QUEUE_CHUNKS: usize = 4096;
-/// The timer's token. A socket's token is twice its number, plus its side for a connection.
+/// The timer's poll token. A listener's token is twice its number, and a connection's two sockets
+/// have twice its number plus 0 or 1.
 const TIMER: Token = Token(0);
 
-/// The pump, from the first relay until the process ends.
+/// The state of the forwarding thread. It is created with the first relay, and lives until the
+/// process ends.
 static PUMP: Mutex<Option<Pump>> = Mutex::new(None);
 
 fn lock() -> MutexGuard<'static, Option<Pump>> {
@@ -39,7 +41,7 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Pump) -> T) -> T {
     work(lock().as_mut().expect("the first relay has started it"))
 }
 
-/// Starts the pump unless it is running.
+/// Starts the forwarding thread unless it is running.
 pub(super) fn start() -> Result<(), BenchError> {
     let mut pump = lock();
     if pump.is_some() {
@@ -296,7 +298,8 @@ impl Side {
             match to.write(chunk) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Ok(count) if count < chunk.len() => drop(chunk.drain(..count)),
-                // After an error, the connection stays until the other side's last bytes are out.
+                // A chunk that cannot be written is dropped. The connection stays open until the
+                // remaining bytes in the opposite direction have been delivered.
                 Ok(_) | Err(_) => drop(self.chunks.pop_front()),
             }
         }

@@ -15,7 +15,7 @@ use crate::generator::workload::mix;
 
 /// The `user_data_64` by which the benchmark knows its own accounts.
 pub(super) const ACCOUNT_TAG: u64 = u64::from_be_bytes(*b"q-bench!");
-/// A bank reads one balance for so many transfers, and one statement for so many.
+/// The numbers of transfers per balance read, and per statement read, in the workload `bank`.
 pub(super) const TRANSFERS_PER_BALANCE: u64 = 4;
 pub(super) const TRANSFERS_PER_STATEMENT: u64 = 1_000;
 /// The skew of a bank's accounts, unless `--zipf` gives another.
@@ -30,7 +30,7 @@ const FEE: u16 = 3;
 const EXCHANGE: u16 = 4;
 const DEPOSIT: u16 = 5;
 
-/// The accounts that follow the customers in each ledger.
+/// The bank's own accounts in each ledger, which are numbered after the customers' accounts.
 #[derive(Clone, Copy)]
 enum Own {
     Source,
@@ -147,7 +147,7 @@ pub(super) struct Stream<'a> {
     /// The number of transfers so far, and the number that full batches would have had.
     pub(super) made: u64,
     due: u64,
-    /// The holds of earlier requests that have not been posted yet.
+    /// The pending transfers of earlier requests that have not been posted yet.
     holds: VecDeque<Transfer>,
 }
 
@@ -168,7 +168,7 @@ impl<'a> Stream<'a> {
         mix(self.random[kind])
     }
 
-    /// Returns a customer to read about.
+    /// Returns a random customer account for the next read.
     pub(super) fn reader(&mut self) -> u128 {
         let number = self.mix.choice.draw(self.draw(1));
         self.mix.account_id(self.ledger, number)

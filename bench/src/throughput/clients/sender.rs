@@ -71,7 +71,8 @@ impl Sender<'_> {
         })
     }
 
-    /// Makes the reads that go with the transfers since the first `before`.
+    /// Makes the reads of balances and statements that have become due since the session's count of
+    /// transfers was `before`.
     fn read(&mut self, before: u64, tally: &mut Tally) -> Result<(), BenchError> {
         let made = self.stream.made;
         let due = |every| before / every..made / every;
@@ -97,7 +98,7 @@ impl Sender<'_> {
             let mut sides = lines
                 .iter()
                 .map(|line| [line.debit_account_id, line.credit_account_id]);
-            // Every account has at least its deposit.
+            // A statement is never empty, because every account has at least its opening deposit.
             if lines.is_empty() || !sides.all(|sides| sides.contains(&filter.account_id)) {
                 return Err(failed(
                     "a statement is empty, or has a transfer of other accounts",

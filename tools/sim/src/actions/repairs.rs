@@ -68,7 +68,8 @@ impl World {
         let Some(survivor) = survivor.filter(|_| self.is_undamaged(node)) else {
             return false;
         };
-        // A leader that kept running could commit by acknowledgements that are still on their way.
+        // The survivor is killed too. As a running leader, it could commit entries by counting
+        // acknowledgements that are still in flight from the erased nodes.
         self.end(survivor, Ending::Killed, "was killed");
         for member in members.into_iter().filter(|one| *one != survivor) {
             self.replace_disks(member);
@@ -109,7 +110,6 @@ impl World {
         self.begin_repair(node, Repair::ByItself)
     }
 
-    /// Begins to replace the disks of all nodes of a cluster.
     pub(super) fn begin_to_replace_disks(&mut self, node: usize) -> bool {
         let members = self.nodes[node].members.clone();
         self.is_undamaged(node) && self.begin_repair(node, Repair::Replacing(members))
@@ -118,7 +118,8 @@ impl World {
     /// Does what the operator has to do next, and ends the repairs of clusters that have recovered.
     pub(super) fn step_repairs(&mut self) {
         for (cluster, mut repair) in std::mem::take(&mut self.actions.repairs) {
-            // The replicas may be complete before they have elected a leader.
+            // The margin allows for an election, because the replicas may recover their data before
+            // they have a leader.
             let settled_at = self.now + 4 * self.election_timeout(cluster);
             self.actions.repaired_at = self.actions.repaired_at.max(settled_at);
             let members = self.nodes_of(cluster)[0].members.clone();

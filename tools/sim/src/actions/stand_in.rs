@@ -14,7 +14,8 @@ use crate::node::Ending;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The time without faults within which a leader must notice that the original lacks entries.
+/// The time without faults within which a leader must notice that a node lacks entries after
+/// returning to its original folder.
 const NOTICE_NS: u64 = 3 * SECOND;
 
 /// A node's folder as it was when the copy was made.
@@ -53,9 +54,9 @@ impl World {
         self.begin_repair(node, Repair::StandingIn(original))
     }
 
-    /// Stops the copy and puts the original back, if it is time and nothing depends on the copy
-    /// alone. Returns whether the stand-in has ended. The copy is kept if the quorums have
-    /// changed so that they tolerate no damaged node.
+    /// Moves a node from the copy back to its original folder, if that is due and no vote or entry
+    /// depends on the copy alone. If the quorums have changed and tolerate no damaged node, the
+    /// node keeps the copy instead. Returns whether the action has ended.
     pub(super) fn put_back(&mut self, original: &Original) -> bool {
         let node = original.node;
         if self.now < original.returns_at && !self.is_calm || !self.is_dispensable(node) {
@@ -73,7 +74,8 @@ impl World {
         self.actions.returned.insert(node, self.now + NOTICE_NS);
         if self.is_calm {
             self.later(1, Undo::Restart(node));
-            // While a follower is silent, the original cannot learn from its peers that it is behind.
+            // Pausing a follower keeps the returning node from learning from its peers that it is
+            // behind.
             let members = self.nodes[node].members.clone();
             let peer = self.random.pick(&members);
             let follows = (self.nodes[peer].replicas()).all(|one| one.raft.role() != Role::Leader);

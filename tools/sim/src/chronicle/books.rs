@@ -24,7 +24,7 @@ pub(crate) struct Books {
     /// True if the entry added an account or a transfer, used up an id, or opened, decided or ended
     /// a transaction.
     pub(crate) has_changed: bool,
-    /// True if the entry added an account or posted an amount, for which it took a timestamp.
+    /// True if the entry added an account or posted an amount, which assigns a timestamp.
     has_booked: bool,
     /// The simulated time at which the first replica applied the entry.
     pub(crate) seen_at: u64,
@@ -36,8 +36,9 @@ impl Books {
         self.audit.timestamp.get()
     }
 
-    /// Returns whether the entry has certainly begun at or before `time`. An entry that takes no
-    /// timestamp, such as a tombstone, leaves the ledger's clock one nanosecond before its start.
+    /// Returns whether the entry has certainly begun at or before the ledger time `time`. After an
+    /// entry that assigns no timestamp, such as the abort of an unknown transaction, the ledger's
+    /// clock is one nanosecond before that entry's start.
     pub(crate) fn has_begun_by(&self, time: u64) -> bool {
         self.time() + u64::from(!self.has_booked) <= time
     }

@@ -1,8 +1,9 @@
-//! The twin of a group's ledger, which applies the same entries and keeps its whole history in
-//! memory.
+//! The *twin* of a group is a reference ledger that applies the same entries and keeps its whole
+//! history in memory.
 //!
-//! A replica with a horizon must give the twin's replies and have its digests. The other checkers
-//! read the twin, because a replica cannot read its old history without waiting.
+//! A replica that moves old history out of memory must give the twin's replies and have its
+//! digests. The other checkers read the twin, because a replica cannot read its old history without
+//! waiting.
 
 use std::fmt;
 
@@ -42,7 +43,7 @@ pub(super) struct TwinSetup {
 pub(super) struct Twin {
     origin: TwinSetup,
     machine: Machine,
-    /// The entries of the cluster's predecessors up to the last one that was restored.
+    /// The entries that the group has inherited from earlier clusters through restores.
     inherited: Vec<TwinEntry>,
     steps: Vec<TwinEntry>,
     /// True once the group has accepted a loss of rows, after which nothing is compared.
@@ -74,7 +75,6 @@ impl Twin {
         self.steps.last().map_or(Index(0), |step| step.index)
     }
 
-    /// Applies an entry, and returns the reply.
     fn apply(&mut self, step: TwinEntry) -> Vec<u8> {
         let (mut reply, machine) = (Vec::new(), &mut self.machine);
         if let Some(kept) = machine.kept_mut().filter(|kept| kept.level() < step.level) {
@@ -94,7 +94,8 @@ impl Twin {
         reply
     }
 
-    /// Returns the twin of a group that is restored to `time`, which includes the entries up to `cut`.
+    /// Returns the reference ledger of a group that is restored to `time`, which includes the
+    /// entries up to `cut`.
     fn restored(&self, cut: u64, time: u64) -> Self {
         let mut twin = Self::new(self.origin);
         let kept = self.steps.iter().take_while(|step| step.index.0 <= cut);
@@ -115,7 +116,7 @@ impl Twin {
 }
 
 impl Chronicle {
-    /// Gives a group a twin, unless it has one that has applied something.
+    /// Creates a group's reference ledger, unless it has one that has already applied entries.
     pub(super) fn add_twin(&self, scope: Scope, origin: TwinSetup) {
         let twins = &mut self.0.borrow_mut().twins;
         if twins.get(&scope).is_none_or(|twin| twin.steps.is_empty()) {
@@ -123,14 +124,14 @@ impl Chronicle {
         }
     }
 
-    /// Stops comparing a group with its twin.
+    /// Stops comparing a group with its reference ledger.
     pub(crate) fn end_twin(&self, scope: Scope) {
         if let Some(twin) = self.0.borrow_mut().twins.get_mut(&scope) {
             twin.has_ended = true;
         }
     }
 
-    /// Applies an entry that is new to the twin, and compares it with the replica that has applied it.
+    /// Applies a new entry to the reference ledger, and compares the result with the replica's.
     pub(super) fn compare_write(
         &self,
         scope: Scope,
@@ -158,7 +159,8 @@ impl Chronicle {
         }
     }
 
-    /// Compares the reply to a read with the twin's, if the replica has applied as much as the twin.
+    /// Compares a replica's reply to a read with the reference ledger's, if both have applied the
+    /// same index.
     pub(super) fn compare_read(
         &self,
         scope: Scope,
@@ -168,8 +170,8 @@ impl Chronicle {
         reply: &[u8],
     ) {
         let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());
-        // A replica knows only the backup barriers that it has applied since its start, and its own
-        // losses.
+        // These two reads differ between replicas. Each knows only the backup barriers that it has
+        // applied since its start, and only the rows that it has found lost itself.
         let is_local = matches!(operation, GET_MARKS | GET_LOST_ROWS);
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {
@@ -185,7 +187,7 @@ impl Chronicle {
         }
     }
 
-    /// Calls `look` with the group's twin, or with `ledger` if the group has none.
+    /// Calls `look` with the group's reference ledger, or with `ledger` if the group has none.
     pub(crate) fn whole<T>(
         &self,
         scope: Scope,
@@ -197,7 +199,8 @@ impl Chronicle {
         look(twin.unwrap_or(ledger))
     }
 
-    /// Returns the state that a restore of the group must arrive at, if the group has a twin.
+    /// Returns the state that a restore of the group must arrive at, if the group has a reference
+    /// ledger.
     pub(crate) fn restored_twin(
         &self,
         scope: Scope,
@@ -217,7 +220,8 @@ impl Chronicle {
         }
     }
 
-    /// Lets the group's twin continue as that of the restored cluster.
+    /// Rolls the group's reference ledger back to the restored state, for use with the restored
+    /// cluster.
     pub(crate) fn restore_twin(&self, scope: Scope, cut: u64, time: u64) {
         if let Some(twin) = self.0.borrow_mut().twins.get_mut(&scope) {
             *twin = twin.restored(cut, time);

@@ -21,8 +21,8 @@ use crate::build::{Build, Met, NEWER};
 use crate::machine::{Machine, Model, SMALL_CHAPTERS, Workload};
 use crate::verdict::Scope;
 
-/// The cost that a slow step of a read reports. It ends the slice, and makes reads pause for about a
-/// millisecond, as a step that waits for the disk does.
+/// The cost in rows that a slow step of a read reports. It uses up the read's time slice and pauses
+/// reads for about a millisecond, as a wait for the disk would.
 const SLOW_STEP_ROWS: usize = 200_000;
 
 /// A bug in the state machine that the exam can plant.
@@ -59,7 +59,7 @@ pub struct Watched {
     reads_slowly: bool,
     /// True if the state of the ledger after each entry is recorded.
     notes_books: bool,
-    /// True if the shard may move the ledger's horizon.
+    /// True if the shard may move the ledger's old history out of memory.
     has_horizon: bool,
 }
 
@@ -172,8 +172,9 @@ impl StateMachine for Watched {
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
-        // Only the production stack assigns lanes here. The checkers of the other workloads replay
-        // the log with the lanes of `Machine::new`.
+        // Only worlds with the production stack assign timestamp lanes here. The checkers of other
+        // worlds replay the log with the lanes from `Machine::new`, which the replicas must
+        // therefore keep.
         let has_stack = self.model.has_sessions && self.model.workload == Workload::Chains;
         if let Some(kept) = self.machine.kept_mut().filter(|_| has_stack) {
             kept.assign_group(group, groups);

@@ -85,14 +85,14 @@ impl SimObjectStore {
         names.filter_map(name::time_of_moment).collect()
     }
 
-    /// Returns whether the store has a file of a group's old history. No file here has a second
-    /// block.
+    /// Returns whether the store has a file of a group's old history. It looks only for block 0,
+    /// because simulated files fit into one block.
     pub(crate) fn has_old_file(&self, group: u64, file: u64) -> bool {
         let inner = self.0.borrow();
         inner.store.has(&name::history_block(group, file, 0, 0))
     }
 
-    /// Returns the number of requests that faults have spoiled.
+    /// Returns the number of requests that injected faults have affected.
     pub(crate) fn faults_injected(&self) -> u64 {
         self.0.borrow().store.faults_injected
     }

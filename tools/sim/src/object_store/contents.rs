@@ -1,5 +1,5 @@
-//! The files of old history that a store really has, taken from the bytes of its objects and from the
-//! keys that exist.
+//! Determines which files of old history an object store really has, by decoding its objects with
+//! the encryption keys that still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,8 @@ pub(crate) fn file_of(name: &str) -> Option<File> {
 /// The hash of an intact object's content, and its key if it is encrypted.
 type Content = (u64, Option<WrappedKey>);
 
-/// The objects that were decoded, by the address of their bytes. Keeping the bytes keeps it unique.
+/// A cache of decoded objects, keyed by the memory address of their bytes. Each entry holds on to
+/// its bytes, so that the address cannot be reused.
 #[derive(Default)]
 pub(super) struct Decoded(BTreeMap<(usize, usize), (Bytes, Option<Content>)>);
 
@@ -50,8 +51,8 @@ fn decode(object: &[u8]) -> Option<Content> {
 }
 
 impl Inner {
-    /// Returns the files of those of the objects that are intact, and that the keys open. The copies of
-    /// a file are in ascending order, and the highest of them is the valid one.
+    /// Returns the file and the content hash of each object that is intact and can be decrypted.
+    /// The copies of a file must be in ascending order, and the last readable one counts.
     fn versions(&mut self, objects: &[(File, Bytes)]) -> BTreeSet<Version> {
         self.versions_with(objects, &BTreeMap::new())
     }
@@ -83,7 +84,7 @@ impl Inner {
 
 fn files<'a>(objects: impl Iterator<Item = (&'a str, &'a Bytes)>) -> Vec<(File, Bytes)> {
     let mut objects = Vec::from_iter(objects);
-    // The numbers of copies have no leading zeros.
+    // Copy numbers have no leading zeros, so a stable sort by length puts them in numeric order.
     objects.sort_by_key(|(name, _)| name.len());
     let file = |(name, bytes): (&str, &Bytes)| Some((file_of(name)?, bytes.clone()));
     objects.into_iter().filter_map(file).collect()
@@ -146,7 +147,8 @@ impl SimObjectStore {
         let reads = inner.losses().reads.iter();
         let own = reads.filter(|((reader, _), (at, _))| *reader == node && *at >= since);
         let own = files(own.map(|((_, name), (_, bytes))| (name.as_str(), bytes)));
-        // A rewrapped key that is hidden now was there when the node read it.
+        // Rewrapped keys that a fault currently hides count too, because they were there when the
+        // node read the file.
         let hidden = inner.losses().hidden.clone();
         inner.versions_with(&own, &hidden)
     }
@@ -164,8 +166,8 @@ impl SimObjectStore {
         self.0.borrow_mut().losses().changed.take()
     }
 
-    /// Returns the name of an intact object of any kind that the keys do not open, unless it is a spare copy
-    /// of a file that they do.
+    /// Returns the name of any intact object that the existing keys cannot decrypt. Spare copies of
+    /// a file that is readable from another object are ignored.
     pub(crate) fn closed_to_keys(&self) -> Option<String> {
         let readable = BTreeSet::from_iter(self.readable().into_iter().map(|(file, _)| file));
         let Inner { store, losses, .. } = &mut *self.0.borrow_mut();

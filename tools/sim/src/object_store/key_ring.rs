@@ -26,7 +26,7 @@ impl KeyRing {
         }
     }
 
-    /// Returns a provider that opens every key, also those that were destroyed.
+    /// Returns a provider that can unwrap every data key, even if its wrapping key was destroyed.
     pub(super) const fn of_judge() -> Self {
         Self {
             issued: 0,

@@ -19,8 +19,9 @@ use cold::store::{Outcome, StoreError, Task};
 use super::contents::{Decoded, file_of};
 use super::{Inner, KeyRing, MILLISECOND, SimObjectStore};
 
-/// The time from a read until the judge sees the removal that it has allowed. A read that fails
-/// meanwhile may have come after that removal, and so does not count against it.
+/// The longest time from a node's read of a stored file until the checker sees that the node has
+/// deleted its local copy. A second read that fails within this time may have come after the
+/// deletion, so the record of the successful read is kept.
 const JUDGED_WITHIN_NS: u64 = 200 * MILLISECOND;
 
 /// The part of a store that exists only if it may lose objects.
@@ -31,7 +32,7 @@ pub(super) struct Losses {
     pub(super) unmounted: Option<Memory>,
     /// The time of each node's last read of each object of old history, and the object at that time.
     pub(super) reads: BTreeMap<(usize, String), (u64, Bytes)>,
-    /// The objects of old history that were deleted since the judge last looked.
+    /// The objects of old history that were deleted since the checker last looked.
     pub(super) deleted: Vec<(String, Bytes)>,
     /// The name of the first object that was created or deleted since the checker last looked.
     pub(super) changed: Option<String>,
@@ -47,7 +48,6 @@ impl Inner {
         (self.losses.as_ref()).is_some_and(|losses| losses.unmounted.is_some())
     }
 
-    /// Performs a task without faults.
     pub(super) fn perform_without_faults(&mut self, task: Task) -> Result<Outcome, StoreError> {
         self.store.set_faults(Faults::default());
         let result = self.perform_directly(task);
@@ -62,11 +62,11 @@ impl Inner {
 
     fn put(&mut self, name: String, bytes: Bytes) {
         let pieces = vec![bytes];
-        // An object that has taken the name meanwhile stays.
+        // If another object was created under this name meanwhile, that one is kept.
         let _ = self.perform_without_faults(Task::Create { name, pieces });
     }
 
-    /// Records what the judge must know of a task that a node is about to perform.
+    /// Records for the checker which object a node is about to read, create or delete.
     pub(super) fn note(&mut self, node: Option<usize>, task: &Task) {
         if (self.losses.as_ref()).is_none_or(|losses| losses.unmounted.is_some()) {
             return;
@@ -160,7 +160,7 @@ impl SimObjectStore {
         Rc::clone(&self.0.borrow_mut().losses().keys)
     }
 
-    /// Performs a task of the operator's tools with these keys, without delays and passing faults.
+    /// Performs a task of the operator's tools with these keys, without delays or transient faults.
     pub(crate) fn perform_with(
         &self,
         keys: &Rc<RefCell<KeyRing>>,
@@ -173,7 +173,7 @@ impl SimObjectStore {
         result
     }
 
-    /// Lets the requests of dead processes that are still on their way never arrive.
+    /// Discards the requests of dead processes that are still in flight.
     pub(crate) fn drop_late_tasks(&self) {
         self.0.borrow_mut().late.clear();
     }
@@ -243,7 +243,6 @@ impl SimObjectStore {
         }
     }
 
-    /// Deletes all objects.
     pub(crate) fn erase(&self) {
         self.reveal();
         let store = &mut self.0.borrow_mut().store;

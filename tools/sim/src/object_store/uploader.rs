@@ -78,7 +78,8 @@ impl NodeUploader {
         })))
     }
 
-    /// Returns the node's knowledge of its store, which its restore point maker shares.
+    /// Returns the facts by which the node recognises its own object store. The thread that makes
+    /// restore points shares them.
     pub(crate) fn expectation(&self) -> Expectation {
         self.0.borrow().expectation.clone()
     }

@@ -2,15 +2,16 @@
 //!
 //! - Every restore point can be restored as soon as it is stored, and for as long as retention
 //!   keeps its time. So can every time that the catalog has listed.
-//! - A restored group is the group as it was after one of its entries. No entry up to that one began
-//!   after the restored time, and every later change ended after that time. The only exception is a
-//!   change of an idle group that a slow clock has dated back into a restore point that was already
-//!   made.
+//! - A restored group is the group as it was after one of its entries. No entry up to that one
+//!   began after the restored time, and every later change ended after that time. The only
+//!   exception is a change of an idle group to which a slow clock gave a timestamp before an
+//!   existing restore point.
 //! - A payment within the cluster is absent, or whole once the resolvers have ended it.
 //! - A restore only reads the store.
 //! - After the faults have ended, the backup catches up with every change.
 //!
-//! The checks use the ledgers' own timestamps, and not the rule by which a restore cuts.
+//! The checks use the ledgers' own timestamps, and not the rule by which a restore chooses its last
+//! entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -38,8 +39,9 @@ use crate::world::World;
 const ENTRY_NS: u64 = MILLISECOND / 10;
 /// On average, a store is audited in one of this many turns of the operator.
 const AUDIT_ONE_IN: u64 = 25;
-/// The longest time in which the store may get neither more of the payers' changes nor a restore
-/// point with all of them. A request to the store may back off for half of it.
+/// The longest time for which a backup may make no progress, which means uploading more changes or
+/// storing a restore point that has them all. A request to the store may back off for half of this
+/// time.
 const RESUMED_NS: u64 = 60 * SECOND;
 
 const KEPT: &str = "kept times can be restored";
@@ -50,8 +52,8 @@ pub(super) fn broken(promise: &str, cluster: usize, how: impl Display) -> Broken
     Broken::Panicked(format!("{promise}: cluster {cluster}: {how}"))
 }
 
-/// The periods that each cluster's store has promised, each as its first and its last time. They are
-/// the restore points, and the periods that the catalog has listed.
+/// The periods to which each cluster must be restorable, each as its first and its last time. They
+/// are the restore points, and the periods that the catalog has listed.
 #[derive(Default)]
 pub(super) struct Backups(BTreeMap<usize, BTreeSet<(u64, u64)>>);
 
@@ -90,8 +92,8 @@ impl Stack {
         Ok(())
     }
 
-    /// Checks that the catalog lists every promised time that has not expired. Restores the oldest of
-    /// them, and a random time that it lists.
+    /// Checks that the backup's catalog still lists every time that was restorable and has not
+    /// expired. Then restores the oldest such time, and a random listed one.
     fn audit(&mut self, world: &World, cluster: usize) -> Result<(), Broken> {
         let (store, periods) = (world.backup_of(cluster), world.periods(cluster)?);
         let promised = self.backups.0.entry(cluster).or_default();
@@ -156,7 +158,8 @@ impl Stack {
 }
 
 impl World {
-    /// Checks that a restored ledger with a horizon has its twin's history, and replaces it by the twin.
+    /// Checks that a restored ledger with old history on disk has the same history as the in-memory
+    /// reference ledger, and replaces it by that reference.
     fn replace_by_twin(
         &self,
         scope: Scope,
@@ -267,8 +270,9 @@ impl World {
         Ok(())
     }
 
-    /// Returns the simulated time by which a restore point's barriers were applied, and a group had
-    /// reached the restore point's time. The maker has read the idle groups after that.
+    /// Returns a lower bound on the simulated time at which a restore point's maker read the idle
+    /// groups. By then, all its barrier entries were applied, and some group's clock had reached
+    /// the restore point's time.
     fn made_at(&self, cluster: usize, restore_point: &StoredMoment) -> u64 {
         let (mut marked_at, mut reached_at) = (0, u64::MAX);
         for (group, barrier) in (0..).zip(restore_point.marks()) {
@@ -290,7 +294,8 @@ impl World {
         let (mut until, mut backlog) = (0, u64::MAX);
         for (scope, (index, time)) in changes.iter().copied() {
             while !self.has_restore_point_after(scope, index, time) {
-                // Simulated groups seal a file every few entries, so a backlog can take minutes.
+                // The deadline moves whenever the upload backlog shrinks. Simulated groups seal a
+                // file every few entries, so a backlog can take minutes.
                 let unstored = changes.iter().map(|(scope, (index, _))| {
                     index.saturating_sub(self.backup_of(scope.cluster).stored_upto(scope.group))
                 });

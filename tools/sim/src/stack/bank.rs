@@ -22,8 +22,9 @@ const OPEN_ACCOUNTS: u64 = 2;
 /// The number of the account that receives payments, and is occasionally emptied and closed for a
 /// second.
 pub(super) const CLOSED_ACCOUNT: u64 = ACCOUNTS - 1;
-/// In worlds with backups, each ledger also has a suspense account, and for each of up to three
-/// regions one account for the debts to it and one for its debts.
+/// The number of the suspense account, which each ledger has in worlds with backups. For each of up
+/// to three regions, the ledger then also has one account for debts to that region and one for
+/// claims on it.
 const SUSPENSE: u64 = ACCOUNTS;
 pub(super) const OWED_TO: u64 = SUSPENSE + 1;
 pub(super) const OWED_BY: u64 = OWED_TO + 3;
@@ -170,7 +171,6 @@ impl Bank {
         cluster < self.ledger_clusters()
     }
 
-    /// Returns all accounts of a region.
     pub(super) fn accounts(&self, cluster: usize) -> Vec<Account> {
         let account = |group, number| Account {
             id: account_id(group, number).into(),
@@ -323,7 +323,7 @@ impl Bank {
         } else {
             OPEN_ACCOUNTS
         };
-        // Most transfers lend, so that there is something to spend.
+        // Most transfers debit the account without a limit, so that the others have money to spend.
         let from = u64::from(chance.permille(250)) * chance.below(payers);
         let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;
         (

@@ -21,8 +21,8 @@ struct Call {
     request: Ask,
     again_at: u64,
     until: u64,
-    /// The number of attempts that have timed out. It picks the next node, because the hints of
-    /// removed nodes can point at each other.
+    /// The number of attempts that have timed out. The next node is chosen by this count, because
+    /// the leader hints of removed nodes can point at each other.
     timeouts: usize,
 }
 

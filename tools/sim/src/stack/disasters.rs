@@ -35,13 +35,13 @@ use crate::world::World;
 pub(super) struct Disasters {
     /// The restores by the cluster whose store they read.
     restores: BTreeMap<usize, Restore>,
-    /// The nodes whose map lacks a successor, each with that map.
+    /// The nodes whose region map lacks a restored cluster's new number, each with that map.
     outdated: BTreeMap<usize, Arc<Regions>>,
-    /// True from the start of a successor until a reconciliation with its map has ended.
+    /// True from the start of a restored cluster until a reconciliation with the updated map has
+    /// ended.
     needs_reconciliation: bool,
-    /// The node on whose machine that reconciliation runs.
+    /// The node on whose machine the reconciliation runs.
     reconciling_at: Option<usize>,
-    /// The report of the last reconciliation.
     pub(super) report: Option<Report>,
 }
 
@@ -220,8 +220,8 @@ impl Stack {
         self.begin_restore(world, cluster, restore.stores)
     }
 
-    /// Gives the new number to the cluster's clients and to the map, which only the successor has
-    /// at first.
+    /// Gives a restored cluster's new number to its clients, and adds it to the region map. At
+    /// first only the restored cluster has that map.
     fn announce_successor(&mut self, world: &World, cluster: usize) {
         self.operator.restoring.insert(cluster);
         self.backups.forget(cluster);
@@ -291,7 +291,8 @@ impl Stack {
             {
                 Some(Ok(report)) => {
                     world.note_action(node, "reconciled");
-                    // Rules may refuse a counter-entry, until the officers have changed them.
+                    // The reconciliation may have to be repeated, because rules can refuse its
+                    // correcting transfers until the compliance officers change them.
                     disasters.needs_reconciliation = world.plan.has_rules() && !report.is_settled();
                     disasters.report = Some(report);
                 }

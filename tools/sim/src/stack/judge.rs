@@ -3,7 +3,7 @@
 //! - A refused payment had not happened when the request was sent, and does not happen under that
 //!   request. A payment that is answered `created` or `exists` is complete.
 //! - Without faults no payment expires, and none waits for a decision cluster that was dead before
-//!   the payment began. The same holds from a few seconds after a site has gone dark.
+//!   the payment began. The same holds from a few seconds after a site has stopped answering.
 //! - A closed account has no balance, and no reservation stays open.
 //! - A region reports a partner that lacks one of its payments, and reports none unless a cluster
 //!   was restored.
@@ -53,7 +53,7 @@ const CHECKED_NS: u64 = 4 * SECOND;
 /// The time within which a request must fail over from a dead decision cluster, even if its
 /// payments wait for each other.
 const FAILOVER_NS: u64 = 8 * SECOND;
-/// The time after which a dark site must no longer disturb any request.
+/// The time after a site stops answering from which its outage must not disturb any request.
 const DARK_NS: u64 = 5 * SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,6 @@ enum PaymentAnswer {
     Refused,
 }
 
-/// One request that contains a payment.
 struct PaymentRequest {
     payer: usize,
     sent_at: u64,
@@ -88,7 +87,7 @@ pub(super) struct Payments {
     requests: Requests,
     compliance: Compliance,
     restored: BTreeSet<usize>,
-    /// The time at which a site has gone dark in a world without faults.
+    /// The time at which a site stopped answering in a world without faults.
     pub(super) dark_at: Option<u64>,
     /// True if a decision cluster is dead, so that the bank is not healthy.
     pub(super) has_dead_decider: bool,
@@ -113,8 +112,9 @@ impl Payments {
         self.all.len() - 1
     }
 
-    /// Picks an earlier payment at random, and returns it if it originates in the region `local_cluster`.
-    /// Only worlds with a horizon reach further back than the latest payments.
+    /// Picks an earlier payment at random, and returns it if it originates in the region
+    /// `local_cluster`. Only worlds that move old history out of memory reach further back than the
+    /// latest payments.
     pub(super) fn earlier(
         &self,
         world: &World,
@@ -129,8 +129,8 @@ impl Payments {
         (self.all[number].local_cluster == local_cluster).then_some(number)
     }
 
-    /// Returns the pending transfers of the latest payment from the region `local_cluster` that leaves some.
-    /// Those that are in the ledger have their timestamps.
+    /// Finds the latest payment from the region `local_cluster` that leaves transfers pending, and
+    /// returns those transfers. The ones that are already stored have their timestamps.
     pub(super) fn pendings(&self, world: &World, local_cluster: usize) -> Events {
         let left = |events: &Events| -> Events {
             let is_left = |(_, event): &&(Scope, Transfer)| {
@@ -142,7 +142,7 @@ impl Payments {
             };
             events.iter().filter(is_left).map(stored).collect()
         };
-        // In worlds with a horizon, every other payment looks only at the first half of the run.
+        // To exercise old history, every second payment searches only the first half of the run.
         let is_old = world.plan.has_horizon() && self.all.len().is_multiple_of(2);
         let end = self.all.len() >> u8::from(is_old);
         let own = self.all[..end]
@@ -226,8 +226,8 @@ impl Payments {
         use CreateTransferStatus as S;
         let may_reconcile = world.plan.has_backup() && !self.restored.is_empty();
         self.requests.answered(world, payer, results, may_reconcile);
-        // Such a transfer waits for all payments on its account, and each of their gateways may have to find
-        // out for itself that their decider is dead.
+        // A balancing or closing transfer waits for all open payments on its account. The gateway
+        // of each may have to detect separately that the decision cluster is dead.
         let exclusive = TransferFlags::BALANCING | TransferFlags::CLOSING;
         let mut events = payments.iter().flat_map(|number| &self.all[*number].events);
         let awaits_failovers =
@@ -313,7 +313,8 @@ impl Payments {
             let continues = cursor
                 .zip(seen.last().and_then(|last| from(last.number.get())))
                 .is_some_and(|(cursor, found)| cursor.verify(found, read) != Ok(None));
-            // A cursor does not cover the failed ids between its anchor and its own change.
+            // A cursor does not cover the failed ids that follow the last change with a timestamp,
+            // so they are not compared.
             let anchor = seen.iter().rposition(|one| one.event.timestamp.get() != 0);
             let is_truthful = if continues {
                 now.starts_with(&seen[..anchor.map_or(0, |at| at + 1)])
@@ -527,7 +528,8 @@ impl World {
         for (number, payment) in stack.payments.all.iter().enumerate() {
             payment.judge(self, number)?;
         }
-        // A cluster that is founded again begins at level 0, where ids are not unique.
+        // A reformatted cluster begins at feature level 0, which does not keep account ids unique
+        // across groups.
         if stack.payments.restored.is_empty() {
             self.judge_contested_accounts()?;
         }
@@ -586,13 +588,13 @@ impl World {
             (is_plain && Features::of(level).safe_retries).then(|| self.changes(scope))?;
         let newest = changes.iter().map(|one| one.event.timestamp.get()).max()?;
         Some(Transfer {
-            // This distance keeps the timestamp in the group's lane.
+            // The offset is a multiple of the number of timestamp lanes, so the result is a
+            // timestamp that this group may assign.
             timestamp: (newest + 192).into(),
             ..event.with_flags(TransferFlags::IMPORTED)
         })
     }
 
-    /// Returns all changes of a group.
     fn changes(&self, scope: Scope) -> Vec<Change> {
         self.newest(scope, |ledger| changes(ledger, 0))
             .unwrap_or_default()
@@ -608,7 +610,8 @@ impl World {
             .flat_map(|(cluster, one)| (0..one.groups).map(move |group| Scope { cluster, group }))
     }
 
-    /// Calls `look` with the ledger of the running replica that has applied the most, or with its twin.
+    /// Calls `look` with the ledger of the running replica that has applied the most, or with the
+    /// group's reference ledger.
     pub(super) fn newest<T>(&self, scope: Scope, look: impl FnOnce(&Ledger) -> T) -> Option<T> {
         let newest = self.replicas_of(scope).max_by_key(|one| one.applied)?;
         Some((self.chronicle).whole(scope, newest.machine.machine().ledger()?, look))

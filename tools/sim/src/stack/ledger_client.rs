@@ -36,11 +36,13 @@ use crate::trace::{What, Who};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The time within which the bystander must be answered, and the pause between its calls.
+/// The time within which the independent probe transfer (the bystander) must be answered, and the
+/// pause between two of them.
 const BYSTANDER_NS: u64 = SECOND;
 const BYSTANDER_PAUSE_NS: u64 = 100 * MILLISECOND;
 
-/// The longest delay of a copy that a gateway still executes after the client has left it.
+/// The longest delay of a duplicate request, which a gateway executes after the client has moved on
+/// to another gateway.
 const STRAY_NS: u64 = 100 * MILLISECOND;
 
 /// The HTTP status that leaves the outcome of a write open.
@@ -68,7 +70,7 @@ pub(super) struct LedgerClient {
     bystander: (u64, Option<Pending<u8>>),
     /// The account ids for which nobody has raced yet.
     contested: Range<u128>,
-    /// True once all lanes could have registered their sessions.
+    /// True once the client has had the chance to register all its sessions.
     has_answered: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Gives running nodes new maps and routes, and checks the maps that they then use.
 //!
-//! - A node takes every map that the operator has written correctly, without a restart.
+//! - A node adopts every map that the operator has written correctly, without a restart.
 //! - Whatever it is given, its map sends each ledger that it knows to the region that has the accounts.
 
 use transaction::address;
@@ -16,9 +16,9 @@ use crate::world::World;
 
 const PROMISE: &str = "a running node takes correct maps, and no others";
 
-/// Draws the routes that a node's survey might find. They differ between nodes, as measurement
-/// noise makes them do. A survey chooses no decider that is down, which the first one is in worlds
-/// without faults.
+/// Randomly chooses a node's route, including the decision cluster, for payments to each region.
+/// Routes differ between nodes, as they do in production because of measurement noise. In worlds
+/// without faults the first decision cluster is down, so it is never chosen.
 pub(super) fn routes(world: &World, map: &Regions, chance: &mut Chance) -> Routes {
     let deciders = Vec::from_iter(map.all.iter().filter(|region| region.decides));
     let Some(last) = deciders.last().filter(|_| world.plan.has_routes()) else {

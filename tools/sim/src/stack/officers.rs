@@ -1,5 +1,6 @@
-//! The compliance officers of the regions, who put versions of the rules and freeze accounts while
-//! payments go on. They send each request once through any node, so versions compete and get lost.
+//! The compliance officers of the regions, who install versions of the rules and freeze accounts
+//! while payments go on. They send each request once through any node, so versions compete and get
+//! lost.
 //!
 //! Every version has the same rules, and differs in these points:
 //!
@@ -50,7 +51,6 @@ pub(super) fn sites_demanded(plan: &Plan) -> usize {
     2 + usize::from(is_fixed && Chance::named(plan.seed, "sites").permille(500))
 }
 
-/// Returns the name of a node's site.
 pub(crate) fn site(plan: &Plan, node: NodeId) -> String {
     match plan.asked.faults.is_empty() {
         // The node that may be forbidden must have a site of its own.
@@ -71,7 +71,9 @@ fn approvers() -> [SigningKey; 3] {
 
 /// Appends the rules of the version with this number.
 fn write_rules(plan: &Plan, number: u64, text: &mut String) {
-    // The year begins far from the simulated time. The answer is one that the ledger itself never gives here.
+    // The yearly total resets half a year after the run starts, so never during it. The rules
+    // refuse with a status that the ledger itself never gives here, which identifies their
+    // refusals.
     let begins = moment(WALL_START_NS + 180 * 86_400 * SECOND);
     let (most, answer) = (
         limit(plan.seed, number),
@@ -103,7 +105,8 @@ fn write_rules(plan: &Plan, number: u64, text: &mut String) {
             format!("refuse = true\n{answer}"),
         ),
     ];
-    // Other regions seldom refuse a payment otherwise, and the exam needs their refusals.
+    // Runs with a planted bug add a rule that refuses some incoming payments. Catching the bug may
+    // need a refusal by another region, which is otherwise rare.
     let incoming = worlds::focus(&plan.asked.planted).map(|_| {
         let when = "clients = ['peering'], amount_above = 50".to_owned();
         ("incoming", when, format!("refuse = true\n{answer}"))
@@ -154,8 +157,8 @@ fn draw_version(world: &World, cluster: usize, number: u64, chance: &mut Chance)
 }
 
 impl Stack {
-    /// Lets the officers of each region act with some probability. After the faults, they only lift
-    /// what would keep the cluster from becoming healthy.
+    /// Lets the officers of each region act with some probability. After the faults, they only
+    /// remove restrictions that would keep the cluster from becoming healthy.
     pub(super) fn officiate(&mut self, world: &mut World) {
         for cluster in 0..self.bank.ledger_clusters() {
             let Some(newest) = world.newest_policy(Scope { cluster, group: 0 }) else {

@@ -63,7 +63,7 @@ pub(super) struct Operator {
     /// damage.
     pub(super) restoring: BTreeSet<usize>,
     dead_decider: Option<usize>,
-    /// The cluster whose first node is yet to go dark.
+    /// The cluster whose first node will be cut off, to simulate the outage of a site.
     dark_cluster: Option<usize>,
     /// True if payers start no new payments.
     pub(super) is_closing: bool,

@@ -217,7 +217,8 @@ impl Stack {
             payments.push(
                 match earlier.filter(|earlier| !payments.contains(earlier)) {
                     Some(earlier) => earlier,
-                    // These holds stay open so long that their accounts may be frozen meanwhile.
+                    // These pending transfers stay open so long that their accounts may be frozen
+                    // meanwhile.
                     None if world.plan.has_rules() && chance.permille(250) => {
                         let hold = self.payments.any_hold(cluster, chance);
                         let draw = |number| self.bank.hold_or_end(cluster, number, hold, chance);

@@ -80,7 +80,7 @@ impl Process {
         process
     }
 
-    /// Takes a new map unless the production check refuses it.
+    /// Adopts a new region map unless the production check refuses it.
     pub(super) fn offer_map(
         &mut self,
         world: &World,
@@ -88,7 +88,8 @@ impl Process {
         chance: &mut Chance,
     ) -> Result<(), Harm> {
         let (old, own) = (self.services.map(), world.nodes[self.node].cluster_number);
-        // No map of a world drops a decision cluster, so it does not matter which ones are awaited.
+        // No simulated map removes a decision cluster, so it does not matter on which of them open
+        // payments still wait.
         old.expect("it has had a map")
             .check_change(new, own, |_| true)?;
         self.take_map(world, new, chance);
@@ -203,8 +204,9 @@ impl Process {
             Letter::Peering {
                 start, head, body, ..
             } => {
-                // A certificate names a region, whichever number its cluster has. The port closes the
-                // connection of a region that its map lacks.
+                // In production, the sender's certificate identifies its region, even if its
+                // cluster number has changed. The port closes the connection if its map lacks that
+                // region.
                 let region = world.nodes[sender as usize].cluster;
                 if let Some(port) = &mut self.services.port
                     && let Some(cluster) = port.map().all.get(region).map(|one| one.cluster)

@@ -26,7 +26,8 @@ impl Reconciliation {
         let clusters = map.all.iter().enumerate();
         let callers = clusters.map(|(at, one)| {
             let mut caller = Caller::new(world, node, at);
-            // With so small a cache, one read of old history makes its requests one after the other.
+            // The timeouts are longer, because the simulated cache is so small that a read of old
+            // history must make its storage requests one at a time.
             if world.is_calm && world.plan.has_horizon() {
                 caller.timeout_factor = 30;
             }

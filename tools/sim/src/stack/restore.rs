@@ -1,7 +1,7 @@
 //! The restore of one node with the production catalog and replay, onto simulated disks.
 //!
-//! It stands in for the threads and the folder of `engine::restore`, and like that goes around
-//! objects that turn out to be lost.
+//! It replaces the threads and the data folder of `engine::restore`. Like that module, it falls
+//! back to other objects if one turns out to be lost.
 
 use std::collections::BTreeSet;
 

@@ -107,7 +107,8 @@ impl Maker {
         let due = timer
             .into_iter()
             .chain(self.runner.objects().objects().next_at());
-        // The production thread also polls at each look, and so collects the guard's own refusals.
+        // The production thread also polls every `LOOK_NS`. That collects the requests which the
+        // check of the store's identity has refused without sending them.
         self.due_at = due.fold(now + LOOK_NS, u64::min);
         self.due_at
     }

@@ -31,7 +31,8 @@ pub(super) fn read(
             return Some(reply);
         }
         let old = machine.old_history_mut()?;
-        // Volume maintenance pauses if it finds the progress that an interrupted restore has left.
+        // Time must advance, because the maintenance of index volumes pauses if it finds unfinished
+        // work of an interrupted restore.
         conditions.now += MILLISECOND;
         old.advance(&conditions, &mut commands);
         for (token, file, command) in commands.drain(..) {

@@ -1,4 +1,5 @@
-//! A node's resolver, watch and peering port, which are the production procedures.
+//! Runs a node's production services: the resolver of abandoned transactions, the check for partner
+//! regions that have lost payments, and the peering port.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use transaction::regions::Regions;
 
 use crate::stack::Actor;
 
-/// The two bits of a request's id that name its runner. They are 0 in the ids of the gateway.
+/// The position of the two bits in a request's id that name the service which sent it. They are 0
+/// for the gateway.
 const RUNNER_SHIFT: u32 = 56;
 
 /// The process that has sent a request to a peering port, with the number of its start.

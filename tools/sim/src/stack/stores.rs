@@ -54,7 +54,7 @@ const LOOK_NS: u64 = 500 * MILLISECOND;
 const SETTLED_NS: u64 = 120 * SECOND;
 /// A retention in seconds under which nothing of a run may expire.
 const DAY: u64 = 86_400;
-/// The rows of a volume of height 1.
+/// The number of rows that an index volume of the lowest height covers.
 const VOLUME_ROWS: u64 = 8 * SMALL_CHAPTER_ROWS as u64;
 
 fn broken(promise: &str, how: impl Display) -> Broken {
@@ -110,14 +110,14 @@ pub(crate) fn live(world: &mut World) -> Result<(), Broken> {
 struct StoreRun<'a> {
     world: &'a mut World,
     chance: Chance,
-    /// The store that the operator means all nodes to have.
+    /// The object store that all nodes should be configured with.
     store: SimObjectStore,
-    /// A store of another timeline that some node was given.
+    /// Another cluster's object store, which some node was given by mistake.
     foreign: Option<SimObjectStore>,
     load: Load,
     faults: Faults,
     copies: Copies,
-    /// The stretches of rows that the operator has given up, each with its group.
+    /// The ranges of rows whose loss the operator has accepted, each with its group.
     accepted: Vec<(u64, LostRows)>,
     /// An early time that the store must be able to restore until the run ends.
     kept_time: Option<u64>,
@@ -140,7 +140,8 @@ impl<'a> StoreRun<'a> {
 
     /// Fills the ledgers until the store has old history of every group.
     fn fill(&mut self) -> Result<(), Broken> {
-        // Ten volumes are enough for one of height 2 below the horizon.
+        // Ten index volumes are enough for the old history to get a volume of height 2, which
+        // merges eight.
         let volumes = self.chance.pick(&[4, 4, 5, 6, 10]);
         self.load.add(volumes * VOLUME_ROWS);
         let is_stored = |run: &mut Self| {

@@ -17,8 +17,8 @@ use crate::stack::restore::Restored;
 use crate::verdict::Scope;
 use crate::world::World;
 
-/// The difference between the numbers of a cluster and of its successor. No world has that many
-/// clusters.
+/// The difference between the numbers of a cluster and of its restored replacement. No world has
+/// that many clusters.
 const NUMBERS_APART: u64 = 0x100;
 
 impl World {
@@ -42,7 +42,8 @@ impl World {
         let nodes = self.nodes_of(cluster)[0].members.clone();
         let object_store = SimObjectStore::of_cluster(&self.plan, number);
         self.forget_since(cluster, &nodes, 0);
-        // The chronicle's time advances only with the turns of nodes, and there may have been none.
+        // The applied log's clock advances only with the turns of nodes, and there may have been
+        // none.
         self.chronicle.is_now(self.now);
         for (group, ledger) in (0..).zip(ledgers) {
             let (scope, time) = (Scope { cluster, group }, restored[0].route.time);

@@ -11,7 +11,6 @@ use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 /// The prefix of the site names of decision clusters.
 pub(super) const DECIDER_SITE: &str = "decider";
 
-/// The faults of a world.
 #[derive(Clone, Copy)]
 pub(super) enum Faults {
     /// No faults, so that every expired payment is a bug.
@@ -90,11 +89,12 @@ const STORE_WORLDS: [(usize, u64, bool); 5] = [
     (3, 2, true),
 ];
 
-/// The worlds with a horizon in which clients use the workload `bank` without gateways. They read
-/// much, and their replicas fetch old history only from each other.
+/// The worlds that move old history out of memory, and in which clients use the workload `bank`
+/// without gateways. They read much, and their replicas fetch old history only from each other.
 const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving, Faults::Mild];
 
-/// The requests per second in worlds with a horizon, which fill about twenty volumes.
+/// The requests per second in worlds that move old history out of memory. A run then fills about
+/// twenty index volumes.
 const HORIZON_RATE: u64 = 40;
 
 /// Returns the size of each ledger's cache of old history. One step of every reader must fit into it,
@@ -110,7 +110,8 @@ pub(crate) fn cache_bytes(seed: u64) -> usize {
     Chance::named(seed, "cache").magnitude(least, 2 << 20) as usize
 }
 
-/// Returns the worlds with a horizon. A seed selects one in the same way as in [`all`].
+/// Returns the worlds that move old history out of memory. A seed selects one in the same way as in
+/// [`all`].
 pub(crate) fn with_horizon() -> Vec<Asked> {
     let banks = HORIZON_BANKS.map(|faults| Asked {
         workload: Workload::Bank,
@@ -230,7 +231,8 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
         Chains(X::RacingAccountUnseen) => ((1, 2, 0, Faults::None), &[]),
         Chains(X::UnknownOutcomeDenied) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
         Chains(X::SilentDeciderKept | X::ChainsKeepSession) => ((2, 1, 2, Faults::None), &[]),
-        // Within a cluster, a chain that gives up is tried again.
+        // This bug needs two regions. Within one cluster, a chain that fails this way is retried,
+        // which hides the bug.
         Chains(X::HolderNotAwaited) => ((2, 1, 0, Faults::None), &[]),
         Books(B::IntentTakesNothing | B::RefusedForAnIntent | B::EveryObjectionSpends)
         | Chains(X::ChainsOvertake | X::PostsOutOfOrder) => ((1, 2, 0, Faults::None), &[]),

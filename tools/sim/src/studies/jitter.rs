@@ -14,7 +14,6 @@ use crate::verdict::Broken;
 use crate::world::World;
 
 const DRAW_NS: u64 = 50 * MILLISECOND;
-/// The longest extra delay.
 const DELAY_NS_MAX: u64 = 10 * SECOND;
 /// The time from one stopped leader to the next, in which the node returns and catches up.
 const STOPS_APART_NS: u64 = 40 * SECOND;

@@ -33,7 +33,7 @@ pub struct Figures {
     pub nodes: usize,
     /// The bytes per second that a node sends to other nodes in the quiet time, on average.
     pub sent_per_second_mean: u64,
-    /// The same for the node that sends most.
+    /// The highest number of bytes per second that any node sends to other nodes in the quiet time.
     pub sent_per_second_most: u64,
     /// The memory of the largest process, in bytes.
     pub memory_bytes_most: u64,

@@ -17,7 +17,8 @@ use crate::driver::{Driver, fill};
 use crate::scenarios::world::bank::{Bank, PAYER};
 use crate::scenarios::world::load::transfers;
 
-/// The ids of the customers' accounts. The traffic leaves the first two to the user.
+/// The ids of the customers' accounts. The generated payments avoid the first two, which are left
+/// to the user.
 pub const CUSTOMERS: RangeInclusive<u128> = 101..=110;
 const BUSY_CUSTOMERS: u128 = 8;
 const DEPOSIT: u128 = 100_000;

@@ -100,7 +100,7 @@ pub(super) struct Journal {
     pub(super) rows: Vec<Row>,
     /// The balances before each row, and after the last.
     pub(super) states: Vec<Balances>,
-    /// The index of the row that stores or spends each id.
+    /// For each transfer id, the index of the row that stores the transfer or records its failure.
     pub(super) row_indexes: BTreeMap<u128, usize>,
     /// The ids of the changes that no client has caused.
     pub(super) foreign: Vec<u128>,

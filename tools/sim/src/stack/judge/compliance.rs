@@ -36,14 +36,13 @@ use crate::stack::officers::{
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The state that the judge keeps during a run.
 #[derive(Default)]
 pub(super) struct Compliance {
     /// For each region, the time since which all its groups have had rules in force.
     ruled_since: BTreeMap<usize, u64>,
-    /// For each group whose nodes all know a version that forbids the node `FORBIDDEN_NODE`: its number, the
-    /// term, and the end of the log at that time. In another term that node may have led and
-    /// written entries.
+    /// The groups whose nodes all know a version of the rules that forbids `FORBIDDEN_NODE`. Each
+    /// has that version, the Raft term, and the last log index at that time. A new term resets the
+    /// record, because the forbidden node may have led in it and written entries.
     exiled: BTreeMap<Scope, ((u64, Option<Term>), u64)>,
 }
 
@@ -123,7 +122,8 @@ impl World {
         Some(broken(scope, 0, "it lacks the newest version"))
     }
 
-    /// Returns the number of sites that may have the first entry since a time that contains an id.
+    /// Finds the first entry since the time `since` that contains `id`, and returns the number of
+    /// sites that may have a copy of it.
     fn sites_with(&self, scope: Scope, id: u128, since: u64) -> Option<usize> {
         let index = self.chronicle.read(|groups| {
             let recent = groups
@@ -268,8 +268,8 @@ impl Payments {
         Ok(())
     }
 
-    /// Checks that another region has notified a group of a rule's refusal only if the transfer was
-    /// its region's.
+    /// Checks that other regions tell a group about a refusal by a rule only if the refused
+    /// transfer belongs to the group's own region.
     fn judge_causes(&self, world: &World, scope: Scope) -> Result<(), Broken> {
         let (mut payments, refused) = (
             BTreeMap::new(),
@@ -383,7 +383,7 @@ struct Replay {
     version: u64,
     /// The number of the first change after each switch to a version.
     switches: Vec<u64>,
-    /// The frozen accounts, each with the number of the first change after its mark.
+    /// The frozen accounts, each with the number of the first change after it was frozen.
     frozen: BTreeMap<u128, u64>,
     /// The sum that each account has paid or reserved. Payments that may predate the rules are left out.
     used: BTreeMap<u128, u128>,
@@ -452,7 +452,8 @@ impl Replay {
                 .is_some_and(|it| it.local_cluster == scope.cluster)
         };
         let payment = payment_of(id).map(|(at, _)| at).filter(is_own);
-        // A reserved payment is judged at that time, and its rows do not say when that was.
+        // A cross-group payment is checked against the rules when it is reserved. Its rows do not
+        // record that time, so the earliest possible one is used.
         let reserved = payment.and_then(|at| payments.requests.reserved.get(&(scope, at)));
         let is_judged_after = |change: &u64| reserved.is_none_or(|known| change < known);
         if payment.is_none() || !self.switches.first().is_some_and(is_judged_after) {

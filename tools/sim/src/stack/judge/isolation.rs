@@ -2,8 +2,9 @@
 //!
 //! - No account is overdrawn, and every change is one that a client or a reconciliation has caused.
 //! - A refusal for a balance, a closed account or a missing pending transfer is true of the posted
-//!   balances at some point between the request and its spent id. So no transfer is refused because
-//!   of a chain that is voided later, or for want of what its own chain pays in.
+//!   balances at some point between the request and the row that records the failed id. So no
+//!   transfer is refused because of a chain that is voided later, or for want of what its own chain
+//!   pays in.
 //! - A chain sees the effects of all earlier chains of its request, and its rows follow theirs.
 //! - A failed chain spends only the id of the transfer that its answer blames.
 //!
@@ -26,7 +27,8 @@ use crate::stack::bank::{Bank, is_counter_entry, payment_of};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The time within which a request is undisturbed. It leaves a margin for the clocks' errors.
+/// A request that is answered within this time cannot have been touched by a resolver of abandoned
+/// transactions. The value leaves a margin for clock errors.
 const UNDISTURBED_NS: u64 = PATIENCE_NS / 3;
 
 /// One request for transfers.
@@ -35,8 +37,8 @@ struct Request {
     local_cluster: usize,
     sent_at: u64,
     payments: Vec<usize>,
-    /// For each of its groups that was not restored since, a number below which all changes had
-    /// happened when the request was sent.
+    /// For each group of the request, a change number below which all changes preceded the request.
+    /// Groups that were restored since then are left out.
     known: BTreeMap<Scope, u64>,
     /// The status of each transfer. The list is empty until the request is answered.
     statuses: Vec<Option<CreateTransferStatus>>,
@@ -58,8 +60,9 @@ pub(super) struct Requests {
     all: Vec<Request>,
     /// For each group, the number after that of the latest change that was seen.
     seen: BTreeMap<Scope, u64>,
-    /// The payments that were part of a request for several groups, and so may have been reserved.
-    /// Each has, for each group, a number below which all changes had happened before that.
+    /// The payments that were sent in a request for several groups, and so may have been reserved.
+    /// The value is a change number of the group, below which all changes preceded the first such
+    /// request.
     pub(super) reserved: BTreeMap<(Scope, usize), u64>,
 }
 
@@ -108,7 +111,7 @@ impl Requests {
         let request = self.all.iter_mut().rfind(|one| one.payer == payer);
         let request = request.expect("the payer has sent it");
         request.statuses = results.iter().map(CreateResult::transfer_status).collect();
-        // A clock that jumps makes a resolver take a young transaction for abandoned.
+        // After a clock jump, a resolver may mistake a recent transaction for an abandoned one.
         let has_jumps = [Kind::ClockStep, Kind::Strobe, Kind::Freeze]
             .iter()
             .any(|kind| world.faults.contains_key(kind.name()));
@@ -205,8 +208,9 @@ impl Payments {
         Ok(())
     }
 
-    /// Returns whether a status was true at some point from the row `first` on. The rows in `own`
-    /// count at every such point, because earlier chains of the request have added them.
+    /// Returns whether the ledger's state justified a transfer's status at some point from the row
+    /// `first` on. The rows in `own` are included in every such state, because earlier chains of
+    /// the same request added them.
     fn is_true(&self, judged: &Judged<'_>, journal: &Journal, first: usize, own: &[usize]) -> bool {
         use CreateTransferStatus as S;
         let event = judged.event;
@@ -240,7 +244,8 @@ impl Payments {
         }
     }
 
-    /// Checks that a payer was notified of each id that a group of its region has spent.
+    /// Checks that for each id that a group has recorded as failed, a payer of its region was told
+    /// of the failure.
     fn judge_spent_ids(&self, scope: Scope, journal: &Journal) -> Result<(), Broken> {
         let (mut reported, mut checked) = (BTreeSet::new(), BTreeMap::new());
         for request in &self.requests.all {

@@ -4,8 +4,8 @@
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
 //! - No part of a posted payment is voided, unless the decider or the home group has lost its own
-//!   transfers. A second restore can then bring back a reservation, which follows the tombstone
-//!   there.
+//!   transfers. A second restore can then bring back a reservation, which is voided because that
+//!   group has recorded an abort.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,10 +160,11 @@ impl Stack {
                 world.read(scope, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
             Some((scope, *parts.iter().find(|part| part.is(State::Void))?))
         });
-        // A tombstone has no events, because its part was never reserved.
+        // A tombstone is the abort record of a part that was never reserved, so it has no events.
         let (tombstones, mut voided): (Vec<_>, Vec<_>) =
             voids.partition(|(_, part)| part.events == 0);
-        // A lost part that a retry has sent again may have been refused.
+        // A part that was voided because one of its own transfers failed is allowed. A retry may
+        // have resent a lost part, which the ledger then refused.
         voided
             .retain(|(scope, _)| world.newest(*scope, |it| has_objected(it, number)) != Some(true));
         let map = self.bank.map(false);

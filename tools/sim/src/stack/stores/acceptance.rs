@@ -1,7 +1,7 @@
 //! The operator's acceptance of lost rows, as `quorate backup accept-loss` carries it out, and its checks.
 //!
-//! - Every stretch of rows that a leader offers to give up has a chapter that nobody has.
-//! - An old transfer is missed by a lookup or created again only if such a stretch has its id and
+//! - Every range of rows that a leader reports as lost includes a chapter of which no copy exists.
+//! - An old transfer is missed by a lookup or created again only if such a range covers its id and
 //!   its time.
 
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
@@ -26,7 +26,7 @@ const fn height_of(file: u64) -> u64 {
 }
 
 impl StoreRun<'_> {
-    /// Returns whether a file has or indexes rows that were given up.
+    /// Returns whether a file contains or indexes rows whose loss was accepted.
     pub(super) fn is_given_up(&self, file: File) -> bool {
         self.losses_in(file.0, file.1).next().is_some()
     }
@@ -49,7 +49,7 @@ impl StoreRun<'_> {
             .filter(move |loss| loss.first < first + (1 << bits) && loss.end > first)
     }
 
-    /// Gives up the rows that a group's leader has not found, and then reads some of them.
+    /// Accepts the loss of the rows that a group's leader cannot find, and then reads some of them.
     pub(super) fn accept_loss(&mut self, group: u64) -> Result<(), Broken> {
         let (end, mut offered) = (self.world.now + SETTLED_NS, Vec::<LostRows>::new());
         while offered.is_empty()
@@ -77,7 +77,7 @@ impl StoreRun<'_> {
                 return Err(broken(KEPT, format!("{how}\n{}", self.describe())));
             }
             if !offered.is_empty() {
-                // The twin has all rows, and so answers differently from here on.
+                // The reference ledger still has the lost rows, so its answers differ from here on.
                 self.world.chronicle.end_twin(Scope { cluster: 0, group });
             }
         }
@@ -127,7 +127,7 @@ impl StoreRun<'_> {
         Ok(done.map(|done| done.reply.to_vec()))
     }
 
-    /// Checks the answers that have taken an old transfer for an unknown one.
+    /// Checks the answers that treated an old transfer as if it did not exist.
     pub(super) fn judge_forgotten(&self) -> Result<(), Broken> {
         for (group, id, timestamp) in Load::forgotten(self.world) {
             let covers = |it: &LostRows| {

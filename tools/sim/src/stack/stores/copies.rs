@@ -1,7 +1,8 @@
 //! Knows which disks have an intact copy of each chapter, and checks every removal of a copy.
 //!
 //! - A node removes a chapter of old history only while its own store has an intact copy that the
-//!   keys open. A fault that strikes after the node has just read that copy is not the node's act.
+//!   keys can decrypt. The node is not blamed if a fault destroys that copy just after the node has
+//!   read it.
 //! - No node deletes the store's last intact copy of a chapter.
 //! - No node changes the store of another timeline.
 //!
@@ -34,7 +35,7 @@ pub(super) struct Copies {
     /// The hash of each chapter's true content.
     hashes: BTreeMap<File, u64>,
     disks: BTreeMap<usize, Disk>,
-    /// The files that the present store is known to have had. Only faults can have taken them.
+    /// The files that the present store is known to have had. Only faults can have removed them.
     pub(super) stored: BTreeSet<Version>,
 }
 
@@ -77,7 +78,8 @@ impl Copies {
     /// Records the files that the store has, before a fault strikes it.
     pub(super) fn note_stored(&mut self, store: &SimObjectStore) {
         for (file, hash) in store.readable() {
-            // A later version is the work of a fault.
+            // Only a file's first content is recorded, because any later content comes from a
+            // fault.
             if self
                 .stored
                 .range((file, 0)..=(file, u64::MAX))

@@ -41,7 +41,8 @@ pub(super) struct Faults {
     gap_ns: u64,
     /// True if faults may destroy a chapter that no disk has. Without this, most runs lose no row.
     takes_last_copies: bool,
-    /// The faults of stores that will end, each with its time. Without a kind, what was hidden returns.
+    /// The scheduled ends of object store faults. An entry without a kind makes hidden objects
+    /// visible again.
     ends: Vec<(u64, SimObjectStore, Option<Kind>)>,
     /// True if a fault may have delayed a node between a read and a removal.
     pub(super) has_delayed: bool,

@@ -1,6 +1,6 @@
 //! Checks a cluster whose store has lost objects, once the faults have ended.
 //!
-//! - A node without troubles has every old row on its disk or in its own store.
+//! - A node that reports no problem has every old row on its disk or in its own store.
 //! - Nodes with different stores make the cluster unhealthy.
 //! - With the right settings, the store gets back what a node or the log has, a node without a limit gets
 //!   back all its files, and the cluster is healthy.
@@ -55,7 +55,7 @@ impl World {
 }
 
 impl StoreRun<'_> {
-    /// Returns the chapters below the horizons, except for those that were given up.
+    /// Returns the chapters of old history, except those whose loss was accepted.
     pub(super) fn old_chapters(&self) -> Vec<File> {
         let of_group = |Scope { group, .. }| {
             let end = self.world.horizon_of(group) / SMALL_CHAPTER_ROWS as u64;
@@ -65,7 +65,7 @@ impl StoreRun<'_> {
         all.filter(|file| !self.is_given_up(*file)).collect()
     }
 
-    /// Returns the chapters below the horizons of which no disk and no store has an intact copy.
+    /// Returns the chapters of old history of which no disk and no store has an intact copy.
     pub(super) fn gone(&self) -> Vec<File> {
         let mut stored = self.store.readable();
         stored.extend(
@@ -220,7 +220,8 @@ impl StoreRun<'_> {
                 .and_then(|()| run.judge_irreplaceable_indexes())
         })?;
         self.judge_forgotten()?;
-        // A restore must do without a chapter that the log can give.
+        // Deletes a chapter that can be rebuilt from the stored log, because the restore must
+        // succeed without it.
         let lost = (
             0,
             self.chance

@@ -141,8 +141,8 @@ impl Load {
         is_idle(world, OPERATOR)
     }
 
-    /// Returns the group, the id and the first timestamp of each old transfer that a lookup has not
-    /// found, or that a repeat has not found under that timestamp.
+    /// Returns the group, the id and the original timestamp of each old transfer that the ledger
+    /// has forgotten, which means that a lookup or a retry did not return that timestamp.
     pub(super) fn forgotten(world: &World) -> Vec<(u64, u128, u64)> {
         let (mut timestamps, mut forgotten) = (BTreeMap::new(), Vec::new());
         let of = |client| {

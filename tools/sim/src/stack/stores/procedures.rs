@@ -73,7 +73,8 @@ impl StoreRun<'_> {
             Procedure::GiveEmptyStore => {
                 let node = self.chance.place(self.world.nodes.len());
                 let empty = self.store.sibling(self.chance.roll());
-                // A single node with another store has moved, and has no peer to contradict it.
+                // A cluster of one node is skipped. It has no peer that still uses the right store,
+                // so the mistake would look like a deliberate move.
                 match self.world.nodes.len() {
                     1 => Ok(()),
                     _ => self.slip("empty-store-given", &[node], Some(empty)),
@@ -109,7 +110,8 @@ impl StoreRun<'_> {
     fn restart(&mut self, nodes: &[usize], change: impl Fn(&mut Node)) -> Result<(), Broken> {
         for &node in nodes {
             self.world.end(node, Ending::Killed, "gets other settings");
-            // Its last removals are judged by the settings under which it made them.
+            // The node's latest file removals are checked first, under the settings with which it
+            // made them.
             self.judge_removals()?;
             change(&mut self.world.nodes[node]);
             self.world.start(node)?;
@@ -182,7 +184,8 @@ impl StoreRun<'_> {
         self.restart(&nodes, |node| node.disk_limit = None)?;
         self.pass_up_to(WAIT_NS)?;
         self.settle()?;
-        // The store loses objects while the disks have everything, and then the limit returns.
+        // The store loses objects while the disks have all files, and then the disk limit is set
+        // again.
         self.begin_faults();
         self.pass_up_to(WAIT_NS)?;
         self.restart(&nodes, |node| {
@@ -223,7 +226,7 @@ impl StoreRun<'_> {
         let (store, keys) = (self.store.clone(), self.store.keys());
         keys.borrow_mut().add_key();
         let rotate = |now: u64| {
-            // No tool can rotate an object that the store does not show.
+            // Hidden objects are revealed first, because key rotation cannot reach them.
             store.reveal();
             let perform = &mut |task| store.perform_with(&keys, task);
             rewrap::rewrap(perform, (WALL_START_NS + now) / SECOND).is_ok()

@@ -1,7 +1,7 @@
-//! Stands in for the thread that makes a lost chapter again from the stored log.
+//! Simulates the thread that rebuilds a lost chapter file from the log in the object store.
 //!
-//! It runs the production replay for the chapter that a leader misses, while no faults strike. Which
-//! chapters the log can give is taken from the names of the stored segments.
+//! While no faults are active, it runs the production replay for a chapter that a leader lacks. The
+//! names of the stored segments show which chapters can be rebuilt.
 
 use backup::catalog;
 use backup::replay::{Files, Rebuilder, store_chapter};
@@ -32,8 +32,9 @@ impl StoreRun<'_> {
             && rows >= (chapter + 1) * SMALL_CHAPTER_ROWS as u64
     }
 
-    /// Returns whether a restore can do without this chapter. If its base snapshot still has it,
-    /// that takes an older base snapshot, and so the whole log from there on.
+    /// Returns whether a restore can succeed without this chapter. If the snapshot from which the
+    /// restore starts still references the chapter, the restore needs an older snapshot and the
+    /// whole log after it.
     pub(super) fn is_restorable_without(&self, group: u64, chapter: u64) -> bool {
         let (last, _) = self.world.last_change(Scope { cluster: 0, group });
         let first_in_state = self.store.inspect(async |store| {
@@ -58,7 +59,8 @@ impl StoreRun<'_> {
                 .as_ref()
                 .filter(|it| it.is_same(&self.store))?;
             let file = (scope.group, lost);
-            // The leader reports the chapter until it looks again, and the thread goes on to the others.
+            // All lost chapters of the group are rebuilt. The leader keeps reporting the first one
+            // until its next check, and the production thread continues with the others meanwhile.
             let gone = self.gone().into_iter().filter(|it| it.0 == file.0);
             let stored = gone.filter(|file| {
                 let mut sources = [own].into_iter().chain(&node.previous_store);
