@@ -87,7 +87,6 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// Returns the section from offset `start` up to offset `end`.
     pub(crate) fn between(start: u64, end: u64) -> Self {
         Self {
             offset: start.into(),
@@ -147,7 +146,6 @@ impl Footer {
         }
     }
 
-    /// Computes the checksum that the footer should have.
     pub(crate) fn sum(&self) -> u128 {
         xxh3_128(&self.as_bytes()[..FOOTER_BYTES - size_of::<U128>()])
     }
@@ -266,7 +264,6 @@ impl Chapter {
         self.bytes().ends_with(self.footer.as_bytes())
     }
 
-    /// Returns the whole file.
     pub(crate) fn bytes(&self) -> &[u8] {
         self.bytes.bytes()
     }
@@ -402,7 +399,6 @@ impl Chapter {
         }
     }
 
-    /// Returns the index that finds rows by id.
     pub(crate) fn ids(&self) -> HashIndex<'_> {
         HashIndex {
             shape: self.shape(),

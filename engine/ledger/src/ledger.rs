@@ -75,7 +75,8 @@ pub struct Ledger {
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
-    /// The group's lane of timestamps. It is used only if the group's level has lanes.
+    /// The timestamps that this group may assign (every n-th nanosecond). It applies from level 3
+    /// on.
     own_lane: Lane,
     /// The numbers of the group and of its cluster, on which applying an entry never depends.
     group: u64,
@@ -101,13 +102,15 @@ pub struct Ledger {
     /// The limits to which the tables grow automatically; see [`Self::grow_to`].
     growth: Option<TableRows>,
     barriers: Marks,
-    /// The cache that the owner has provided for old history.
+    /// The page cache for old history, if `read_through` has supplied one.
     cache: Option<PageCache>,
-    /// It exists once the first volume is due.
+    /// The upkeep of old history and its index volumes. It is `None` until the first volume is due.
     maintenance: Option<VolumeMaintenance>,
-    /// The highest horizon that the owner has seen in entries that were not applied yet.
+    /// The highest horizon (end of old history) in log entries that are not applied yet, as the
+    /// shard has reported it.
     expected: Horizon,
-    /// The cluster in which the timeline must get an origin; see `Conditions::origin_in`.
+    /// The cluster that must be recorded as the origin of this group's history; see
+    /// `Conditions::origin_in`.
     origin_in: Option<u64>,
 }
 
@@ -197,8 +200,8 @@ impl Ledger {
         Some(self.books.accounts.row(row).to_wire())
     }
 
-    /// Returns the transfer with this id. In a group that has a horizon, an older transfer is found
-    /// only through `query_slice`, which can wait for its pages.
+    /// Returns the transfer with this id. A transfer in old history (below the horizon) is found
+    /// only through `query_slice`, which can wait for pages to be loaded.
     #[must_use]
     pub fn transfer(&self, id: u128) -> Option<Transfer> {
         let mut reply = Vec::new();
@@ -252,7 +255,6 @@ impl Ledger {
         }
     }
 
-    /// Returns the timestamps for a command at `time`.
     fn times(&self, time: u64) -> Timestamps {
         let earliest = if is_planted(Mutant::TimestampFromClock) {
             1
@@ -370,7 +372,7 @@ impl Ledger {
         self.took(times, events.len());
     }
 
-    /// Applies a command whose payload does not name a caller.
+    /// Applies a command on behalf of `caller`, whose name has already been split off the payload.
     fn apply_by(&mut self, caller: Option<Caller>, command: Command<'_>, reply: &mut Vec<u8>) {
         match Request::parse(command.operation, command.payload) {
             Ok(Request::Write(
@@ -392,8 +394,8 @@ impl Ledger {
 
     fn create_transfers(&mut self, events: &[Transfer], time: u64, reply: &mut Vec<u8>) {
         let mut times = self.switch_rules(time);
-        // A session has already found that its request need not wait, so expiries that could change
-        // that are left to the next command.
+        // The session has already checked that no open intent blocks this request. Expiries that
+        // could invalidate that check are left to the next command.
         if !self.books.expiries_could_hold(events, times.first) {
             times = self.begin(time);
         }
@@ -423,7 +425,8 @@ impl Ledger {
         reply: &mut Vec<u8>,
         mut execute: impl FnMut(&mut Transacting<'_>, usize) -> Answer,
     ) {
-        // A restore includes or omits a whole command by its first timestamp, which precedes its expiries.
+        // Requests are ordered against the command's first timestamp, before any expiry, because a
+        // restore includes or omits the whole command by that timestamp.
         let start = time.min(COMMAND_TIME_MAX).max(self.timestamp + 1);
         let keeps_order = self.books.features.backup;
         let at = self.begin(time);
@@ -650,8 +653,8 @@ impl StateMachine for Ledger {
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        // Without growing tables, a replica with an older version would execute the request, so
-        // this one must too.
+        // Below the level with growing tables, an older replica executes the request even if a
+        // table is full. This replica must do the same, or they would diverge.
         match operation {
             _ if !self.books.features.growing_tables => true,
             operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),
@@ -800,7 +803,8 @@ impl StateMachine for Ledger {
         if self.growth.is_some() && self.books.needs(&self.grown()) {
             return Some((self.time(), operation::RAISE_LIMITS));
         }
-        // The audit trail must show a restore, also in a cluster whose store does not require an origin.
+        // Setting the origin writes a restore to the audit trail, so group 0 proposes it even if
+        // the object store needs no origin.
         let cluster = self.cluster.filter(|_| self.group == 0);
         if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
             return Some((self.time(), SET_ORIGIN));

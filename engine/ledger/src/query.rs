@@ -22,9 +22,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
-/// The cost of reading a row that may be in a chapter, in rows in memory.
+/// The cost of reading a row that may be in a chapter. Reading a row in memory costs 1.
 const ROW: usize = 16;
-/// The cost of a search in one index, in rows in memory.
+/// The cost of a search in one index. Reading a row in memory costs 1.
 const SEARCH: usize = 32;
 
 /// Makes a cursor from a function that reads only rows that never change.

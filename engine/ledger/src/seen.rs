@@ -3,8 +3,8 @@
 //!
 //! - A client cannot have seen a later timestamp than the fastest clock of the cluster can give.
 //! - A sender that only reads does not advance the time at all.
-//! - A request to close the time a little beyond those limits waits. Lowering its timestamp would
-//!   end its query before writes that were acknowledged.
+//! - A `close_time` request whose timestamp is slightly beyond those limits waits. Lowering its
+//!   timestamp would end its query before writes that were acknowledged.
 //! - From level 5 on, a request to reserve or resolve waits too. Lowering its timestamp could put a
 //!   post before its decision, and a restore could then include only part of the chain.
 
@@ -16,10 +16,11 @@ use crate::instruction::{Request, Write};
 use crate::records::transaction::{Framed, Reserve, Reserves, Resolve, Resolves, Seen};
 use crate::tables::lane::Lane;
 
-/// The most nanoseconds for which a request to close the time waits.
+/// The longest time, in nanoseconds, that a `close_time` request waits for the clock.
 const WAIT_NS_MAX: u64 = 2_000_000_000;
 
-/// Returns whether a request closes the time a little beyond what its sender may reach now.
+/// Returns whether this is a `close_time` request that must wait, because its timestamp is slightly
+/// later than any that its sender can have seen.
 #[inline]
 pub(crate) fn is_early(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> bool {
     operation == CLOSE_TIME
@@ -40,8 +41,8 @@ pub(crate) fn latest(request: &Write<'_>) -> Option<u64> {
     }
 }
 
-/// Returns whether a request to reserve or resolve could start before a timestamp that it has seen,
-/// once [`confine`] has lowered that. `last` is the ledger's last timestamp.
+/// Returns whether a reserve or resolve request could be executed before its `after` timestamp, if
+/// [`confine`] lowered that timestamp. `last` is the ledger's last timestamp.
 #[inline]
 pub(crate) fn would_lose_order(
     sender: Sender,

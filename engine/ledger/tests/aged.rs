@@ -1,7 +1,9 @@
-//! A replica with a horizon, together with the disk, the store and the log that its shard would have.
+//! A replica that keeps old history out of memory, together with the disk, the store and the log
+//! that its shard would have.
 //!
 //! It gets the same commands as a ledger that keeps everything in memory, and must answer like it.
-//! A command is applied some time after its prefetch, as on a leader with entries in flight.
+//! A command is applied some time after its old rows were prefetched, as on a leader with entries
+//! in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,7 +25,6 @@ use crate::commands::{apply, attach_next, take_snapshot};
 /// The number of rounds of background work after which something that waits counts as stuck.
 const ROUNDS_MAX: usize = 100_000;
 
-/// An entry of the log.
 struct Entry {
     level: u8,
     time: u64,

@@ -17,7 +17,6 @@ pub(crate) const fn command(index: u64, time: u64, operation: u8, payload: &[u8]
     }
 }
 
-/// Applies a command and returns its reply.
 pub(crate) fn execute(machine: &mut impl StateMachine, command: Command<'_>) -> Vec<u8> {
     let mut reply = Vec::new();
     machine.apply(command, &mut reply);
@@ -29,7 +28,6 @@ pub(crate) fn apply(machine: &mut impl StateMachine, time: u64, code: u8, body: 
     execute(machine, command(1, time, code, body))
 }
 
-/// Runs a read and returns its reply.
 pub(crate) fn reply_to(machine: &impl StateMachine, code: u8, body: &[u8]) -> Vec<u8> {
     let mut reply = Vec::new();
     machine.query(code, body, &mut reply);

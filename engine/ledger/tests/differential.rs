@@ -26,7 +26,6 @@ use crate::periods;
 use crate::script::{World, results};
 use crate::twin::{Twin, raise};
 
-/// A seeded random number generator.
 pub(crate) struct SeededRandom(pub(crate) ChaCha8Rng);
 
 impl SeededRandom {
@@ -44,7 +43,6 @@ impl SeededRandom {
     }
 }
 
-/// The order in which the generator issues transfer ids.
 #[derive(Clone, Copy)]
 enum IdOrder {
     Rising,

@@ -319,7 +319,8 @@ fn an_old_lookup_takes_a_few_reads_from_the_store() {
     life.aged.settle();
     let before = life.aged.store_reads;
     assert_eq!(life.look_up(1), Ok(128));
-    // A head and a page of ids for each of the two lower heights, and the chapter.
+    // The five reads are the chapter, plus a head and a page of ids at each of the two lower
+    // heights of index volumes.
     assert!(
         life.aged.store_reads - before <= 5,
         "{}",

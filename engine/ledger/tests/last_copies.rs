@@ -217,7 +217,7 @@ fn a_start_is_healthy_only_once_the_store_has_shown_every_evicted_chapter() {
 
 #[test]
 fn a_start_reads_the_ends_of_some_chapters_and_of_all_during_a_move() {
-    // Of 240 chapters, every fourth is a sample.
+    // A start checks every fourth of the 240 chapters, which includes 132 but not 133.
     for (file, is_moving) in [(132, false), (133, true)] {
         let mut life = with_volumes(rising, 30, Some(0));
         life.aged.store.get_mut(&file).unwrap().truncate(100);
@@ -351,7 +351,8 @@ fn the_loss_of_one_chapter_concerns_exactly_its_rows() {
     }
 }
 
-/// Returns a replica that has given up chapter 11, which has the only transfer of account 3.
+/// Returns a replica that has accepted the loss of chapter 11, which has the only transfer of
+/// account 3.
 fn without_chapter_11() -> Life {
     let mut life = with_volumes(rising, 0, Some(0));
     pay(&mut life, 0..11 * CHAPTER);

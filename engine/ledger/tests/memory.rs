@@ -25,7 +25,6 @@ fn apply(ledger: &mut Ledger, operation: u8, payload: &[u8]) {
     assert!(reply.chunks(16).all(|told| told[8..12] == [0xFF; 4]));
 }
 
-/// Creates a ledger with two accounts.
 fn open(chapter_rows: usize) -> Ledger {
     let limits = Limits {
         accounts_max: 8,
@@ -49,7 +48,6 @@ fn transfers(first: u128, id_of: fn(u128) -> u128) -> Vec<Transfer> {
         .collect()
 }
 
-/// Writes and attaches all chapters that are due.
 fn attach_chapter<S: ChapterBytes + 'static>(ledger: &mut Ledger, attached: impl Fn(Vec<u8>) -> S) {
     while let Some(due) = ledger.due_chapter() {
         let mut bytes = Vec::new();

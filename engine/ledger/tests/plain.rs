@@ -18,7 +18,7 @@ fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<
     execute(ledger, command(index, index << 20, operation, payload))
 }
 
-/// Returns a plain transfer, which in one case of ten has something that makes it special.
+/// Returns a transfer for the fast path. One in ten is altered to be a special case.
 fn transfer(id: u128, accounts: u64, random: &mut ChaCha8Rng) -> Transfer {
     let [from, to] = [(); 2].map(|()| u128::from(1 + random.next_u64() % accounts));
     let (mut one, back) = (

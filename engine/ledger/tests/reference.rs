@@ -44,7 +44,6 @@ struct State {
     has_safe_retries: bool,
 }
 
-/// The reference model of one ledger.
 pub(crate) struct Model {
     limits: Limits,
     state: State,

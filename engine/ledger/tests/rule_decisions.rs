@@ -123,7 +123,7 @@ impl SeededRandom {
         );
         match self.below(8) {
             _ if index < 4 => {
-                // Most versions keep the way of summing, and with it the sums.
+                // Most versions keep a total's kind, so that its sums carry over.
                 let kind = if self.once_in(4) {
                     self.below(first_kind + 4)
                 } else {
@@ -274,7 +274,8 @@ impl RulesRun {
 
     /// Sends one random command, and returns the number of its events.
     fn step(&mut self) -> u64 {
-        // The fraction of a second grows, so no expiry and no end of a period lies within a command.
+        // The extra 100 µs per command ensure that no expiry and no end of a period falls within a
+        // command.
         self.now += self.random.one_of(&[0, 1, 500, 4_000]) * SECOND + 100_000;
         self.model.advance(self.now);
         let client = self.random.one_of(&CLIENTS);
@@ -359,7 +360,8 @@ impl RulesRun {
             }
             verdicts.extend(self.model.chain(client, &events[first..]));
         }
-        // A ledger that was restored meanwhile has forgotten the demand, so only the old one is queried.
+        // A restore forgets how many sites the rules demanded, so that is checked only if the twin
+        // is not restored during this command.
         let restored = (self.twin.ledger.take_sites(), self.twin.restored).1;
         let statuses = self.send(client, CREATE_TRANSFERS, events.as_bytes());
         for ((event, verdict), status) in events.iter().zip(&verdicts).zip(&statuses) {
@@ -367,7 +369,8 @@ impl RulesRun {
                 *status, verdict.status,
                 "{event:?} of {client}: {verdict:?}"
             );
-            // A client without the right leaves the id usable, and no key leads to that refusal.
+            // At level 6, a refusal for a missing right leaves the id usable, so its audit record
+            // cannot be looked up by id.
             let has_key = verdict.rule.is_some() || !self.model.is_at_level_6;
             if has_key
                 && ![CREATED, CreateTransferStatus::LinkedEventFailed.number()].contains(status)
@@ -542,7 +545,8 @@ fn at_level_6_a_new_approver_signs_and_a_weak_key_does_not() {
     let forged = (0..).map(|from| {
         let mut second = empty_policy(2);
         second.from = from;
-        // The newcomer c and one approver sign, and the zeros stand for the second.
+        // The new approver c and one old approver sign. The zeros are the forged signature of a
+        // second old approver.
         let [a, _, c] = keys();
         [signed(&second, &[a, c]), vec![0; 96]].concat()
     });
@@ -686,7 +690,7 @@ fn a_chain_records_the_releases_of_its_reservation_whatever_is_marked_since() {
     );
     amend(&mut run, Subject::Unmark, 51, 100);
     amend(&mut run, Subject::Mark, 52, 101);
-    // The second snapshot has begun after the reservation.
+    // Wait for two restores, so that the second uses a snapshot that began after the reservation.
     let restored = run.twin.restored;
     while run.twin.restored < restored + 2 {
         apply(&mut run, PULSE, &[]);

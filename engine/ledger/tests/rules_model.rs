@@ -154,7 +154,7 @@ impl Model {
         {
             self.in_force = self.waiting.take();
         }
-        // Forgetting what cannot matter any more keeps the copy for a chain small.
+        // Drop obsolete state, because the model is copied for each chain.
         let used = Vec::from_iter(self.editions().flat_map(|one| one.tables.clone()));
         self.money
             .sums

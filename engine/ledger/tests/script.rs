@@ -44,13 +44,11 @@ pub(crate) const ROOMY: Limits = Limits {
     unshelved_max: 10_000,
 };
 
-/// Runs a script with limits that it will not reach.
 #[track_caller]
 pub(crate) fn check(script: &str) {
     check_within(ROOMY, script);
 }
 
-/// Runs a script with the given limits.
 #[track_caller]
 pub(crate) fn check_within(limits: Limits, script: &str) {
     let mut world = World::new(limits);
@@ -217,7 +215,6 @@ pub(crate) fn balances(account: &Account) -> [u128; 4] {
     ]
 }
 
-/// Parses the reply to a create request into its results.
 pub(crate) fn results(reply: &[u8]) -> &[CreateResult] {
     <[CreateResult]>::ref_from_bytes(reply).expect("records are 16 bytes")
 }
@@ -395,13 +392,11 @@ pub(crate) fn transfer(line: &str) -> Transfer {
     transfer
 }
 
-/// Parses lines that describe accounts into the body of a request.
 pub(crate) fn accounts_body(lines: &[&str]) -> Vec<u8> {
     let accounts: Vec<Account> = lines.iter().copied().map(account).collect();
     accounts.as_bytes().to_vec()
 }
 
-/// Parses lines that describe transfers into the body of a request.
 pub(crate) fn transfers_body(lines: &[&str]) -> Vec<u8> {
     let transfers: Vec<Transfer> = lines.iter().copied().map(transfer).collect();
     transfers.as_bytes().to_vec()

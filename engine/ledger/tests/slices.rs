@@ -32,7 +32,6 @@ struct Bank {
     ids: u64,
 }
 
-/// A read in progress.
 struct Read {
     operation: u8,
     body: Vec<u8>,
@@ -149,7 +148,7 @@ impl Bank {
                 let body = [head.as_bytes(), self.plain().as_bytes()].concat();
                 self.apply(op::RESERVE, &body);
             }
-            // A payment between regions, under a number that is never used up.
+            // Reserve and post a payment between regions, under a fresh transaction number.
             6 => {
                 let (mut head, mut post) = (Reserve::new_zeroed(), Resolve::new_zeroed());
                 head.number = number(1, 2, self.index as u32, 0).into();

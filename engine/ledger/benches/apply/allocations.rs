@@ -14,7 +14,6 @@ pub(crate) fn count() -> usize {
     COUNT.load(Ordering::Relaxed)
 }
 
-/// A wrapper around the system allocator that counts allocations.
 pub(crate) struct Counting;
 
 // SAFETY: Every call is forwarded unchanged to the system allocator, which upholds the contract.

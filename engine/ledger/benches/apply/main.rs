@@ -172,7 +172,6 @@ impl Hand {
     }
 }
 
-/// The measurements of one benchmark case.
 #[derive(Default)]
 struct Seen {
     nanos: Vec<u64>,
@@ -202,8 +201,8 @@ fn measure(case: &Case, transfers: usize) {
     hand.open_accounts(&mut ledger, &mut generator, case.accounts);
     let bytes_before = ledger.bytes();
     if case.chapters {
-        // An empty source of prefaulted memory makes the table reuse all freed chunks, as it does
-        // in a node.
+        // A table that has a source of prefaulted memory reuses all freed chunks, as in a node. A
+        // source that supplies nothing is enough for that.
         ledger.draw_transfers_from(Arc::new(|_| None));
     } else {
         ledger.reserve(transfers);
@@ -258,7 +257,6 @@ fn write_chapters(ledger: &mut Ledger, chapter: &mut Chapter, seen: &mut Seen) {
     }
 }
 
-/// The buffers for the chapter that is being written.
 #[derive(Default)]
 struct Chapter {
     piece: Vec<u8>,

@@ -9,7 +9,6 @@ use std::path::Path;
 
 use memmap2::{Mmap, MmapMut};
 
-/// A read-only memory mapping of a chapter file.
 pub(crate) struct Map(Mmap);
 
 impl Map {

@@ -6,7 +6,6 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use zerocopy::IntoBytes;
 
-/// The distribution from which a transfer's accounts are chosen.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Accounts {
     /// Every account is equally likely.
@@ -18,7 +17,6 @@ pub(crate) enum Accounts {
     OneHot,
 }
 
-/// The scheme by which clients choose transfer ids.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ids {
     /// Ids count up from 1.
@@ -30,7 +28,6 @@ pub(crate) enum Ids {
     Random,
 }
 
-/// The mix of transfers in a benchmark case.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransferMix {
     /// Transfers have user data but no flags.
@@ -86,7 +83,6 @@ impl Case {
     }
 }
 
-/// Generates the request bodies of a benchmark case.
 pub(crate) struct Generator<'a> {
     case: &'a Case,
     random: ChaCha8Rng,

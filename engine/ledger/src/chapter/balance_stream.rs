@@ -53,7 +53,8 @@ pub(crate) fn append_lines(
     }
 }
 
-/// The buffers of [`append_together`], which take as long to clear as a third of its work.
+/// The buffers of [`append_together`]. They are reused, because zeroing new ones would take a third
+/// as long as the encoding.
 struct Scratch {
     words: [u64; STRIDE * NUMBERS],
     bytes: [u8; (STRIDE * NUMBERS + 1) * 8],

@@ -28,7 +28,6 @@ pub(crate) enum Side {
 pub(crate) struct Both(pub(crate) [u128; 8]);
 
 impl Both {
-    /// Returns the current balances of the two accounts.
     #[inline(always)]
     pub(crate) fn of(debit: &AccountState, credit: &AccountState) -> Self {
         Self([
@@ -181,12 +180,10 @@ impl BalanceLines {
         self.lines.reserve(rows);
     }
 
-    /// Allocates from a source of prefaulted memory; see [`Pages::draw_on`].
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.lines.draw_on(prefaulted);
     }
 
-    /// Returns the bytes of memory that the balances use.
     pub(crate) fn bytes(&self) -> usize {
         self.lines.bytes() + self.wide.len() * size_of::<(u64, Both)>()
     }

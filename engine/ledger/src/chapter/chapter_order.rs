@@ -37,7 +37,7 @@ impl Shape {
         }
     }
 
-    /// Returns the chapter counts just before the tier-0 chapter with ordinal `chapters`, when all
+    /// Returns the chapter counts just before the tier-0 chapter with ordinal `all`, when all
     /// indexes that precede it have been written.
     pub(crate) fn after(&self, all: u64) -> Self {
         let chapters = all.min(self.indexed);
@@ -75,7 +75,6 @@ impl Shape {
         Some(shape)
     }
 
-    /// Returns the number of chapters in all tiers.
     pub(crate) fn count(&self) -> u64 {
         self.tiers.iter().sum()
     }
@@ -105,7 +104,6 @@ impl Shape {
         }
     }
 
-    /// Returns the name of the chapter that is written next.
     pub(crate) fn next(&self) -> Name {
         let due = self.after(self.tiers[0]);
         let tier = (1..=PART)

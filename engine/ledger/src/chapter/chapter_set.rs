@@ -27,11 +27,10 @@ pub(crate) enum Fetch {
     Entries,
 }
 
-/// All chapters that were attached.
 pub(crate) struct ChapterSet {
     tiers: [Vec<Chapter>; PART + 1],
-    /// The number of tier-0 chapters that are no longer mapped. Unless it is 0, there are no others
-    /// than tier-0 chapters.
+    /// The number of oldest tier-0 chapters that have been unmapped. Once any is unmapped, the set
+    /// has no chapters of the upper tiers.
     unmapped: usize,
     shape: Shape,
     row_bits: Option<u32>,
@@ -67,7 +66,8 @@ impl ChapterSet {
         self.shape.whole = whole;
     }
 
-    /// Sets after how many tier-0 chapters the indexes end; see [`Shape::indexed`].
+    /// Sets the number of tier-0 chapters after which no upper-tier index is written; see
+    /// [`Shape::indexed`].
     pub(crate) const fn end_indexes_after(&mut self, chapters: u64) {
         self.shape.indexed = chapters;
     }
@@ -83,7 +83,7 @@ impl ChapterSet {
         self.shape.finished(row, self.row_bits).count()
     }
 
-    /// Returns the number of rows that are in no mapped chapter any more.
+    /// Returns the first row of the oldest chapter that is still mapped.
     #[inline]
     pub(crate) fn first_row(&self) -> usize {
         self.unmapped << self.row_bits.unwrap_or(0)
@@ -123,7 +123,6 @@ impl ChapterSet {
         self.chain
     }
 
-    /// Returns the largest id in any attached chapter.
     pub(crate) const fn id_max(&self) -> u128 {
         self.id_max
     }
@@ -182,7 +181,6 @@ impl ChapterSet {
         Ok(())
     }
 
-    /// Returns the attached chapter with this name.
     pub(crate) fn chapter(&self, name: Name) -> &Chapter {
         &self.tiers[name.tier][(name.ordinal - self.shape.first_ordinal(name.tier)) as usize]
     }
@@ -197,14 +195,12 @@ impl ChapterSet {
         )
     }
 
-    /// Reads a row from its chapter.
     #[inline]
     pub(crate) fn row(&self, row: usize) -> EventRow {
         let (chapter, position) = self.locate_row(row);
         chapter.row(position)
     }
 
-    /// Reads the id of a row from its chapter.
     pub(crate) fn id(&self, row: usize) -> u128 {
         let mut id = [0];
         self.read_ids(row, &mut id);
@@ -233,7 +229,6 @@ impl ChapterSet {
         }
     }
 
-    /// Reads the balances after a row from its chapter.
     pub(crate) fn balances(&self, row: usize) -> Both {
         let (chapter, position) = self.locate_row(row);
         chapter.balances(position)
@@ -374,7 +369,7 @@ impl ChapterSet {
         }
     }
 
-    /// Returns the rows of the chapter that a search for the key consults for `row`.
+    /// Returns the range of rows that share an index with `row` in a search for this key.
     pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
         let mut spans = self.chapters_to_search(key).map(Chapter::rows);
         let span = spans.find(|rows| rows.contains(&row));

@@ -29,13 +29,13 @@ use crate::records::transfer::{Transfer, TransferFlags};
 /// The bit in the `user_data_64` of a transaction's record that says that it has an [`Ending`].
 const HAS_ENDING: u64 = 1 << 63;
 
-/// The offset in a row at which its part of a record of the audit trail begins, and that part's size.
+/// A record of the audit trail is split over rows. These are the offset and the size of its bytes
+/// in each row.
 const TRAIL_START: usize = size_of::<u128>();
 pub(crate) const TRAIL_BYTES: usize = core::mem::offset_of!(Transfer, flags) - TRAIL_START;
-/// The flag of the first row of such a record.
+/// The flag that marks the first row of a record of the audit trail.
 const TRAIL_FIRST: TransferFlags = TransferFlags::LINKED;
 
-/// The kind of a row in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowKind {
     Transfer,
@@ -71,7 +71,6 @@ pub(crate) struct EventRow(Transfer);
 const _: () = assert!(size_of::<EventRow>() == 128);
 
 impl EventRow {
-    /// Builds the row for a transfer.
     #[inline]
     pub(crate) const fn of(transfer: &Transfer) -> Self {
         Self(*transfer)
@@ -138,7 +137,8 @@ impl EventRow {
         row
     }
 
-    /// Builds the key of the record that is made at the time `at`.
+    /// Builds a key row, by whose id the audit record after it is found. `at` is the time of that
+    /// record.
     pub(crate) fn trail_key(id: u128, fingerprint: u128, at: u64, timestamp: u64) -> Self {
         let mut row = Self::spent(id, timestamp);
         row.add_flags(TransferFlags::TRAIL);
@@ -146,7 +146,8 @@ impl EventRow {
         row
     }
 
-    /// Returns the fingerprint and the time of a key, or `None` for any other row.
+    /// Returns the fingerprint and the time in the key row of an audit record, or `None` for any
+    /// other row.
     pub(crate) fn as_trail_key(&self) -> Option<(u128, u64)> {
         let is_key = self.has(TransferFlags::TRAIL) && self.has_id();
         is_key.then(|| (self.0.credit_account_id.get(), self.0.user_data_64.get()))
@@ -256,13 +257,11 @@ impl EventRow {
         transfer
     }
 
-    /// Reinterprets 128 stored bytes as a row.
     #[inline]
     pub(crate) fn of_bytes(bytes: [u8; 128]) -> Self {
         zerocopy::transmute!(bytes)
     }
 
-    /// Returns the row's bytes as they are stored.
     #[inline]
     pub(crate) fn to_bytes(self) -> [u8; 128] {
         zerocopy::transmute!(self)

@@ -23,7 +23,6 @@ use crate::chapter::event_row::{EventRow, RowKind, RowRef};
 use crate::chapter::hash_index::HASH_BITS;
 use crate::memory::id_index;
 
-/// The number of rows in a block.
 pub(crate) const BLOCK: usize = 1 << POSITION_BITS;
 
 /// The number of bits in an entry that hold the row's position in the block. The other bits come
@@ -81,7 +80,6 @@ impl Key {
         Self(hash)
     }
 
-    /// Returns the 30-bit hash.
     #[inline]
     pub(crate) const fn hash(self) -> u32 {
         self.0
@@ -230,7 +228,6 @@ impl FindBlocks {
         each(in_blocks.chain(newest), reversed, visit)
     }
 
-    /// Returns the bytes of memory that the block indexes use.
     pub(crate) fn bytes(&self) -> usize {
         self.blocks
             .iter()

@@ -57,7 +57,6 @@ impl Shape {
         }
     }
 
-    /// Returns the number of slices in the index.
     pub(crate) const fn slices(self) -> usize {
         self.groups() / self.slice_groups()
     }
@@ -66,7 +65,6 @@ impl Shape {
         (hash >> self.rest_bits()) as usize
     }
 
-    /// Returns the slice that a hash belongs to.
     #[inline]
     pub(crate) const fn slice_of(self, hash: u32) -> usize {
         // An index with fewer than `SLICE_GROUPS` groups has a single slice, so the quotient is 0.
@@ -78,7 +76,7 @@ impl Shape {
         (self.slice_of(hash), self.group(hash) % SLICE_GROUPS)
     }
 
-    /// Returns whether an entry of a hash's group has that very hash.
+    /// Returns whether an entry has this hash. The entry must come from the hash's group (bucket).
     #[inline]
     pub(crate) const fn is_entry_of(self, entry: u32, hash: u32) -> bool {
         (entry ^ self.entry(hash, 0)) >> self.position_bits == 0
@@ -94,7 +92,8 @@ impl Shape {
         entry as usize & ((1 << self.position_bits) - 1)
     }
 
-    /// Returns the number below which a group's entries come before this row position of a hash.
+    /// Returns the value that an entry with this hash and row position would have, as a bound for
+    /// searching sorted entries.
     pub(crate) const fn bound(self, hash: u32, position: usize) -> u64 {
         self.entry(hash, 0) as u64 + position as u64
     }
@@ -119,7 +118,6 @@ pub(crate) fn write_directory(starts: &[u64], out: &mut Vec<u8>) {
     }
 }
 
-/// A view of a hash index in a chapter's bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct HashIndex<'a> {
     pub(crate) shape: Shape,
@@ -200,7 +198,6 @@ impl<'a> HashIndex<'a> {
         entries.get(start..end).unwrap_or(&[])
     }
 
-    /// Extracts the row position from an entry.
     #[inline]
     pub(crate) const fn position(&self, entry: u32) -> u32 {
         entry & ((1 << self.shape.position_bits) - 1)

@@ -146,7 +146,6 @@ impl IndexSlice {
         }
     }
 
-    /// Returns the bytes of memory that the buffers use.
     pub(crate) fn bytes(&self) -> usize {
         let words = self.gathered.capacity() + self.sorted.capacity();
         words * size_of::<u64>() + self.heaps.capacity() * size_of::<u32>()

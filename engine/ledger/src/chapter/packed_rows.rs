@@ -17,7 +17,6 @@ use zerocopy::{FromBytes, FromZeros};
 
 use crate::chapter::event_row::EventRow;
 
-/// A view of the packed rows in a chapter's bytes.
 pub(crate) struct PackedRows<'a> {
     /// The bytes of the entire chapter. Decoding a block reads a few bytes past its end, so the
     /// rows' section alone is not enough.
@@ -39,7 +38,6 @@ const fn blocks(row_bits: u32) -> usize {
 }
 
 impl<'a> PackedRows<'a> {
-    /// Returns the size of the table of block offsets, in bytes.
     pub(crate) const fn starts_bytes(row_bits: u32) -> usize {
         blocks(row_bits) * size_of::<U32>()
     }

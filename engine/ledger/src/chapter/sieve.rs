@@ -55,14 +55,16 @@ impl Sieve {
         }
     }
 
-    /// Checks a list of ids like `sift`. It leaves out those beyond the size of a batch.
+    /// Checks a list of ids against the chapters, as `sift` does for events. Ids beyond the maximum
+    /// size of a batch stay unchecked.
     pub(crate) fn sift_ids(&mut self, chapters: &ChapterSet, end: usize, ids: &[u128]) {
         if end > chapters.first_row() && ids.len() >= EVENTS_MIN {
             self.sift_all(chapters, end, ids.iter().copied().take(EVENTS_MAX));
         }
     }
 
-    /// Marks the first `events` ids as being in no chapter, which the caller knows.
+    /// Marks the first `events` ids as being in no chapter, without a search. The caller must have
+    /// checked them.
     pub(crate) fn pass(&mut self, events: usize) {
         let words = self.0.iter_mut().take(events.div_ceil(64));
         words.for_each(|word| *word = u64::MAX);

@@ -25,8 +25,8 @@ const FEW: usize = 3;
 /// reordered requests.
 const LAG: usize = 8;
 
-/// Returns whether a sparse-index entry with this row position stands for all rows of its key in a
-/// tier-0 chapter.
+/// Returns whether a sparse-index entry with this row position refers to a whole tier-0 chapter,
+/// and not to one row.
 pub(crate) const fn is_for_chapter(position: u32, row_bits: u32) -> bool {
     position & ((1 << row_bits) - 1) == 0
 }
@@ -86,7 +86,6 @@ impl RisingIds {
         near.map(|(_, ordinal)| *ordinal)
     }
 
-    /// Returns the bytes of memory that the list uses.
     pub(crate) const fn bytes(&self) -> usize {
         self.chapters.capacity() * size_of::<(u128, u64)>()
     }

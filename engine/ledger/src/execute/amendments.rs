@@ -1,7 +1,8 @@
-//! Sets and removes the marks of accounts and owners, and adds to totals what customers have used elsewhere.
+//! Executes amendments. An amendment sets or removes a mark (a label such as `frozen`) of an
+//! account or an owner, or adds an amount that a customer has used elsewhere to a rule's total.
 //!
-//! One client can do so at once, because a sanction cannot wait for signatures. Each amendment uses up
-//! its id, and is recorded in the audit trail.
+//! Unlike a change of the rules, it needs no approvers' signatures, because a sanction must take
+//! effect at once. Each amendment uses up its id, and is recorded in the audit trail.
 
 use rules::rights::Right;
 use rules::trail::{Change, Event, Subject};
@@ -49,7 +50,7 @@ impl Books {
     fn change_account(&mut self, event: &Amendment, at: u64) -> Result<Change, S> {
         let (id, account_id, value) = (event.id.get(), event.account_id.get(), event.value.get());
         let is_of_owner = event.is_of_owner();
-        // The accounts without an owner have the owner 0.
+        // Owner 0 is invalid, because that value in an account means "no owner".
         let has_owner = || self.features.strict_rules && account_id != 0 && event.ledger == 0;
         let is_valid = ![0, u128::MAX].contains(&id) && (!is_of_owner || has_owner());
         let parsed = event.parse().filter(|_| is_valid);
@@ -96,7 +97,8 @@ impl Books {
         Ok(Change::new(subject, id, (account_id, ledger), name, value))
     }
 
-    /// Sets or removes a mark of an owner. That concerns every ledger, so it needs the right in all.
+    /// Sets or removes a mark of an owner. The mark affects the owner's accounts in every ledger,
+    /// so the caller needs the right in all ledgers.
     fn change_owner(&mut self, change: Change) -> Result<Change, S> {
         let is_set = change.subject == Subject::MarkOwner;
         let right = if is_set { Right::Mark } else { Right::Unmark };
@@ -117,7 +119,8 @@ impl Books {
         Ok(change)
     }
 
-    /// Adds to the total of a rule, both in the version in force and in the one that waits.
+    /// Adds `value` to the customer's total under the named rule, both in the version of the rules
+    /// in force and in the one that awaits activation.
     fn count(&mut self, row: AccountRow, name: &str, value: u128, at: u64) -> Result<(), S> {
         let mut tables = Vec::from_iter(self.rules.editions().filter_map(|edition| {
             let rules = &edition.policy().rules;

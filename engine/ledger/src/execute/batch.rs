@@ -22,7 +22,6 @@ pub(crate) struct Head {
     pub(crate) timestamp: u64,
 }
 
-/// The result of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome<S> {
     pub(crate) status: S,

@@ -12,14 +12,14 @@ use crate::records::status::CreateAccountStatus;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 
-/// Creates the accounts of one command.
 pub(crate) struct AccountCreation<'a> {
     books: &'a mut Books,
     digest: &'a mut Digest,
     /// The number of accounts that the current chain has created, or `None` outside a chain.
     chain: Option<usize>,
-    /// True once a right has refused an imported account. Later imported accounts then fail too,
-    /// because a retry's timestamp could not come before theirs.
+    /// True once an imported account was refused because the client lacks the right. Later imported
+    /// accounts then fail too. If they were stored, the refused account's timestamp would be too
+    /// old for a retry.
     is_import_stopped: bool,
 }
 
@@ -57,7 +57,8 @@ impl Creation for AccountCreation<'_> {
         if !self.books.rules.allows(Right::Open, ledger) {
             self.is_import_stopped =
                 event.flags().has(AccountFlags::IMPORTED) && self.books.features.strict_rules;
-            // TigerBeetle has no other status that blames an account's ledger.
+            // TigerBeetle has no status for a forbidden ledger, and this is its only one for an
+            // invalid ledger.
             let (facts, status) = (
                 account_facts(id, id, ledger, 0),
                 CreateAccountStatus::LedgerMustNotBeZero,
@@ -114,8 +115,9 @@ impl<'a> AccountCreation<'a> {
         }
     }
 
-    /// Returns the status that the client gets. The first difference from an account in a ledger in
-    /// which it may open none would let it guess that account's fields one by one.
+    /// Returns the status that the client gets. If the id exists in a ledger in which the client
+    /// may not open accounts, the status does not say which field differs. The client could
+    /// otherwise guess that account's fields one by one.
     fn disclosed(&self, event: &Account, status: CreateAccountStatus) -> CreateAccountStatus {
         let (accounts, rules) = (&self.books.accounts, &self.books.rules);
         let is_hidden = |row| !rules.allows(Right::Open, accounts.row(row).ledger);
@@ -172,7 +174,8 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
 }
 
 impl Account {
-    /// Returns the status with which this account's own fields are refused, whatever the ledger's state is.
+    /// Returns the status of the first rule that this account's own fields violate, regardless of
+    /// the ledger's state.
     #[doc(hidden)]
     #[must_use]
     pub fn flaw(&self) -> Option<CreateAccountStatus> {

@@ -6,8 +6,8 @@
 //!
 //! 1. Hash the ids and prefetch their buckets.
 //! 2. Guess the accounts' rows from the buckets.
-//! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetches in a burst
-//!    would fill the processor's queue of cache misses, which would then wait without working.
+//! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetches in a
+//!    burst would fill the processor's queue of cache misses, and stall the processor.
 //!
 //! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
 //! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too. The loop does not
@@ -57,7 +57,6 @@ const _: () = assert!(RING_SLOTS.is_power_of_two() && RING_SLOTS >= 3 * AHEAD);
 /// Requests of a session never get it, because they wait (`StateMachine::is_held`).
 const TRY_AGAIN: CreateTransferStatus = CreateTransferStatus::PendingsFull;
 
-/// Creates the transfers of one command.
 pub(crate) struct TransferCreation<'a> {
     books: &'a mut Books,
     digest: &'a mut Digest,
@@ -69,11 +68,12 @@ pub(crate) struct TransferCreation<'a> {
     promises: bool,
     /// The indexes of the events that must wait for an intent, in ascending order.
     held: &'a [usize],
-    /// True if the group has rules, so that the command has a caller.
+    /// True if the group has rules, in which case the command names the client that sent it.
     has_rules: bool,
     /// True once the rules have refused an imported transfer of the command.
     is_import_stopped: bool,
-    /// The number of releases that had been noted when the open chain began.
+    /// The length of `rules.releases` when the open chain began, to which a rollback truncates that
+    /// list.
     releases_before_chain: usize,
 }
 
@@ -89,8 +89,9 @@ impl<'a> TransferCreation<'a> {
         creation
     }
 
-    /// Returns a creation whose pipeline is empty until [`Self::prime`] is called. The two steps
-    /// save a move of its buffers, which costs as much as a transaction's few events.
+    /// Creates the executor with an empty pipeline, which [`Self::prime`] then fills in place.
+    /// Filling it here would require moving its buffers, which costs as much as executing a
+    /// transaction's few events.
     #[inline(always)]
     pub(crate) fn unprimed(
         books: &'a mut Books,
@@ -207,7 +208,8 @@ impl Creation for TransferCreation<'_> {
 
     #[inline(always)]
     fn create_several(&mut self, first: usize, times: Timestamps, reply: &mut Vec<u8>) -> usize {
-        // A step is worth trying only if its first two events look plain.
+        // Try the fast path only if the first two events of this pipeline step seem to qualify for
+        // it.
         let may_be_plain = || match step(self.events, first) {
             [one, other, ..] => {
                 one.flags.get() | other.flags.get() == 0 && one.id.get() < other.id.get()
@@ -327,7 +329,6 @@ impl TransferCreation<'_> {
         Ok(movement.timestamp)
     }
 
-    /// Returns the rows of an event's accounts.
     #[inline(always)]
     fn sides(&self, event: &Transfer, ahead: &Ahead) -> Sides {
         let accounts = &self.books.accounts;
@@ -482,7 +483,8 @@ impl TransferCreation<'_> {
         }
         let transfers = &self.books.transfers;
         let pending = transfers.find_transfer(existing.pending_id.get());
-        // Only a leader's faulty prefetch of old rows can hide it, and every replica would stop at that entry.
+        // The pending transfer is missing only if the leader failed to put its old row into the
+        // log. A panic here would stop every replica at this entry.
         let pending = pending.map_or(*existing, |row| transfers.row(row));
         resolution::compare(event, existing, &pending)
     }

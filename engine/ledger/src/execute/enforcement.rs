@@ -1,9 +1,10 @@
 //! Evaluates events against the active version of the rules, and keeps the totals and the explanations of refusals.
 //!
 //! - Rules come after all of the ledger's own checks, so they see the amount that would move.
-//! - For a client without the right, an account or a pending transfer does not exist.
-//! - A refusal is recorded directly after the row with its key, which is how it is found again.
-//!   A refused transfer that keeps its id has no such row.
+//! - A client that lacks the right in a ledger is told that an account or a pending transfer there
+//!   does not exist.
+//! - A refusal's audit record directly follows a row whose id is the key for looking it up. A
+//!   refused transfer whose id stays usable has no such row.
 
 use rules::facts::{Facts, Party};
 use rules::judge::{Allowed, Cause, Objection};
@@ -23,8 +24,8 @@ use crate::tables::digest::Digest;
 use crate::tables::pending::{Reservation, Slot};
 use crate::tables::totals::Counted;
 
-/// Returns what the rules know of a transfer without its accounts. The reservation of a cross-group
-/// transaction counts as the single-phase transfer that it becomes.
+/// Returns a transfer's input to the rules, without reading its accounts. The reservation of a
+/// cross-group transaction counts as the single-phase transfer that it becomes.
 #[inline(always)]
 pub(crate) fn own_facts(event: &Transfer) -> Facts {
     let (mut facts, is_promise) = (Facts::default(), event.flags().has(TransferFlags::PROMISE));
@@ -66,7 +67,7 @@ impl Books {
         )
     }
 
-    /// Returns what the rules know of a transfer between these accounts.
+    /// Returns the input on which the rules judge a transfer between these accounts.
     #[inline(always)]
     pub(crate) fn facts(&self, event: &Transfer, debit: AccountRow, credit: AccountRow) -> Facts {
         let mut facts = own_facts(event);
@@ -75,7 +76,8 @@ impl Books {
         facts
     }
 
-    /// Takes a pending transfer that ends out of its totals, except for the amount that is `posted`.
+    /// Subtracts a pending transfer that ends from the rules' totals, except for the amount that is
+    /// `posted`.
     #[inline]
     pub(crate) fn give_back(
         &mut self,
@@ -90,11 +92,11 @@ impl Books {
         }
     }
 
-    /// Returns whether a refused transfer keeps its id, although its status is one that uses ids up.
-    /// `is_by_rules` is true if a rule or a right has refused it.
+    /// Returns whether a refused transfer's id stays usable, although its status normally uses the
+    /// id up. `is_by_rules` is true if a rule or a missing right caused the refusal.
     ///
-    /// A client must not use up the ids of a ledger in which it may not pay. An import must be able to
-    /// go on after the rules have been changed.
+    /// There are two cases. A client must not use up ids in a ledger in which it may not pay. An
+    /// import that the rules refused must be able to resume after the rules have been changed.
     pub(crate) fn keeps_id(&self, event: &Transfer, is_by_rules: bool) -> bool {
         let acting = self.rules.acting.as_ref();
         let Some(acting) = acting.filter(|_| self.features.strict_rules) else {
@@ -111,9 +113,11 @@ impl Books {
         !may_pay || is_by_rules && event.flags().has(TransferFlags::IMPORTED)
     }
 
-    /// Returns whether a refusal needs a row with its key, and no row or open transaction has that key.
+    /// Returns whether a key row must be added so that this refusal's audit record can be looked
+    /// up. That requires that no row or open transaction uses the key yet.
     pub(crate) fn is_new_key(&self, refusal: &Refusal) -> bool {
-        // The row would use up the id of a transfer, which `keeps_id` alone decides.
+        // For these subjects, a key row would use up a transfer's id. Only `keeps_id` may decide
+        // that.
         let is_without_row = match refusal.subject {
             Subject::Transfer | Subject::Resolution => true,
             Subject::Outgoing => refusal.rule.is_none(),
@@ -125,7 +129,8 @@ impl Books {
             && !self.transactions.has_promised(key)
     }
 
-    /// Notes the post with this id for the audit trail, if a rule holds its pending transfer.
+    /// Notes the post with this id for the audit trail, if a rule (`released_by`) restricts who may
+    /// post its pending transfer. Such a post is called a release.
     #[inline(never)]
     pub(crate) fn note_release(&mut self, id: u128, held: &Reservation) {
         let edition = self.rules.in_force.as_ref();
@@ -143,8 +148,9 @@ impl Books {
         }
     }
 
-    /// Records the releases that were noted for the command's caller. No chain may be open, because its rows
-    /// could not be rolled back behind a record.
+    /// Writes the noted releases (posts of transfers that a rule held) to the audit trail, in the
+    /// caller's name. No chain may be open, because its rows cannot be rolled back once an audit
+    /// record follows them.
     #[inline]
     pub(crate) fn record_releases(&mut self, digest: &mut Digest, at: u64) {
         if let Some(caller) = self.rules.acting.as_ref().map(|one| one.caller) {
@@ -179,8 +185,9 @@ impl Books {
         }
     }
 
-    /// Appends a refusal of a caller's event by a version. A refused transfer has just used up its
-    /// id, and another event gets a row with its key if that is new.
+    /// Appends an audit record which says that this version of the rules refused an event of
+    /// `caller`. The record is found through the row before it. For a transfer that is the row of
+    /// its spent id. For another event a key row is added, if the key is unused.
     pub(crate) fn append_refusal(
         &mut self,
         digest: &mut Digest,
@@ -242,8 +249,8 @@ impl ActiveRules {
         Ok(allowed)
     }
 
-    /// Returns whether the current command is a rehearsal (a dry run that is rolled back), which
-    /// yields a rule decision.
+    /// Returns whether an intent's events are being validated in a dry run, whose verdicts are
+    /// collected in a `RuleDecision`.
     #[inline(always)]
     pub(crate) fn is_rehearsing(&self) -> bool {
         (self.acting.as_ref()).is_some_and(|acting| acting.rule_decision.is_some())
@@ -277,7 +284,6 @@ impl ActiveRules {
         Ok(counted)
     }
 
-    /// Judges the post of a pending transfer.
     pub(crate) fn judge_post(&mut self, facts: &Facts) -> Result<(), CreateTransferStatus> {
         let (Some(edition), Some(acting)) = (&self.in_force, &mut self.acting) else {
             return Ok(());
@@ -290,7 +296,8 @@ impl ActiveRules {
         Ok(())
     }
 
-    /// Judges the user data that a post or a void stores in place of those of its pending transfer.
+    /// Applies the rules to a post or a void whose user data differs from that of its pending
+    /// transfer.
     #[inline(never)]
     pub(crate) fn judge_replacement(
         &mut self,

@@ -7,9 +7,11 @@
 //! - On an account with a limit, a transfer succeeds if it fits even after all intents have taken
 //!   their amounts. It fails if it does not fit even after all have paid theirs in. Only an amount
 //!   between these bounds waits.
-//! - From level 6 on, an event of a chain counts on what the chain's earlier events have paid in.
-//! - Balancing, closing and reopening depend on the exact state, so they need the account alone.
-//! - A transfer that may count in a total with an intent waits unless it fits in any case.
+//! - From level 6 on, an event of a chain may spend what the chain's earlier events have paid in.
+//! - Balancing, closing and reopening depend on the exact state, so they need exclusive access to
+//!   the account.
+//! - If a transfer and an intent may count in the same total of a rule, the transfer waits unless
+//!   it stays within the limit whatever the intent's outcome.
 
 use std::collections::BTreeMap;
 
@@ -23,19 +25,19 @@ use crate::tables::books::Books;
 use crate::tables::intents::AccountEscrow;
 use crate::tables::waiters::WHOLE_GROUP;
 
-/// The amount from which an intent needs its accounts alone. The sum of all smaller amounts that a
-/// group can hold stays below [`TOTAL_MAX`].
+/// An intent with this amount or more needs exclusive access to its accounts. The sum of all
+/// smaller amounts that a group can hold stays below [`TOTAL_MAX`].
 const LARGE: u128 = 1 << 94;
-/// The sum of an account's debits or credits from which intents could make it overflow.
+/// Once an account's debits or credits reach this value, open intents could make them overflow.
 const TOTAL_MAX: u128 = 1 << 125;
 
-/// The way in which an event changes what a balance limit leaves available.
+/// How an event changes the amount that an account may still spend under its balance limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
     None,
     Takes,
     Gives,
-    /// The event gives up to its amount, or a later post of it does.
+    /// The event, or a later post of it, may raise the available amount by up to its own amount.
     MayGive,
 }
 
@@ -49,8 +51,9 @@ struct Side {
 }
 
 impl Side {
-    /// Returns both sides of an event. A post or a void has those of its pending transfer, and none
-    /// if that is not open. It then fails, or follows the event that creates the pending transfer.
+    /// Returns the debit and the credit side of an event. A post or a void uses those of its
+    /// pending transfer. Returns `None` if that transfer is not open: the event then fails, unless
+    /// an earlier event of the request creates the transfer.
     fn both(books: &Books, event: &Transfer) -> Option<[Self; 2]> {
         use TransferFlags as F;
         let flags = event.flags();
@@ -95,8 +98,8 @@ fn limits_debits(account: &AccountState) -> Option<bool> {
     (on_debits || on_credits).then_some(on_debits)
 }
 
-/// The range of what an account with an escrow has available, over all outcomes of the open intents
-/// and of the events so far.
+/// The least and the most that an account may have available, over all outcomes of the open intents
+/// and of the events checked so far.
 #[derive(Clone, Copy)]
 struct Bounds {
     low: i128,
@@ -117,9 +120,11 @@ pub(crate) struct Escrow<'a> {
     bounds: IdMap<Bounds>,
     /// While a linked chain of a batch is examined, the bounds that its accounts had before the chain began.
     before_chain: Option<IdMap<Bounds>>,
-    /// The account in whose queue the first held event belongs, unless it waits only for an id.
+    /// The account for which the first blocked event must queue, or `None` if it waits only for an
+    /// id.
     pub(crate) line: Option<u128>,
-    /// The most that the events so far add to each sum that an intent changes.
+    /// For each customer's sum that an open intent changes, the most that the events checked so far
+    /// add to it.
     added: BTreeMap<(u32, u128), u128>,
 }
 
@@ -176,7 +181,7 @@ impl<'a> Escrow<'a> {
         let is_held = self.holds(event);
         if let Some(before) = self.before_chain.take_if(|_| !is_linked) {
             self.is_chain = false;
-            // The chain may have failed as a whole.
+            // The chain may be rolled back, so widen the bounds to include those from before it.
             for (account, before) in before {
                 let after = self
                     .bounds
@@ -188,8 +193,9 @@ impl<'a> Escrow<'a> {
         is_held
     }
 
-    /// Returns whether a total could refuse an event because of an intent. The version that waits
-    /// is checked too, because the command that has the event may bring it into force.
+    /// Returns whether an open intent could make this event exceed the limit of a rule's total. The
+    /// version of the rules that awaits activation is checked too, because the event's command may
+    /// activate it.
     fn holds_sums(&mut self, event: &Transfer) -> Option<bool> {
         let (books, totals) = (self.books, &self.books.rules.totals);
         if totals.of_intents.is_empty() || event.flags().has(TransferFlags::RESOLVING) {
@@ -350,8 +356,8 @@ impl Books {
         Some(self.pendings.reservation(slot).transfer)
     }
 
-    /// Returns whether an open transaction holds an event's id or its pending transfer, or the
-    /// whole group.
+    /// Returns whether an open transaction has locked the event's id, its pending transfer, or (for
+    /// an import) the whole group.
     pub(crate) fn holds_ids(&self, event: &Transfer) -> bool {
         let (open, is_resolving) = (
             &self.transactions,

@@ -15,7 +15,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::transfer_table::Known;
 
-/// The bits that set the ids of witnesses apart from those that applications choose.
+/// The bits that distinguish the results of `witness_id` from the ids that applications choose.
 const WITNESS_BITS: u128 = 0x7175_6f72_6174_6520_7769_746e_6573_7301;
 
 /// Returns the id that an import spends to record the timeout, the flag `linked` and the balancing

@@ -140,7 +140,8 @@ impl Transacting<'_> {
         }
     }
 
-    /// Returns the answer for a chain that must wait for another's ids, or for its turn in a queue.
+    /// Returns the answer "busy" if the chain conflicts with another transaction's ids, or must
+    /// queue behind earlier waiters.
     fn hold_before_validation(
         &mut self,
         number: u128,
@@ -211,7 +212,8 @@ impl Transacting<'_> {
         }
     }
 
-    /// Returns the refusal of events whose first one can never succeed. That needs no record.
+    /// Refuses a chain whose first event can never succeed. A retry fails too, so no transaction
+    /// record is stored.
     fn refuse_for_good(&mut self, number: u128, context: &Context, own: &[Transfer]) -> Answer {
         match self.rehearse(number, context, &own[..1]).1 {
             Some((_, failed)) => {
@@ -250,7 +252,8 @@ impl Transacting<'_> {
         (stored, failure.or(misfit))
     }
 
-    /// Judges the outgoing transfers of a chain whose events in this group are valid.
+    /// Applies the rules to a chain's transfers for other regions, after its events in this group
+    /// have proved valid.
     fn rehearse_outgoing(
         &mut self,
         own: &[Transfer],
@@ -276,7 +279,8 @@ impl Transacting<'_> {
         let intent = self.books.transactions.intents.get_mut(number);
         let intent = intent.expect("the caller has found it");
         let decision = (head.decision()).unwrap_or_else(|| head.decide(request, &intent.events));
-        // A void that adds no visible row cannot disturb the order of a request's events.
+        // Deferring keeps rows in the order of the client's batch. A plain void adds no visible
+        // row, so it is never deferred.
         if (request.has(Resolve::DEFERS) || self.is_queued) && decision != Decision::Void {
             intent.head = head;
             self.at = self.at.after(1);
@@ -315,7 +319,8 @@ impl Transacting<'_> {
         }
         self.at = self.at.after(events.len().max(1));
         record.ending = Some(ending);
-        // A refusal must follow its spent id, and the record of a post must follow its events.
+        // An audit record of a refusal must directly follow the spent id, so it is written here.
+        // For a post, the transaction's record must directly follow the events.
         if let Some(rule_decision) = rule_decision
             .as_mut()
             .filter(|_| decision != Decision::Post)
@@ -330,7 +335,8 @@ impl Transacting<'_> {
         record.answer(ending)
     }
 
-    /// Records the outgoing transfers of an intent that has ended, and its releases if it was posted.
+    /// Writes an ended intent's transfers for other regions to the audit trail. If it was posted,
+    /// its releases of transfers that a rule held are written too.
     fn record_rule_decision(&mut self, decision: RuleDecision, is_posted: bool, now: u64) {
         (self.books).record_outgoing(self.digest, &decision, is_posted, now);
         if is_posted {
@@ -359,7 +365,8 @@ impl Transacting<'_> {
             }
             return;
         }
-        // The rule decision already has the releases for the audit trail.
+        // Storing the events notes their releases of held transfers again. The intent's
+        // `RuleDecision` already has them for the audit trail, so the duplicates are dropped below.
         let noted = self.books.rules.releases.len();
         let mut creation =
             TransferCreation::unprimed(self.books, self.digest, self.undo_log, events);
@@ -373,7 +380,8 @@ impl Transacting<'_> {
     }
 }
 
-/// Returns the status of a transfer that would be valid outside of a transaction.
+/// Checks the restrictions that apply only within a cross-group transaction, and returns the status
+/// of a violation.
 fn misfit(number: u128, context: &Context, event: &Transfer) -> Option<CreateTransferStatus> {
     let has_flags = event.flags().has(TransferFlags(!TransferFlags::LINKED.0));
     if has_flags && !context.has(Context::AT_HOME) {
@@ -472,8 +480,9 @@ impl Record {
 }
 
 impl Books {
-    /// Returns whether these are all accounts of a chain whose first one exists or is malformed. Applications
-    /// often create an account again to be sure of it, and that must not add a row each time.
+    /// Returns whether `own` is an entire chain of accounts whose first account exists or is
+    /// malformed. Applications often create an account again to ensure that it exists, and that
+    /// must not add a transaction record each time.
     pub(crate) fn never_creates(&self, context: &Context, own: &[Transfer]) -> bool {
         let is_candidate = context.has(Context::ACCOUNTS) && self.features.unique_account_ids;
         let is_hopeless = |first: Account| {
@@ -485,8 +494,9 @@ impl Books {
             && context.fingerprint == hash_of(own)
     }
 
-    /// Returns whether the table of transfers can take this many rows of a transaction. At level 6 it
-    /// takes the record of new accounts also when it is full, because they do not depend on transfers.
+    /// Returns whether the transfer table has capacity for this many rows of a transaction. At
+    /// level 6, a full table still accepts the record of a transaction that creates accounts,
+    /// because the limit on transfers must not block accounts.
     pub(super) fn has_rows_for(&self, context: &Context, rows: usize) -> bool {
         self.transfers.has_room(rows)
             || context.has(Context::ACCOUNTS)
@@ -494,7 +504,8 @@ impl Books {
                 && self.transfers.rows_max() < self.transfers.highest_limit()
     }
 
-    /// Raises the limit of a full table of transfers by the one row that the record of new accounts needs.
+    /// Raises the limit of a full transfer table by one row, for the record of a transaction that
+    /// creates accounts.
     fn make_room_for_record(&mut self, context: &Context) {
         if context.has(Context::ACCOUNTS) && self.transfers.full() {
             self.transfers.raise_limit(self.transfers.rows_max() + 1);

@@ -87,7 +87,8 @@ pub(crate) fn judge(
 }
 
 impl Transfer {
-    /// Returns the status with which this transfer's own fields are refused, whatever the ledger's state is.
+    /// Returns the status of the first rule that this transfer's own fields violate, regardless of
+    /// the ledger's state.
     #[doc(hidden)]
     #[must_use]
     pub fn flaw(&self) -> Option<CreateTransferStatus> {

@@ -79,7 +79,8 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
         Some(Ended::Posted) => S::PendingTransferAlreadyPosted,
         Some(Ended::Voided) => S::PendingTransferAlreadyVoided,
         Some(Ended::Expired) => S::PendingTransferExpired,
-        // Only a leader's faulty prefetch of old rows leads here, and every replica would stop at its entry.
+        // The outcome is missing only if the leader failed to put it into the log with the old row.
+        // A panic here would stop every replica at this entry.
         None => S::PendingTransferNotFound,
     }
 }

@@ -1,9 +1,9 @@
 //! Applies the rules to a group's part of a cross-group transaction.
 //!
 //! - A part is judged only when it is reserved, because resolving it must not fail.
-//! - Its transfers count in their totals while the intent is open, and a void gives them back.
+//! - Its transfers count in their totals while the intent is open, and a void subtracts them again.
 //! - The home group also judges the transfers that the chain sends to other regions, before any of
-//!   them is sent. The audit trail keeps each.
+//!   them is sent. The audit trail records each of them.
 
 use rules::facts::Facts;
 use rules::judge::Cause;
@@ -54,8 +54,9 @@ impl ActiveRules {
         }));
     }
 
-    /// Forgets all noted releases of held transfers except the first `kept`. Those of a rehearsal
-    /// go to its rule decision, because marks and versions may change before the intent is posted.
+    /// Rolls the list of releases (posts of transfers that a rule held) back to its first `kept`
+    /// entries. An intent's dry run saves the removed ones in its `RuleDecision`, because marks and
+    /// rules may change before the intent is posted.
     #[inline]
     pub(super) fn undo_releases(&mut self, kept: usize) {
         if self.releases.len() > kept {
@@ -125,7 +126,7 @@ impl Books {
         Ok(())
     }
 
-    /// Notes the sums that a rehearsal has changed, before it is rolled back.
+    /// Notes which customers' sums an intent's dry run has changed, before it is rolled back.
     pub(super) fn note_changed_sums(&mut self) {
         if let Some(rule_decision) = self
             .rules
@@ -141,7 +142,8 @@ impl Books {
         }
     }
 
-    /// Returns the rule decision of a rehearsal, in which this event has failed if one is given.
+    /// Returns the rules' verdicts that an intent's dry run has collected. `failed` is the event
+    /// that failed, if any.
     pub(super) fn end_rule_decision(
         &mut self,
         failed: Option<&Transfer>,
@@ -187,7 +189,8 @@ impl Books {
         is_open() == Some(true)
     }
 
-    /// Gives back the totals of an intent that is voided, and records the refusal that caused the void.
+    /// Subtracts a voided intent from the rules' totals. If a refusal by this group's rules caused
+    /// the void, it writes that to the audit trail.
     pub(super) fn void_rule_decision(
         &mut self,
         digest: &mut Digest,
@@ -214,7 +217,7 @@ impl Books {
         }
     }
 
-    /// Records the outgoing transfers of an intent that has ended.
+    /// Writes an ended intent's transfers for other regions to the audit trail.
     pub(super) fn record_outgoing(
         &mut self,
         digest: &mut Digest,
@@ -251,8 +254,9 @@ impl Transacting<'_> {
         }
     }
 
-    /// Runs one request about a transaction. Unless the answer is negative, it waits for the sites
-    /// that the intent's rules demand, or without an intent for the most that any rule does.
+    /// Runs one request about a transaction, and sets how many sites must have the log entry before
+    /// a positive answer is sent. That is the number which the intent's rules demand or, without an
+    /// intent, the highest that any rule demands.
     #[inline]
     pub(super) fn with_sites(
         &mut self,

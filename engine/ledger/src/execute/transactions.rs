@@ -102,7 +102,8 @@ impl Transacting<'_> {
         if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
             return Answer::new(State::Posted, self.at.first);
         }
-        // Only an intent can make this the home group, so a delegation or a withdrawal ends no reservation.
+        // Only a group with an intent can be a payment's home group, to which delegations and
+        // withdrawals apply. For reservations, those actions just report the state.
         if !is_open || action >= TELL {
             return answer;
         }
@@ -209,7 +210,8 @@ impl Books {
     }
 
     /// Returns the state that a transaction had when the transfer table had `end` rows, as an
-    /// answer at the time `now`. An intent leaves no trace of its past, and has its present state.
+    /// answer at the time `now`. An intent's earlier states are not stored, so its current state is
+    /// returned.
     pub(crate) fn state_before(&self, number: u128, end: usize, now: u64) -> Answer {
         let is_later = |id| end < self.transfers.len() && !self.transfers.has_before(id, end);
         let record = self.record_of(number);
@@ -237,7 +239,8 @@ pub(super) const fn differ(one: u64, other: u64) -> bool {
 }
 
 /// Returns whether the transaction is new and the transfer table has too little capacity for it. An
-/// intent needs less, because it can record the failure that its events do not fit.
+/// intent needs only the rows for a failure, because it can fail the chain if its events do not
+/// fit.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
     let rows = match makes_intent(books, head) {
         true => OBJECTION_ROWS,

@@ -20,7 +20,6 @@ pub(crate) struct UndoStep {
     pub(crate) credit: (AccountRow, Balances),
 }
 
-/// The undo steps of the chain that is being executed.
 #[derive(Default)]
 pub(crate) struct UndoLog {
     open: bool,

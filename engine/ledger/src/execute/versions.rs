@@ -21,7 +21,6 @@ use crate::tables::digest::Digest;
 type Approval = fn(&Version, Option<&Policy>) -> Result<Vec<String>, Rejection>;
 
 impl Books {
-    /// Executes `put_rules` at the time `at`.
     pub(crate) fn put_rules(
         &mut self,
         digest: &mut Digest,
@@ -38,8 +37,8 @@ impl Books {
         )
     }
 
-    /// Executes `adopt_rules`. It demands no proofs, because group 0 may have accepted the version before
-    /// it reached level 6.
+    /// Executes `adopt_rules`, which copies a version from group 0. It skips level 6's checks of
+    /// the approvers' keys, because group 0 may have accepted the version at a lower level.
     pub(crate) fn adopt_rules(
         &mut self,
         digest: &mut Digest,
@@ -124,15 +123,15 @@ impl Books {
         true
     }
 
-    /// Returns the cluster from which a group with rules was restored as `cluster`, until its timeline has an
-    /// origin there. A timeline from below level 6 has no origin, but its rules name their cluster.
+    /// If this group has rules and was restored into `cluster` from another cluster, returns that
+    /// other cluster. It returns `None` once `cluster` is recorded as the origin of the history. A
+    /// history from below level 6 has no origin, so the cluster that its rules name is used.
     pub(crate) fn restored_from(&self, cluster: u64) -> Option<u64> {
         let (old, newest) = (self.transfers.rows().old(), self.rules.newest()?);
         let from = (old.origin).map_or(newest.policy().cluster, |origin| origin.cluster.get());
         (self.features.origins && from != cluster).then_some(from)
     }
 
-    /// Appends a record to the audit trail.
     pub(crate) fn append_record(
         &mut self,
         digest: &mut Digest,
@@ -160,8 +159,8 @@ impl ActiveRules {
         Entry::new(acting.map_or("", |acting| acting.caller.as_str()), event)
     }
 
-    /// Returns the serial number of the table for a new version's rule, or 0 if it has no total. A
-    /// rule that keeps its name and its way of summing keeps its table.
+    /// Returns the serial number of the table of sums for a new version's rule, or 0 if it has no
+    /// total. A rule that keeps its name and its way of summing keeps its table.
     fn table_for(&mut self, rule: &Rule) -> u32 {
         let Some(total) = rule.total else {
             return 0;

@@ -44,8 +44,9 @@ impl Books {
         })
     }
 
-    /// Returns the answer for a chain that must wait, and adds it to this queue if it requests
-    /// that. `is_barred` is true if it waits only because others are ahead of it.
+    /// Returns the answer "busy" for a chain that must wait. If the chain asks to be queued, it
+    /// joins the queue of the account `line`. `is_barred` is true if it waits only because others
+    /// are ahead of it.
     pub(super) fn hold_chain(
         &mut self,
         context: &Context,
@@ -81,7 +82,7 @@ impl Books {
         Some((id, if has_imports { WHOLE_GROUP } else { id }))
     }
 
-    /// Adds the event of a held write with this id to the queue of an account.
+    /// Adds the event with this id, whose write an intent blocks, to the wait queue of an account.
     pub(crate) fn hold_write(&mut self, id: u128, account: u128, now: u64) {
         if self.features.fair_waiting {
             self.transactions.waiters.add(account, id, now, false, now);

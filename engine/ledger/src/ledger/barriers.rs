@@ -1,4 +1,5 @@
-//! The ledger's part in a backup: it remembers barriers and changes, and says when a command begins.
+//! The ledger's support for backups. It tracks the newest barrier (a log entry up to which the log
+//! is uploaded) and the changes since then, and predicts a command's first timestamp.
 //!
 //! The record of barriers is in no snapshot or digest, and no write's reply depends on it.
 
@@ -64,7 +65,7 @@ impl Ledger {
         self.write(request, command, reply);
         let has_changed = match request {
             Write::MarkMoment(_) => false,
-            // These add a row for each expiry and each switch of the rules, and do nothing else.
+            // These change the tables only by an expiry or by activating rules, and both add a row.
             Write::Pulse(()) | Write::CloseTime(_) => self.books.transfers.len() > rows,
             _ => true,
         };
@@ -74,7 +75,6 @@ impl Ledger {
         }
     }
 
-    /// Applies a barrier.
     pub(super) fn apply_barrier(
         &mut self,
         wants_snapshot: bool,
@@ -84,7 +84,8 @@ impl Ledger {
         let (index, digest) = (command.index.0, self.digest());
         let rows = self.books.transfers.len();
         self.timestamp = self.begin(command.time).first;
-        // An earlier barrier covers neither the expiries of this one, nor changes that are unknown.
+        // Report a change if this barrier expired transfers, or if the replica knows no earlier
+        // barrier and so cannot rule one out. An earlier barrier does not cover such changes.
         if self.barriers.marked_at == 0 || self.books.transfers.len() > rows {
             self.barriers.changed_at.set(index.saturating_sub(1));
         }

@@ -1,7 +1,7 @@
 //! Decides which requests must name their caller, and which a caller may send at all.
 //!
-//! Once a group has rules, a write that names no caller does nothing. Its leader has admitted it
-//! before it knew of the rules, and tells the client to send it again.
+//! Once a group has rules, a write that names no caller does nothing. Such a write was admitted
+//! before the leader knew of the rules, and the leader tells the client to send it again.
 
 use raft::caller::{Caller, NAMED};
 use raft::state_machine::Refusal;
@@ -65,8 +65,9 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
 }
 
 impl Ledger {
-    /// Sets the number of the ledger's cluster. Until then, its leader admits a version of the rules for
-    /// any cluster. Applying never depends on it, because a backup may be restored under another.
+    /// Sets the number of the ledger's cluster. Until it is set, the leader admits a version of the
+    /// rules that names any cluster. Applying an entry never depends on the number, because a
+    /// backup may be restored into another cluster.
     pub const fn belong_to(&mut self, cluster: u64) {
         self.cluster = Some(cluster);
     }
@@ -90,7 +91,8 @@ impl Ledger {
             Request::Read(read) if !may_read(&self.books.rules.permit(caller), read) => {
                 Err(Refusal::UnknownOperation)
             }
-            // Group 0 orders competing versions, so every other group takes them only from there.
+            // Group 0 decides between competing versions of the rules, so the other groups accept a
+            // version only from group 0.
             Request::Write(Write::PutRules(encoded)) => {
                 let is_ours =
                     |one: Version| self.cluster.is_none_or(|own| own == one.policy().cluster);

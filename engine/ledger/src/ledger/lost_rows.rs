@@ -23,7 +23,6 @@ impl Ledger {
         search.unwrap_or_default()
     }
 
-    /// Returns the reply to `get_lost_rows`.
     pub(super) fn lost_rows(&self) -> Vec<u8> {
         let accepted = &self.books.transfers.rows().old().losses;
         let (mut report, found) = self.search_for_losses();
@@ -33,7 +32,9 @@ impl Ledger {
         [report.as_bytes(), records.as_bytes()].concat()
     }
 
-    /// Refuses the loss of rows that may still exist. A repetition is admitted, and changes nothing.
+    /// Admits an `accept_loss` request only if this replica has searched all peers and the store
+    /// for the rows in vain. A loss that was accepted before is admitted again, and changes
+    /// nothing.
     pub(super) fn admit_loss(&self, records: &[LostRows]) -> Result<(), Refusal> {
         let accepted = &self.books.transfers.rows().old().losses;
         let (report, found) = self.search_for_losses();
@@ -48,7 +49,8 @@ impl Ledger {
     }
 
     pub(super) fn accept_loss(&mut self, records: &[LostRows], index: Index) {
-        // Only a state after this entry tells the readers of the backup which files they do not need.
+        // Request a snapshot, because readers of the backup learn only from a snapshot after this
+        // entry that they do not need the lost files.
         self.barriers.snapshot_at.set(index.0);
         let old = self.books.transfers.rows_mut().old_mut();
         let end = old.chapters();

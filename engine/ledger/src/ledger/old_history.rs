@@ -1,5 +1,6 @@
-//! The ledger's part in keeping old history out of memory: it applies the entries that move the horizon
-//! and that carry prefetched rows, and connects volume maintenance and the readers to their owner.
+//! The ledger's part in keeping old history out of memory. It applies the entries that move the
+//! horizon (the end of old history) or carry prefetched old rows. It also connects the shard to the
+//! upkeep and the readers of index volumes.
 
 use raft::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Recall, Report, Wait};
 use raft::state_machine::{Command, QueryProgress};
@@ -17,15 +18,16 @@ use crate::volumes::maintenance::VolumeMaintenance;
 use crate::volumes::names::{CHILD_BITS, CHILDREN};
 use crate::volumes::reader::Reader;
 
-/// The number of whole volumes that stay above the horizon, so that a prompt retry needs no
-/// prefetch and followers have had time to make the volumes below it.
+/// The number of index volumes by which the horizon (the end of old history) lags behind. A prompt
+/// retry thus needs no old rows, and followers have time to build the volumes below the horizon.
 const VOLUMES_ABOVE: usize = 2;
 
-/// The number of volumes above the horizon from which new transfers are refused as "busy".
+/// New transfers are refused as "busy" once the horizon (the end of old history) lags behind by
+/// this many index volumes.
 const VOLUMES_ABOVE_MAX: usize = 64;
 
-/// The number of volumes that may stay above the first horizon. Until an upgraded ledger has come
-/// that close, it keeps writing the indexes of older versions.
+/// A group's first horizon may lag behind by at most this many index volumes. Until an upgraded
+/// ledger has built enough volumes for that, it keeps writing the indexes of older versions.
 const VOLUMES_ABOVE_FIRST: usize = 4;
 
 impl Ledger {
@@ -46,7 +48,7 @@ impl Ledger {
         ChapterOrder::new(*table.chapter_set().shape(), table.old().losses.clone())
     }
 
-    /// Returns the number of rows in a volume of height 1.
+    /// Returns the number of rows that a lowest-level index volume covers.
     const fn volume_rows(&self) -> usize {
         self.limits.chapter_rows << CHILD_BITS
     }
@@ -61,7 +63,8 @@ impl Ledger {
         core::cmp::max_by_key(applied, self.expected, |horizon| horizon.rows.get())
     }
 
-    /// Gives the timeline its origin in a cluster unless it has one there, and records a restore that has led to it.
+    /// Records `cluster` as the origin of the group's history, unless it already is. A restore from
+    /// another cluster is also written to the audit trail.
     fn set_origin(&mut self, cluster: U64, time: u64) {
         if let Some(from) = self.books.restored_from(cluster.get()) {
             let (restore, at) = (Restore::new(from, cluster.get()), self.times(time).first);
@@ -121,7 +124,8 @@ impl Ledger {
             return Recall::Ready(Vec::new());
         };
         let is_crowded = table.attached() >= end + VOLUMES_ABOVE_MAX * self.volume_rows();
-        // A new leader that has not applied the rows below the horizon cannot judge their outcomes.
+        // A new leader may not have applied all rows below the horizon yet. It then cannot tell how
+        // the pending transfers among them ended.
         if is_crowded && super::demands(&request, &self.books.features).1 || table.len() < end {
             return Recall::Busy;
         }

@@ -28,20 +28,22 @@ use crate::records::regime::RulesState;
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
 use crate::volumes::loader::Missed;
 
-/// The state of a read between two slices. The index is that of its first slice.
+/// The state of a read between two time slices. `Index` is the applied log index at its first
+/// slice.
 enum Paused {
     Cursor(Index, Box<dyn Cursor>),
     Parked(Index, Table, Ticket),
-    /// The read needs more than one slice, and begins when its table has room for its cursor.
+    /// The read needs several slices, but this table has its maximum of paused cursors. The read
+    /// starts again when one leaves.
     Waits(Table),
-    /// The read has missed a page before it could make its cursor.
+    /// Creating the read's cursor needs a page of old history that was not in the cache.
     Unbegun,
 }
 
-/// A paused read, and what its last slice has missed.
+/// A paused read, and the cache misses of its last slice.
 struct Progress(Paused, Missed);
 
-/// Returns what a read has missed, if this is the progress of one.
+/// Returns the cache misses of a paused read, or `None` if `progress` does not belong to a read.
 pub(super) fn missed(progress: &(dyn Any + Send)) -> Option<&Missed> {
     progress
         .downcast_ref::<Progress>()
@@ -214,7 +216,8 @@ impl Ledger {
         None
     }
 
-    /// Returns the index of a read's first slice and its cursor, or the state in which it waits.
+    /// Resumes or begins a read. Returns the log index at its first slice and its cursor, or the
+    /// state in which it must wait.
     fn resume(
         &mut self,
         paused: Option<Paused>,
@@ -246,7 +249,8 @@ impl Ledger {
         }
     }
 
-    /// Runs a cursor, and returns the index that its reply shows or the state in which it pauses.
+    /// Runs a read for one slice. Returns the log index as of which the finished reply holds, or
+    /// the state in which the read pauses.
     fn run_slice(
         &mut self,
         began: Index,

@@ -1,5 +1,6 @@
-//! Tells the shard where the group's data may be. A site must be permitted both by the version in force
-//! and by the one that waits, so that no version ever begins with its data at a forbidden site.
+//! Tells the shard at which sites the rules allow the group's data. Both the version in force and
+//! the one that awaits activation must permit a site, so that no version comes into force with data
+//! at a site that it forbids.
 
 use std::net::IpAddr;
 
@@ -10,7 +11,8 @@ use crate::tables::active_rules::Edition;
 
 impl Residency for Ledger {
     fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool {
-        // A region that was restored at other sites could not otherwise commit the version that names them.
+        // Rules that name another cluster are ignored. Otherwise a region that was restored at
+        // other sites could never commit the version that permits those sites.
         let all = self.books.rules.editions().map(Edition::policy);
         let mut own = all.filter(|policy| self.cluster.is_none_or(|own| own == policy.cluster));
         own.all(|one| {

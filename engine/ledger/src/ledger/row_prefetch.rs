@@ -32,7 +32,7 @@ use crate::tables::outcomes::Ended;
 use crate::volumes::loader::Missed;
 use crate::volumes::sift::Verdict;
 
-/// The number of rows in one prefetch entry, which stays below a mebibyte with them.
+/// The maximum number of old rows in one log entry, which keeps the entry below 1 MiB.
 const ENTRY_ROWS: usize = 7_000;
 
 /// The number of ids and timestamps that one step looks up in chapters.
@@ -47,7 +47,7 @@ enum Need {
     Timestamp(u64),
 }
 
-/// Passes everything that a write names to `need`.
+/// Passes each id and timestamp that a write may look up to `need`.
 #[inline(always)]
 fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
     #[inline(always)]
@@ -101,7 +101,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             }
         }
         Write::Resolve(parts) => {
-            // The record of an intent that is open now will lie above the horizon.
+            // An open intent has no record yet, so old history need not be searched for it.
             let numbers = parts.iter().map(|one| one.number.get());
             let ended = numbers.filter(|number| books.transactions.intents.get(*number).is_none());
             ended.for_each(|number| need(Need::Id(number)));
@@ -117,7 +117,8 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
     }
 }
 
-/// Passes each event to `key` whose refusal would be found by another key than its own id.
+/// Calls `key` for each event whose refusal the audit trail would index under a derived key, and
+/// not under the event's id.
 fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
     match request {
         Write::CreateAccounts(events) => {
@@ -149,7 +150,8 @@ impl Books {
     }
 }
 
-/// Returns false if the facts in the horizon prove that the write needs no old row.
+/// Returns false if the highest id and timestamp of old history prove that the write needs no old
+/// row.
 pub(super) fn may_need_rows(request: &Write<'_>, books: &Books, horizon: &Horizon) -> bool {
     let (id_max, mut is_any) = (horizon.id_max.get(), false);
     let id_max = if books.has_recent_promises() {
@@ -171,7 +173,7 @@ struct Item {
     need: Need,
     /// The number of rows that have been searched completely.
     searched: usize,
-    /// True once the roots have shown that a volume may have the id.
+    /// True once the top-level index volumes have shown that old history may contain the id.
     is_sifted: bool,
     row: Option<usize>,
 }
@@ -180,7 +182,7 @@ struct Item {
 #[derive(Default)]
 pub(super) struct Search {
     items: Vec<Item>,
-    /// The ids that rows have led to.
+    /// The ids that were added to the search because a found row refers to them.
     followed: BTreeSet<(u128, bool)>,
     found: BTreeMap<usize, PrefetchedRow>,
     /// The number of rows below the horizon in the previous step.
@@ -214,7 +216,7 @@ impl Search {
         }
     }
 
-    /// Adds the needs to which a row leads.
+    /// Adds the ids to which this row refers to the search.
     fn follow_row(&mut self, event: &EventRow) {
         let number = event.fields().id.get();
         if event.kind() == RowKind::Transfer {
@@ -266,7 +268,8 @@ impl Search {
         }
     }
 
-    /// Settles the items that need no volume, and returns the positions of the others.
+    /// Completes the items that can be answered from memory, and returns the positions of the
+    /// remaining items.
     fn settle_in_memory(&mut self, books: &Books, horizon: &Horizon) -> Vec<usize> {
         let (end, has_promises) = (self.end, books.has_recent_promises());
         let has_losses = !books.transfers.rows().old().losses.is_empty();
@@ -282,7 +285,8 @@ impl Search {
                     if has_promises {
                         self.follow_recent(books, id);
                     }
-                    // An open pending transfer keeps its id even if its row is lost.
+                    // An open pending transfer's id stays in use even if its row is lost, so after
+                    // a loss every id is checked against the open ones.
                     let may_be_open = has_losses || matches!(need, Need::Pending(_));
                     id > horizon.id_max.get() || may_be_open && self.copy_open(books, at, id)
                 }
@@ -295,7 +299,8 @@ impl Search {
         open
     }
 
-    /// Follows the row above the horizon that has this id, or the reservation that will get it.
+    /// Adds to the search the ids referred to by the recent row with this id, or by the reservation
+    /// that will be posted under it.
     fn follow_recent(&mut self, books: &Books, id: u128) {
         if let Some(row) = books.transfers.find_mapped(id) {
             self.follow_row(&books.transfers.event(row));
@@ -316,7 +321,8 @@ impl Search {
         let reservation = books.pendings.reservation(slot);
         let row = reservation.row.0 as usize;
         if row < self.end {
-            // If it ends and the horizon passes that end, the search must find its outcome.
+            // Remember the row. If the transfer ends and the ending row becomes old history too,
+            // the search must look up the outcome.
             self.items[at].row = Some(row);
             self.note(row, EventRow::of(&reservation.transfer), 0);
         }
@@ -333,7 +339,8 @@ impl Search {
         self.follow_row(&event);
     }
 
-    /// Settles the ids that no volume has, and returns the items that must be looked up.
+    /// Completes the items whose ids the index volumes rule out, and returns those that must be
+    /// looked up in chapters.
     fn sift(&mut self, books: &Books, open: Vec<usize>) -> Vec<usize> {
         let (mut maybe, mut indexes, mut ids) = (Vec::new(), Vec::new(), Vec::new());
         for at in open {
@@ -364,7 +371,7 @@ impl Search {
         maybe
     }
 
-    /// Looks an item up in the chapters. It stays open if a page is missed.
+    /// Looks an item up in the chapters. The item stays unfinished if a page is not in the cache.
     fn look_up(&mut self, books: &Books, at: usize) {
         let reader = &books.transfers.rows().old().reader;
         if reader.is_saturated() {
@@ -390,7 +397,7 @@ impl Search {
                 })
             }
         };
-        // A row that was found is right even if pages elsewhere were missed.
+        // A row that was found is valid even if the search had cache misses on other pages.
         let (is_pending, misses) = (
             matches!(need, Need::Pending(_)),
             if found.is_some() {
@@ -406,7 +413,8 @@ impl Search {
             let losses = reader.losses_met();
             let outcome = is_pending
                 .then(|| books.outcome_before(TransferRow::new(row), &event.transfer(), self.end));
-            // It is certain that the transfer has ended, and it must not end a second time.
+            // The transfer is not open, so it has ended. If the row that ended it is lost, it
+            // counts as posted, so that it cannot end a second time.
             let is_end_lost = reader.losses_met() != losses && reader.misses() == misses;
             let outcome = outcome.flatten().or(is_end_lost.then_some(Ended::Posted));
             self.items[at].row = Some(row);

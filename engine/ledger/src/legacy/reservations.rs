@@ -31,7 +31,8 @@ impl Transacting<'_> {
             return answer;
         }
         let most = self.books.reservations_max();
-        // Without an intent, the rules would never see the transfers that the chain sends to other regions.
+        // A client that is subject to rules must use an intent. With reservations, the rules would
+        // never see the chain's transfers for other regions.
         let is_clients = self
             .books
             .rules
@@ -200,14 +201,15 @@ impl Books {
         2 * own.len() + 1
     }
 
-    /// Records that the newest rows make or end reservations, which the prefetch of old rows must then follow.
+    /// Records the row count at which a reservation was last made or ended. The prefetch of old
+    /// rows uses it to tell whether recent rows can refer to old reservations.
     fn note_promise(&mut self) {
         let rows = self.transfers.len() as u64;
         self.transfers.rows_mut().old_mut().promised_at = rows;
     }
 
-    /// Returns a row that a transaction with a record must have. A read that misses its page gets
-    /// an empty transfer instead, and is repeated.
+    /// Returns a row that must exist because its transaction has a record. If its page is not in
+    /// the cache, the result is an empty transfer, and the read is repeated later.
     fn stored(&self, id: u128) -> (TransferRow, Transfer) {
         let row = self.transfers.find_transfer(id);
         row.map_or((TransferRow(u64::MAX), Transfer::default()), |row| {

@@ -35,7 +35,6 @@ impl Values {
     }
 }
 
-/// The bitmaps of all blocks of one account table.
 #[derive(Debug, Default)]
 pub(crate) struct AccountBlocks(Vec<Values>);
 

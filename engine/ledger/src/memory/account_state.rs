@@ -63,7 +63,6 @@ impl AccountState {
         (state.id != 0 && state.timestamp <= TIMESTAMP_MAX).then_some(state)
     }
 
-    /// Converts the account to its wire format.
     pub(crate) fn to_wire(self) -> Account {
         Account {
             id: self.id.into(),

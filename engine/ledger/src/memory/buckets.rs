@@ -71,7 +71,6 @@ impl Bucket {
     }
 }
 
-/// All buckets of an index.
 pub(crate) struct Buckets {
     pages: Pages<Bucket>,
     /// The free lists: `free[n]` holds the first bucket of each free run of length 2^n.
@@ -133,7 +132,6 @@ impl Buckets {
         self.free[count.trailing_zeros() as usize].insert(first);
     }
 
-    /// Returns the bytes of memory that the buckets use.
     pub(crate) fn bytes(&self) -> usize {
         self.pages.bytes()
     }

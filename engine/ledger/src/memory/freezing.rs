@@ -188,12 +188,10 @@ impl<T: Freeze> Freezing<T> {
         self.copies[row] = u32::try_from(copy).expect("row numbers have 31 bits");
     }
 
-    /// Returns the bytes of memory that the rows and the snapshot's copies use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.copied_bytes()
     }
 
-    /// Returns the bytes of memory that the snapshot's copies use.
     pub(crate) fn copied_bytes(&self) -> usize {
         self.narrow.bytes() + self.whole.bytes() + self.copies.len() * size_of::<u32>()
     }

@@ -43,7 +43,7 @@ impl Hints {
         }
     }
 
-    /// Keeps two to eight slots for each of this many rows. Growing forgets all hints.
+    /// Resizes the cache to between two and eight slots per row. Growing discards all hints.
     #[inline]
     pub(crate) fn fit(&mut self, rows: usize) {
         if rows >= ROWS_MIN && 2 * rows > self.slots().len() {

@@ -216,7 +216,6 @@ impl IdIndex {
         tag
     }
 
-    /// Prefetches the bucket of this hash into the CPU cache.
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
         if self.len == 0 {
@@ -289,7 +288,6 @@ impl IdIndex {
         }
     }
 
-    /// Returns the bytes of memory that the index uses.
     pub(crate) fn bytes(&self) -> usize {
         self.buckets.bytes() + self.parts.len() * size_of::<Part>()
     }

@@ -10,7 +10,6 @@ use crate::memory::id_index::IdHasher;
 #[expect(clippy::disallowed_types, reason = "no result depends on its order")]
 pub(crate) type IdMap<V> = std::collections::HashMap<u128, V, IdHasher>;
 
-/// The state of hashing one id.
 pub(crate) struct Hashing(IdHasher, u64);
 
 impl BuildHasher for IdHasher {

@@ -85,7 +85,6 @@ impl IdRun {
         self.rows.len() - self.live
     }
 
-    /// Returns the row of an id, if this run contains the id.
     #[inline]
     fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         if self.rows.last().is_none() || id < self.first || id > self.last {
@@ -200,7 +199,6 @@ impl IdRun {
     }
 }
 
-/// The outcome of recording an id in the runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recorded {
     /// The id was appended to a run.
@@ -209,7 +207,6 @@ pub(crate) enum Recorded {
     Stray,
 }
 
-/// The sorted runs of ids of one transfer table.
 pub(crate) struct IdRuns {
     runs: [IdRun; RUNS],
     /// The largest id that was ever recorded, including out-of-order ids.
@@ -247,7 +244,6 @@ impl IdRuns {
         id > self.highest
     }
 
-    /// Returns the row of an id, if a run contains the id.
     #[inline]
     pub(crate) fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
         self.runs.iter().find_map(|run| run.find(id, &id_of))
@@ -279,8 +275,8 @@ impl IdRuns {
         self.record_elsewhere(id, row)
     }
 
-    /// Appends `count` new and rising ids of the rows from `first` on to the current run, if they all belong
-    /// there. Otherwise it records none, and returns false.
+    /// Appends `count` new, increasing ids to the current run, for the rows from `first` on. If any
+    /// does not belong to that run, it records none and returns false.
     #[inline(always)]
     pub(crate) fn record_rising(
         &mut self,
@@ -382,7 +378,6 @@ impl IdRuns {
         }
     }
 
-    /// Returns the bytes of memory that the runs use.
     pub(crate) fn bytes(&self) -> usize {
         self.runs
             .iter()

@@ -62,7 +62,6 @@ pub(crate) struct Pages<T> {
 }
 
 impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
-    /// The number of rows in a chunk.
     const CHUNK: usize = CHUNK_BYTES / size_of::<T>();
 
     pub(crate) const fn new() -> Self {
@@ -204,7 +203,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         ))
     }
 
-    /// Returns the memory that the rows after the next `skipped` will take, as far as it is mapped and contiguous.
+    /// Returns unused memory for prefetching: from `skipped` rows past the table's end up to the
+    /// end of that chunk. It is empty if the chunk is not mapped.
     #[inline(always)]
     pub(crate) fn upcoming(&self, skipped: usize) -> &[T] {
         let row = self.len + skipped;
@@ -260,7 +260,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
     fn add_chunk(&mut self) {
         let chunk = self.spare.pop();
         let mut chunk = chunk.unwrap_or_else(|| Chunk::of(self.map_chunk()));
-        // With rows both in `head` and in chunks, the processor would often mispredict where a random row is.
+        // Move the rows of `head` into the chunk. With rows in both places, random accesses would
+        // often mispredict the branch between them.
         let head = core::mem::take(&mut self.head);
         chunk.rows_mut()[..head.len()]
             .as_mut_bytes()
@@ -316,7 +317,6 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         }
     }
 
-    /// Removes the newest row and returns it.
     pub(crate) fn pop(&mut self) -> Option<T>
     where
         T: Copy,

@@ -97,7 +97,6 @@ impl<T, const CHUNK: usize> Rows<T, CHUNK> {
         self.chunks.last()?.last()
     }
 
-    /// Returns the bytes of memory that the chunks use.
     pub(crate) fn bytes(&self) -> usize {
         let rows: usize = self.chunks.iter().map(Vec::capacity).sum();
         rows * size_of::<T>()

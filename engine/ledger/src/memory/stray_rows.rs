@@ -20,7 +20,6 @@ pub(crate) struct StrayRows {
 }
 
 impl StrayRows {
-    /// Returns the index of a row's word, and the mask of its bit.
     const fn word_and_mask(row: usize) -> (usize, u64) {
         (row / WORD, 1 << (row % WORD / TOGETHER))
     }

@@ -40,7 +40,6 @@ impl Touched {
         is_new
     }
 
-    /// Returns the bytes of memory that the bitmap uses.
     pub(crate) fn bytes(&self) -> usize {
         self.bits.capacity() * size_of::<u64>()
     }

@@ -45,7 +45,8 @@ macro_rules! operation_table {
                 /// All later events of the group have greater timestamps. An auditor's timestamp is
                 /// ignored.
                 207 CLOSE_TIME CloseTime {Seen} => (U64) {} by [Client Auditor];
-                /// Closes the group's time, and has its log uploaded for a backup.
+                /// Advances the group's clock, and has its log uploaded up to this entry for a
+                /// backup.
                 224 MARK_MOMENT MarkMoment {BarrierBody} => (Marked) {} by [];
                 /// Sets the credit limits of accounts.
                 208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)

@@ -27,7 +27,6 @@ use crate::persist::gathering::{Buffers, Gathered, Pool};
 /// The number of bytes of rows or balances that one step outputs.
 const STEP_BYTES: usize = 64 << 10;
 
-/// Selects one of a chapter's two indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Index {
     Ids,
@@ -52,7 +51,6 @@ enum ChapterStage {
     Done,
 }
 
-/// The state of a chapter that is being written.
 pub(crate) struct ChapterWriter {
     from: Gathered,
     shape: Shape,
@@ -113,7 +111,6 @@ impl ChapterWork for ChapterWriter {
 }
 
 impl ChapterWriter {
-    /// Returns the name of the chapter that is being written.
     pub(crate) const fn name(&self) -> Name {
         self.from.name
     }
@@ -191,7 +188,6 @@ impl ChapterWriter {
         self.section = end;
     }
 
-    /// Returns a view of the packed rows that were collected for a tier-0 chapter.
     fn packed(&self) -> PackedRows<'_> {
         let bytes = &self.from.buffers.rows;
         PackedRows {

@@ -72,7 +72,6 @@ impl Pool {
         waiting.push(buffers);
     }
 
-    /// Returns the bytes of memory that the free buffers use.
     pub(crate) fn bytes(&self) -> usize {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.iter().map(Buffers::bytes).sum()

@@ -37,7 +37,6 @@ use crate::tables::partners::PartnerPayment;
 use crate::tables::waiters::Waiter;
 use crate::volumes::names::CHILD_BITS;
 
-/// A restore that is in progress.
 pub(crate) struct Restore {
     /// The bytes received so far of the current frame.
     partial: Vec<u8>,
@@ -54,10 +53,11 @@ pub(crate) struct Restore {
     chapters: BTreeMap<u64, Chapter>,
     /// The section of the intents, which can be checked only when all other tables are complete.
     intents: Vec<u8>,
-    /// The section of the rules, and the rules that it has once it is complete.
+    /// The bytes of the rules section received so far, and their decoded form once it is complete.
     rules_archive: Vec<u8>,
     rules: Option<SavedRules>,
-    /// The index of the table whose sums come next, and the number of its sums that have come.
+    /// The index of the table of sums that is being restored, and the number of its sums restored
+    /// so far.
     next_sum: (usize, u64),
 }
 
@@ -227,13 +227,14 @@ impl Restore {
         Ok(())
     }
 
-    /// Takes the last frame. Returns `None` if it is malformed, or if other frames are missing.
+    /// Restores the last frame. Returns `None` if it is malformed, or if other frames are missing.
     fn take_end(&mut self, elements: &[u8]) -> Option<()> {
         let end = End::read_from_bytes(elements).ok()?;
         (end.frames == self.frames).then(|| self.end = Some(end))
     }
 
-    /// Takes a frame of one of the sections that belong to the rules. Returns `None` if it is malformed.
+    /// Restores a frame of one of the sections that belong to the rules. Returns `None` if it is
+    /// malformed.
     fn take_rules(&mut self, books: &mut Books, section: Section, elements: &[u8]) -> Option<()> {
         if section == Section::Rules {
             self.rules_archive.extend_from_slice(elements);
@@ -350,7 +351,8 @@ impl Restore {
         chapter_set.end_indexes_after(empty.shape().indexed);
         let first = chapter_set.number_at(self.first_row);
         if first > 0 {
-            // The check of the last footer below covers this link and all later ones.
+            // The first chapter's `previous` checksum can be trusted here. The footers form a hash
+            // chain, whose end is verified below.
             let chapter = self
                 .chapters
                 .get(&first)
@@ -416,7 +418,6 @@ fn restore_old_rows(books: &mut Books, section: Section, elements: &[u8]) -> Opt
     Some(())
 }
 
-/// Restores the accounts of one packed block.
 fn unpack_accounts(
     books: &mut Books,
     frame: &[u8],
@@ -432,7 +433,8 @@ fn unpack_accounts(
         .try_for_each(|account| books.accounts.restore(account, malformed))
 }
 
-/// Restores a line of outcomes, which may follow its number and its date.
+/// Restores one 64-byte line of the pending transfers' outcomes. Depending on the format, its line
+/// number and the row count at its last change precede it.
 fn restore_outcomes(books: &mut Books, element: &[u8], rows: u64) -> Option<()> {
     let (outcomes, (before, line)) = (books.pendings.outcomes_mut(), element.split_last_chunk()?);
     let before = |at: usize| {
@@ -469,7 +471,6 @@ fn restore_intents(books: &mut Books, mut section: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Parses a row and the balances after it.
 fn parse_row(bytes: &[u8]) -> Option<(EventRow, Both)> {
     let (row, sums) = EventRow::read_from_prefix(bytes).ok()?;
     let mut both = Both::default();

@@ -27,7 +27,7 @@ struct SavedEdition {
 /// The rules of a group as a snapshot has them.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SavedRules {
-    /// The version in force, and the one that waits.
+    /// The version of the rules in force, and the one that awaits activation.
     editions: [Option<SavedEdition>; 2],
     marks: Vec<String>,
     trail: TrailEnd,

@@ -58,7 +58,6 @@ use crate::tables::partners::PartnerPayment;
 use crate::tables::totals;
 use crate::tables::waiters::Waiter;
 
-/// The magic bytes at the start of a snapshot's head.
 pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
 
 /// The format version of a snapshot without credit limits.
@@ -84,7 +83,6 @@ pub(crate) const SAFE_RETRIES_VERSION: u32 = 6;
 /// The format version from [`raft::levels::ORIGINS_LEVEL`] on.
 pub(crate) const ORIGINS_VERSION: u32 = 7;
 
-/// The maximum size of a frame's elements, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
 /// The replicated state outside the tables: the last timestamp and the running digest.
@@ -152,13 +150,11 @@ impl Section {
         Self::End,
     ];
 
-    /// Returns the section's position in `ALL`.
     pub(crate) fn position(self) -> usize {
         let position = Self::ALL.iter().position(|section| *section == self);
         position.expect("all are there")
     }
 
-    /// Returns the size of one element of this section, in bytes.
     pub(crate) const fn element(self) -> usize {
         match self {
             Self::Head => size_of::<Head>(),
@@ -184,7 +180,6 @@ impl Section {
         }
     }
 
-    /// Returns the number of elements in a full frame of this section.
     pub(crate) const fn in_frame(self) -> usize {
         FRAME_BYTES_MAX / self.element()
     }
@@ -295,7 +290,6 @@ pub(crate) struct End {
 
 const _: () = assert!(size_of::<End>() == 48);
 
-/// The state of a snapshot that is being written.
 pub(crate) struct Snapshot {
     head: Head,
     long_books: Option<LongBooks>,
@@ -325,7 +319,6 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Begins a snapshot of the current state of the tables.
     pub(crate) fn begin(books: &mut Books, clock: &Clock, digest: u128) -> Self {
         books.freeze();
         let chapter_set = books.transfers.rows().chapter_set();
@@ -543,7 +536,7 @@ fn horizon(books: &Books) -> Option<HorizonFrame> {
     })
 }
 
-/// Appends the number of the next accounts and their packed block. Returns false if none were left.
+/// Appends the next accounts as a count and a packed block. Returns false if none were left.
 fn pack_accounts(books: &mut Books, out: &mut Vec<u8>) -> bool {
     let mut accounts: Vec<rows::Row> = Vec::with_capacity(PACKED_ACCOUNTS);
     (books.accounts).take_frozen(PACKED_ACCOUNTS, |account| {

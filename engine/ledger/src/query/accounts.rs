@@ -41,8 +41,8 @@ pub(crate) fn check_ids() -> Box<dyn Cursor> {
 }
 
 /// A lookup of accounts. If commands were applied between its slices, its last slice copies the
-/// accounts again. That is quick, because their rows and the reply are in the cache by then, and it
-/// spares the most common read from being parked.
+/// accounts again. That is quick, because their rows and the reply are in the CPU cache by then.
+/// This most common read thus need not be notified of each change to an account.
 struct Lookup {
     permit: Permit,
     /// The row of each id that was searched for.
@@ -110,8 +110,8 @@ struct Query {
     walk: Walk,
     /// The number of results that may still be returned.
     left: usize,
-    /// The matching accounts that changed before the scan reached them, as they were at first. Only
-    /// the nearest `left` are kept, because the scan ends before it reaches any other.
+    /// The matching accounts that changed before the scan reached them, as they were when the read
+    /// began. Only the nearest `left` are kept, because the scan ends before it reaches any other.
     copies: BTreeMap<usize, AccountState>,
 }
 

@@ -146,7 +146,6 @@ pub struct Audit {
 const _: () = assert!(size_of::<Audit>() == 192);
 
 impl Audit {
-    /// Adds the totals of one ledger.
     fn add(&mut self, ledger: &LedgerTotals) {
         for (all, own) in [
             (&mut self.debits_pending, ledger.debits_pending),

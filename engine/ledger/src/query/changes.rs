@@ -87,7 +87,8 @@ pub(crate) fn from_number(
             let ends_lost_row =
                 event.kind() == RowKind::Expiry && end_of_loss(event.ended().0 as usize).is_some();
             let is_internal = event.ends_intent() || event.has(TransferFlags::TRAIL);
-            // The id of a failed transfer has no ledger.
+            // Spent ids and internal rows belong to no ledger, so only a caller who may read all
+            // ledgers sees them.
             let is_shown = match event.fields().ledger.get() {
                 ledger @ 1.. if !is_internal => permit.shows(ledger),
                 _ => permit.shows_all(),
@@ -115,7 +116,6 @@ pub(crate) fn from_number(
     })
 }
 
-/// Builds the change event for a row of the transfer table.
 fn change(books: &Books, row: TransferRow) -> ChangeEvent {
     let event = &*books.transfers.event(row);
     let (kind, transfer) = match event.kind() {

@@ -1,5 +1,6 @@
-//! The reads of who has a mark, and of what a customer has used of its totals. Both look at a bounded
-//! number of rows, so they are answered at once.
+//! The queries for the accounts or owners that have a mark (a label such as `frozen`), and for a
+//! customer's usage of the rules' totals. Both read a bounded number of rows, so they are answered
+//! in one step.
 
 use rules::facts::Party;
 use rules::rights::Right;
@@ -13,8 +14,8 @@ use crate::tables::account_table::AccountRow;
 use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 
-/// Answers `get_marked`. A mark may be a secret from its customer, so a client sees it only where it may
-/// set marks.
+/// Answers `get_marked`. A mark, such as `frozen`, may have to be kept secret from the customer, so
+/// a client sees marks only in ledgers in which it may set them.
 pub(crate) fn marked(books: &Books, filter: &MarkedFilter, permit: &Permit) -> Vec<u8> {
     let (rules, name) = (&books.rules, filter.mark.as_str());
     let (bit, sees_all) = (rules.bit_of(name), permit.allows_everywhere(Right::Mark));
@@ -49,8 +50,8 @@ pub(crate) fn marked(books: &Books, filter: &MarkedFilter, permit: &Permit) -> V
     [page.as_bytes(), Vec::from_iter(found).as_bytes()].concat()
 }
 
-/// Answers `get_totals` in a group whose last timestamp is `timestamp`. For an account, it lists the totals
-/// that its ledger and its code can meet, including those of its owner.
+/// Answers `get_totals` in a group whose last timestamp is `timestamp`. For an account, it lists
+/// the totals of the rules that can match its ledger and code, including those of its owner.
 pub(crate) fn totals(
     books: &Books,
     filter: &TotalsFilter,

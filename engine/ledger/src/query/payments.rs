@@ -68,7 +68,8 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
     })
 }
 
-/// Returns the transaction whose intent or first reservation this row ends, with the time.
+/// If this row ends an intent or posts a transaction's first reservation, returns the transaction's
+/// number and record, and the time of that end.
 fn ended_by(books: &Books, row: &EventRow) -> Option<(u128, Record, u64)> {
     let fields = row.fields();
     if row.ends_intent() {
@@ -122,8 +123,8 @@ fn trace_of(books: &Books, number: u128, end: usize) -> Option<PaymentTrace> {
     Some(trace)
 }
 
-/// Begins `trace_payment`. A posted transfer leads to its transaction through the next record of an
-/// intent, which directly follows the intent's rows.
+/// Begins `trace_payment`. A posted transfer's transaction is found by scanning forward to the next
+/// transaction record, which directly follows the transaction's rows.
 pub(crate) fn trace(books: &Books, id: u128) -> Box<dyn Cursor> {
     let (end, mut passed, mut rows) = (books.transfers.len(), 0, Vec::new());
     cursor(move |slice| {
@@ -184,7 +185,8 @@ fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     }
     let transfer = match books.transactions.intents.get(number) {
         Some(intent) => *intent.transfers().get(index)?,
-        // The rows before the record of a chain of accounts belong to others.
+        // A transaction within one cluster may have created accounts, in which case the rows before
+        // its record are not its own.
         None if record.first_group >> 32 == 0 => return None,
         None if record.refusal.is_some() || index >= record.events as usize => return None,
         None => {

@@ -86,7 +86,8 @@ impl LastChange {
         let is_near = walk.rows.end >= table.chapter_set().first_row()
             || table.old().is_after_all_losses(walk.rows.end);
         let later = (instant.reserved == Moment::WITHOUT_CHANGED && is_near).then(|| {
-            // The search includes the rows since the read began, because the balances do.
+            // The current balances include the rows added since the read began, so the search must
+            // cover those rows too.
             let (rows, reversed) = (walk.rows.end..books.transfers.len(), true);
             (
                 Walk { rows, reversed },
@@ -185,8 +186,8 @@ pub(crate) fn account_sums(books: &Books, filter: &SumsFilter) -> Box<dyn Cursor
         let transfers = &slice.books.transfers;
         let is_done = walk.by_key(slice, key, |row, reply| {
             let event = &*transfers.event(row);
-            // Only the account's own rows are counted, because which other rows an index names
-            // depends on where they are stored.
+            // The index's false positives must not count towards the limit, because they depend on
+            // where the rows are stored.
             let Some(side) = side(event, account) else {
                 return ControlFlow::Continue(());
             };

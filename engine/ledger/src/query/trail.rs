@@ -11,7 +11,8 @@ use crate::tables::cursors::{Cursor, Slice};
 /// The most rows that the record of a refusal has.
 const REFUSAL_ROWS_MAX: usize = 8;
 
-/// The copying of one record to the reply. A version has thousands of rows, so it takes many steps.
+/// The progress of copying one audit record to the reply. A record with a version of the rules can
+/// have thousands of rows, and takes many steps.
 #[derive(Clone)]
 struct Copying {
     head: Head,
@@ -24,7 +25,8 @@ impl Copying {
         Some(Self { head, rows: 0 })
     }
 
-    /// Continues, and returns true once the record is complete. That takes a step of its own.
+    /// Copies further rows, and returns true once the record is complete. Finding the end takes one
+    /// more step after the last row.
     fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
         while slice
             .books
@@ -40,7 +42,6 @@ impl Copying {
     }
 }
 
-/// Begins `get_trail`.
 pub(crate) fn records(books: &Books, filter: &TrailFilter) -> Box<dyn Cursor> {
     let mut next = match filter.position.get() {
         0 => books.rules.trail.position,
@@ -52,7 +53,8 @@ pub(crate) fn records(books: &Books, filter: &TrailFilter) -> Box<dyn Cursor> {
             if copying.as_mut().is_some_and(|one| !one.advance(slice)) {
                 return false;
             }
-            // Only a version can be large, and it goes into a reply of its own.
+            // Only a record with a version of the rules can exceed the page size, and it gets a
+            // reply of its own.
             let length = slice.reply.len();
             let fits = |one: &Copying| {
                 length == 0 || length + one.head.bytes.get() as usize <= TRAIL_PAGE_BYTES

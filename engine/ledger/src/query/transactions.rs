@@ -41,17 +41,17 @@ pub(crate) fn open(filter: &OpenFilter) -> Box<dyn Cursor> {
 #[derive(Clone)]
 struct Listing {
     filter: OpenFilter,
-    /// The lowest number that has not been passed, or `None` at the end.
+    /// The transaction number at which the listing continues, or `None` at the end.
     next: Option<u128>,
     left: usize,
-    /// The transactions that were opened or closed before the listing reached them. Each has the
-    /// timestamp since which it was open at first, or `None` if it was not open then.
+    /// The transactions that were opened or closed before the listing reached them. Each has its
+    /// opening timestamp as of the start of the read, or `None` if it was not open then.
     changed: BTreeMap<u128, Option<u64>>,
 }
 
 impl Listing {
-    /// Moves past the next transaction that is open now or was open at first, and returns it with
-    /// the timestamp since which it was open at first.
+    /// Advances to the next transaction that is open now or was open when the read began. Returns
+    /// its number, and its opening timestamp as of the start of the read.
     fn step(&mut self, books: &Books) -> Option<(u128, Option<u64>)> {
         let open = books.transactions.since.range(self.next?..).next();
         let open = open.map(|(number, since)| (*number, Some(*since)));
@@ -108,7 +108,8 @@ impl Cursor for Listing {
         }
         match self.changed.entry(number) {
             Entry::Vacant(entry) => _ = entry.insert(since),
-            // It came and went, so the table is right about it again.
+            // The transaction was opened and closed during this read, so the listing needs no
+            // correction for it.
             Entry::Occupied(entry) if entry.get().is_none() => _ = entry.remove(),
             Entry::Occupied(_) => {}
         }

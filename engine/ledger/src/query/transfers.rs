@@ -23,12 +23,11 @@ use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Cursor;
 
-/// Begins `find_used_ids`.
 pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let end = books.transfers.len();
     crate::query::each_id(move |books, id| {
-        // A spent id has no ledger. Any client can find out that it is spent by sending it, and one that may
-        // pay finds out the same of a transfer's id.
+        // Showing these ids leaks nothing. Any client can detect a spent id (ledger 0) by sending
+        // it, and a client that may pay in a ledger can detect a transfer's id in the same way.
         let is_shown =
             |ledger| ledger == 0 || permit.shows(ledger) || permit.allows(Right::Pay, ledger);
         let is_used = books.transfers.has_before(id, end)
@@ -128,7 +127,6 @@ fn search_account(
     })
 }
 
-/// Begins `query_transfers`.
 pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
     search(books, *filter, 0..=u128::MAX, permit)
 }

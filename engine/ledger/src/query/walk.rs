@@ -47,8 +47,8 @@ impl Walk {
         }
     }
 
-    /// If the next row is in no mapped chapter, returns the next old chapter that may meet the
-    /// conditions, and its rows. Without such a chapter, those are all old rows that are left.
+    /// If the next row is in old history, returns the next old chapter that may meet the
+    /// conditions, and its rows. If no chapter matches, the range has all remaining old rows.
     fn next_old<'a>(
         &self,
         books: &'a Books,
@@ -205,7 +205,6 @@ impl BlockWalk {
     }
 }
 
-/// Appends copies of these rows to `events`.
 pub(super) fn read(books: &Books, rows: Range<usize>, events: &mut Vec<EventRow>) {
     let table = books.transfers.rows();
     let border = table.attached().clamp(rows.start, rows.end);

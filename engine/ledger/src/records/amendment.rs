@@ -39,7 +39,8 @@ pub struct Amendment {
     pub id: U128,
     /// The id of the account, or the owner.
     pub account_id: U128,
-    /// The number of a mark's case, which only the audit trail keeps, or what a count adds.
+    /// For a mark, a case number that only the audit trail keeps. For a count, the value to add to
+    /// the total.
     pub value: U128,
     /// The account's ledger, or 0 for an owner.
     pub ledger: U32,

@@ -152,8 +152,8 @@ impl ChangeEvent {
         ChangeKind::from_number(self.kind)
     }
 
-    /// Returns whether this change only keeps the numbers free of gaps. It is the spent id 0, and stands
-    /// for a row of the group's own, such as the record of a cross-group transaction.
+    /// Returns whether this change only keeps the sequence numbers free of gaps. It appears as the
+    /// spent id 0, in place of an internal row such as the record of a cross-group transaction.
     #[must_use]
     #[doc(hidden)]
     pub const fn is_placeholder(&self) -> bool {
@@ -221,8 +221,8 @@ pub struct ChangesFilter {
 const _: () = assert!(size_of::<ChangesFilter>() == 64);
 
 impl ChangesFilter {
-    /// The value of the first reserved byte with which rows whose loss was accepted are left out, as
-    /// are the expiries of such rows. Without it, a read that reaches them gets no answer.
+    /// Set the first reserved byte to this value to skip the rows whose loss an operator has
+    /// accepted, and their expiries. Without it, a read that reaches such rows gets no answer.
     #[doc(hidden)]
     pub const WITHOUT_LOST_ROWS: u8 = 1;
 
@@ -230,7 +230,6 @@ impl ChangesFilter {
         self.reserved[0] == Self::WITHOUT_LOST_ROWS
     }
 
-    /// Returns whether the filter is valid.
     pub(crate) fn is_sound(&self) -> bool {
         let (none, reserved) = (
             0.into(),

@@ -67,11 +67,12 @@ impl MarkedFilter {
 pub struct MarkedPage {
     /// The position of the next page, or 0 if this is the last.
     pub next: U32,
-    /// A version has named the mark.
+    /// 1 if any version of the rules has named the mark.
     pub is_known: u8,
-    /// The version in force names the mark.
+    /// 1 if the version of the rules in force names the mark.
     pub is_in_force: u8,
-    /// The caller may not set marks in some ledgers, whose accounts are left out, as are all owners.
+    /// 1 if there are ledgers in which the caller may not set marks. Their accounts are then
+    /// omitted, and so are all owners.
     pub is_partial: u8,
 }
 
@@ -106,7 +107,8 @@ pub struct Marked {
 pub struct TotalsFilter {
     /// The id of the account, or the owner.
     pub customer: U128,
-    /// The caller's time, because that of an idle group may lie in an earlier period.
+    /// The caller's current time. An idle group's clock may still be in an earlier period of a
+    /// total.
     pub now: U64,
     /// It is 1 for an owner, and 0 for an account.
     pub is_of_owner: u8,
@@ -159,7 +161,7 @@ impl TotalUsage {
         (self.is_withheld == 0).then(|| [used, self.most.get().saturating_sub(used)])
     }
 
-    /// Returns the total's `per`, as its file has it.
+    /// Returns the total's setting `per`, as it is written in the rules file.
     #[must_use]
     pub const fn per(&self) -> &'static str {
         match (self.is_of_credit, self.is_of_owner) {

@@ -35,10 +35,11 @@ pub struct LostRows {
     pub id_min: U128,
     /// No lost row has a higher id.
     pub id_max: U128,
-    /// If whole volumes are lost, these are the seals before and after them, which link the volumes
-    /// on both sides. Otherwise they are 0.
+    /// If whole index volumes are lost, the footer checksums of the chapter before them and of
+    /// their last chapter, which bridge the gap in the hash chain. Otherwise they are 0.
     pub(crate) seals: [U128; 2],
-    /// The two values that the next volume takes over from the last lost one.
+    /// The last lost index volume's `Summary::reach` (its highest increasing ids), which is needed
+    /// to build the next volume.
     pub(crate) reach: [U128; 2],
     pub(crate) seed: U64,
 }

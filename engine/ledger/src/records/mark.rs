@@ -1,13 +1,13 @@
 //! The records with which a backup writes a barrier to a group's log, and learns whether the group has changed.
 //!
 //! A *barrier* is a log entry up to which the group's leader uploads its log at once. It also
-//! closes the group's time, so that every later entry begins after the barrier's time.
+//! advances the group's clock, so that every later entry begins after the barrier's time.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The body of `mark_moment` (224): its lowest bit requests a snapshot as well. By the other bits
-/// the sender recognizes its entry in the stored log.
+/// The body of `mark_moment` (224): its lowest bit requests a snapshot as well. The other bits are
+/// a tag with which the sender finds this entry in the uploaded log.
 pub(crate) type BarrierBody<'a> = &'a U64;
 
 /// The reply to `mark_moment` (224).
@@ -43,7 +43,7 @@ pub struct Marks {
     pub level: U64,
     /// The ledger's last timestamp after the newest barrier.
     pub marked_time: U64,
-    /// The ledger's digest just before the newest barrier. Another timeline may have a barrier at
-    /// the same index.
+    /// The ledger's digest just before the newest barrier. It tells this barrier from one at the
+    /// same index in a forked history, such as that of a restored cluster.
     pub marked_digest: U128,
 }

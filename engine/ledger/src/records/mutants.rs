@@ -41,7 +41,7 @@ pub enum Mutant {
     DecidedAgain,
     /// A posted transaction is reported as voided.
     PostForgotten,
-    /// All groups use the same lane of timestamps.
+    /// All groups assign timestamps from the same set, instead of from disjoint lanes.
     LanesShared,
     /// The ids of a snapshot's rows are not indexed during a restore.
     IdsNotRestored,
@@ -65,9 +65,10 @@ pub enum Mutant {
     RefusedForAnIntent,
     /// Every group in which an event of a chain fails uses up that event's id, and not only the first.
     EveryObjectionSpends,
-    /// A search of the old history skips the oldest root.
+    /// A search of the old history skips the oldest top-level index volume.
     RootSkipped,
-    /// A write that has waited is proposed although the horizon has moved since its search.
+    /// A write is proposed without a new search for old rows, although more rows have become old
+    /// history while it waited.
     OldHorizonAccepted,
     /// The outcome of a pending transfer is dropped before the row that ended it is old.
     OutcomeDroppedEarly,
@@ -77,7 +78,7 @@ pub enum Mutant {
     EvictsOnTrust,
     /// The store's old history is not scrubbed, and counts as readable.
     StoreUnscrubbed,
-    /// Evicted files stay away although the disk has no limit.
+    /// Evicted files are not fetched back, although the disk has no limit.
     EvictedStayAway,
     /// Old history stays on the disk although it exceeds the limit.
     NeverEvicts,
@@ -95,11 +96,12 @@ pub enum Mutant {
     OutgoingNotJudged,
     /// An answer that confirms an earlier event does not wait for the sites that the rules demand.
     RepeatsSkipSites,
-    /// New intents pass an event that waits for their account.
+    /// New intents overtake an event that waits for their account.
     WaitersOvertaken,
     /// The marks of an owner do not cover its accounts.
     OwnerMarksIgnored,
-    /// A rolling total has only the first row of a customer's ring.
+    /// A rolling total uses only the first of a customer's rows, of which there is one per time
+    /// step.
     RingCutShort,
 }
 

@@ -75,8 +75,9 @@ impl TrailFilter {
     }
 }
 
-/// Returns the id of the row that leads to the record of a refusal. A refused transfer has used up
-/// its own id. Other events have not, or their ids belong to another table or region.
+/// Returns the id under which the audit record of a refusal is found. A refused transfer uses its
+/// own id, which is spent. Other events get a hash of their id, because that id stays usable or
+/// belongs to another table or region.
 pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
     let seed = match subject {
         Subject::Transfer | Subject::Resolution => return id,
@@ -84,7 +85,8 @@ pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
         Subject::Account => 2,
         _ => 3,
     };
-    // The ids of a transaction's rows end with four zeros, and no id has all bits set.
+    // The lowest bits 01 keep the key apart from the ids of a transaction's rows, which end in four
+    // zero bits, and from the invalid id 2^128 - 1.
     xxh3_128_with_seed(&id.to_le_bytes(), seed) & !3 | 1
 }
 

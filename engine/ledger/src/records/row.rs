@@ -2,12 +2,10 @@
 
 use crate::records::status::CreateTransferStatus;
 
-/// The number of a row in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransferRow(pub(crate) u64);
 
 impl TransferRow {
-    /// Converts an index to a row number.
     #[inline]
     pub(crate) const fn new(row: usize) -> Self {
         Self(row as u64)

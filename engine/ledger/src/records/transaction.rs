@@ -186,9 +186,9 @@ const TICKS: u64 = (1 << 10) - 1;
 impl Context {
     /// This group is the home group, and another cluster decides.
     pub const GATE: u16 = 1;
-    /// The group is in the client's region. It refuses the request until it has reached level 5,
-    /// where a group of another region would store reservations. Only such a group accepts other
-    /// flags than `linked`, because the map grants a region nothing but the right to debit.
+    /// The group is in the client's region. Below level 5 it refuses the request, whereas a group
+    /// in another region falls back to reservations. Only with this flag may events have flags
+    /// other than `linked`, because the region map grants other regions only the right to debit.
     pub const AT_HOME: u16 = 1 << 1;
     /// The events are accounts.
     pub const ACCOUNTS: u16 = 1 << 2;
@@ -202,8 +202,9 @@ impl Context {
     #[doc(hidden)]
     pub const WAITING: u16 = (TICKS as u16) << 5;
 
-    /// Returns the same facts for a chain that has waited since this timestamp, and that is to join the
-    /// queues of its accounts. Bits 5 to 14 of the flags have that time, coarsely and modulo 34 s.
+    /// Returns the context with a request to add the chain to its accounts' wait queues, as having
+    /// waited since this timestamp. Bits 5 to 14 of the flags have that time, coarsely and modulo
+    /// 34 s.
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_since(mut self, timestamp: u64) -> Self {
@@ -293,8 +294,9 @@ impl Resolve {
     /// The request resets the intent's age, so that no resolver voids it while its coordinator is
     /// still running. The flag takes effect only with the action [`TELL`].
     pub const RENEWS: u8 = 1 << 1;
-    /// The earlier elements come earlier in the client's batch. If one of them is deferred, or was
-    /// voided for another reason than it gives and may thus be tried again, this one is deferred too.
+    /// The earlier elements of this request come earlier in the client's batch, and must not be
+    /// overtaken. This element is deferred if one of them is deferred, or may be retried because it
+    /// was voided for a different reason than it states.
     pub const FOLLOWS: u8 = 1 << 2;
 
     /// Returns the request with exactly these flags, which only intents heed.

@@ -26,7 +26,6 @@ use crate::tables::cursors::Parked;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccountRow(pub(crate) u32);
 
-/// All accounts of a group.
 pub(crate) struct AccountTable {
     rows: Freezing<AccountState>,
     rows_max: usize,
@@ -179,7 +178,6 @@ impl AccountTable {
         self.rows.thawed().filter(|_| self.parked.is_empty())
     }
 
-    /// Returns the row of the account with this id.
     #[inline]
     pub(crate) fn find(&self, id: u128) -> Option<AccountRow> {
         self.find_hashed(id, self.hasher.hash(id))
@@ -193,7 +191,6 @@ impl AccountTable {
             .map(AccountRow)
     }
 
-    /// Prefetches the index bucket of this hash into the CPU cache.
     #[inline(always)]
     pub(crate) fn prefetch_index(&self, hash: u64) {
         self.index.prefetch(hash);
@@ -264,12 +261,10 @@ impl AccountTable {
         Ok(())
     }
 
-    /// Begins a copy-on-write snapshot of the accounts.
     pub(crate) fn freeze(&mut self) {
         self.rows.freeze();
     }
 
-    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.rows.thaw();
     }
@@ -299,7 +294,6 @@ impl AccountTable {
         self.rows.last().map_or(0, |account| account.timestamp)
     }
 
-    /// Returns whether an account was created at this timestamp.
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
         let (first, last) = (timestamp, timestamp);
         !self.range_within(Period { first, last }).is_empty()

@@ -21,7 +21,7 @@ use crate::tables::owner_marks::OwnerMarks;
 use crate::tables::totals::{Counted, Totals};
 use crate::tables::trail::TrailEnd;
 
-/// A version that a group has accepted.
+/// A version of the rules that a group has accepted.
 pub(crate) struct Edition {
     pub(crate) judge: Judge,
     pub(crate) hash: Hash,
@@ -76,22 +76,18 @@ impl Permit {
         self.allows(Right::Read, ledger)
     }
 
-    /// Returns whether the caller may read every ledger.
     pub(crate) fn shows_all(&self) -> bool {
         self.allows_everywhere(Right::Read)
     }
 
-    /// Returns whether the caller has a right in every ledger.
     pub(crate) fn allows_everywhere(&self, right: Right) -> bool {
         self.ledgers(right).is_none_or(Numbers::is_all)
     }
 
-    /// Returns whether the caller may read each of these ledgers.
     pub(crate) fn shows_each(&self, ledgers: &Numbers) -> bool {
         (self.ledgers(Right::Read)).is_none_or(|own| own.is_all() || own.covers(ledgers))
     }
 
-    /// Returns whether the caller may read one of these ledgers.
     pub(crate) fn shows_any(&self, ledgers: &Numbers) -> bool {
         (self.ledgers(Right::Read)).is_none_or(|own| own.overlaps(ledgers))
     }
@@ -118,9 +114,9 @@ pub(crate) struct Acting {
     pub(crate) memo: Memo,
     /// The explanation for the event that has just been refused, if a rule or a right was the cause.
     pub(crate) refusal: Option<Box<Refusal>>,
-    /// The rule decision that a rehearsal is making.
+    /// The verdicts collected so far, while an intent's events are validated in a dry run.
     pub(crate) rule_decision: Option<Box<RuleDecision>>,
-    /// True if the chain of that rehearsal pays another region.
+    /// True if the chain in that dry run pays another region.
     pub(crate) pays_remote: bool,
 }
 
@@ -134,15 +130,18 @@ pub(crate) struct RuleDecision {
     pub(crate) sites: u8,
     /// The transfers that count in totals while the intent is open, in their order.
     pub(crate) counted: Vec<(Facts, Counted)>,
-    /// The sums that depend on the intent's outcome, by serial number and customer.
+    /// The sums that depend on the intent's outcome, each as its table's serial number and its
+    /// customer.
     pub(crate) sums: Vec<(u32, u128)>,
     /// The transfers that the chain sends to other regions.
     pub(crate) outgoing: Vec<Facts>,
     /// The explanation for the intent's failure, and the fingerprint of the refused event.
     pub(crate) refusal: Option<(Refusal, u64)>,
-    /// True if the key of that refusal was unused, which only the request to reserve can tell.
+    /// True if the id under which the audit trail will index `refusal` was unused. That can be
+    /// checked only during the reserve request.
     pub(crate) has_new_key: bool,
-    /// The held transfers that the intent releases. A snapshot has them beside the archive of level 5.
+    /// The intent's posts of transfers that a rule held. A snapshot stores them outside this
+    /// struct's encoding, which keeps its format of level 5.
     #[rkyv(with = rkyv::with::Skip)]
     pub(crate) releases: Vec<Change>,
 }
@@ -152,7 +151,8 @@ pub(crate) struct RuleDecision {
 const HAS_RELEASES: u32 = 1 << 31;
 
 impl RuleDecision {
-    /// Returns the rule decision as a snapshot has it, and the size for its intent's head.
+    /// Encodes the rule decision for a snapshot. Returns the bytes and the value for
+    /// `IntentHead::decision_bytes`.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let (archive, flag) = match self.releases.is_empty() {
             true => (rkyv::to_bytes::<Failure>(self), 0),
@@ -165,7 +165,7 @@ impl RuleDecision {
         (archive.to_vec(), archive.len() as u32 | flag)
     }
 
-    /// Returns the number of bytes that the size in an intent's head stands for.
+    /// Returns the length in an `IntentHead::decision_bytes`, without its flag bit.
     pub(crate) const fn bytes_of(size: u32) -> usize {
         (size & !HAS_RELEASES) as usize
     }
@@ -184,7 +184,6 @@ impl RuleDecision {
     }
 }
 
-/// The rules of one group.
 pub(crate) struct ActiveRules {
     pub(crate) in_force: Option<Arc<Edition>>,
     pub(crate) waiting: Option<Arc<Edition>>,
@@ -193,11 +192,13 @@ pub(crate) struct ActiveRules {
     pub(crate) owner_marks: OwnerMarks,
     pub(crate) totals: Totals,
     pub(crate) trail: TrailEnd,
-    /// It is not replicated state, because it is `None` between two commands.
+    /// The caller and the temporary state of the current command. It is `None` between commands,
+    /// and so is not replicated.
     pub(crate) acting: Option<Acting>,
     /// The held transfers that the command has released, and that the audit trail does not have yet.
     pub(crate) releases: Vec<Change>,
-    /// The most sites that the answers since the last `take_sites` must wait for.
+    /// The number of sites that must have the log before the answers since the last `take_sites`
+    /// are sent.
     pub(crate) sites: u8,
 }
 
@@ -222,7 +223,7 @@ impl ActiveRules {
         self.in_force.is_some() || self.waiting.is_some()
     }
 
-    /// Returns the version in force and the one that waits, as far as there are such.
+    /// Returns the version in force and the one that awaits activation, if they exist.
     pub(crate) fn editions(&self) -> impl DoubleEndedIterator<Item = &Edition> {
         self.in_force
             .iter()
@@ -263,7 +264,7 @@ impl ActiveRules {
         state
     }
 
-    /// Returns what a caller may do. A request without a caller comes from the ledger's owner.
+    /// Returns what a caller may do. A request without a caller is internal, and may do everything.
     pub(crate) fn permit(&self, caller: Option<Caller>) -> Permit {
         let restricts = |(edition, caller): &(&Arc<Edition>, Caller)| {
             edition.policy().rights_of(caller).is_some() && !is_planted(Mutant::RightsIgnored)
@@ -295,8 +296,9 @@ impl ActiveRules {
             .is_none_or(|acting| acting.permit.allows(right, ledger))
     }
 
-    /// Makes the answer wait for as many sites as any rule demands. It confirms an earlier event, and
-    /// nothing says any more which rules that event has matched.
+    /// Makes the answer wait for replication to as many sites as any rule demands. This is for an
+    /// answer that confirms an earlier event, because the rules that matched that event are not
+    /// stored.
     pub(crate) fn demand_all_sites(&mut self) {
         if !is_planted(Mutant::RepeatsSkipSites) {
             self.sites = self.sites.max(self.sites_max());

@@ -64,7 +64,7 @@ impl Books {
         }
     }
 
-    /// Returns whether the timeline should have an origin in this cluster, and has none.
+    /// Returns whether this cluster still has to be recorded as the origin of the group's history.
     pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
         let origin = self.transfers.rows().old().origin;
         self.features.origins && origin.is_none_or(|origin| origin.cluster != cluster)
@@ -131,12 +131,14 @@ impl Books {
         self.transfers.forget();
     }
 
-    /// Moves the horizon up, and drops what only the rows below it needed.
+    /// Advances the horizon (the end of old history), and frees the state that only the rows below
+    /// it needed.
     pub(crate) fn move_horizon(&mut self, horizon: Horizon) {
         let rows = self.transfers.len();
         let (chapters, old) = self.transfers.rows_mut().chapters_and_old();
         if old.rows() == 0 {
-            // The row count decides, because replicas differ in how many chapters they have attached.
+            // The point at which upper-tier indexes end is derived from the row count, because
+            // replicas differ in how many chapters they have attached.
             chapters.end_indexes_after((rows >> chapters.row_bits().unwrap_or(0)) as u64);
             old.promised_at = rows as u64;
             self.pendings.outcomes_mut().date_all(rows);
@@ -156,7 +158,8 @@ impl Books {
         }
     }
 
-    /// Acts as [`Self::outcome`] in a read, and searches the volumes up to the row `end`.
+    /// Returns how a pending transfer ended, like [`Self::outcome`]. This variant is for reads, and
+    /// also searches old history up to the row `end`.
     pub(crate) fn outcome_before(
         &self,
         row: TransferRow,
@@ -234,7 +237,7 @@ impl Books {
         first.max(rows.attached())..first + BLOCK
     }
 
-    /// Returns the cursors that are parked in a table.
+    /// Returns the paused reads that must be notified before a row of this table changes.
     pub(crate) const fn parked(&mut self, table: Table) -> &mut Parked {
         match table {
             Table::Accounts => &mut self.accounts.parked,
@@ -342,7 +345,6 @@ impl Books {
         }
     }
 
-    /// Returns the bytes of memory that all tables use.
     pub(crate) fn bytes(&self) -> usize {
         let state = self.accounts.bytes() + self.transfers.bytes() + self.pendings.bytes();
         let rules = self.rules.totals.bytes() + self.rules.owner_marks.bytes();

@@ -4,7 +4,8 @@
 //! only remember how many rows there were at first. A cursor over accounts or open transactions is
 //! *parked* in that table between slices, and sees each row before it changes (copy-on-write).
 //!
-//! - A table has at most [`PARKED_MAX`] parked cursors, because each costs every change a call.
+//! - A table has at most [`PARKED_MAX`] parked cursors, because every change must notify each of
+//!   them.
 //! - A parked cursor is dropped once its read has dropped the [`Ticket`].
 
 use std::sync::{Arc, Weak};
@@ -12,7 +13,6 @@ use std::sync::{Arc, Weak};
 use crate::memory::account_state::AccountState;
 use crate::tables::books::Books;
 
-/// The maximum number of cursors that are parked in one table.
 const PARKED_MAX: usize = 4;
 
 /// The tables, the request, the reply buffer and the work budget of one slice of a read.
@@ -24,7 +24,8 @@ pub(crate) struct Slice<'a> {
     pub(crate) reply: &'a mut Vec<u8>,
     /// True if commands were applied since the read's first slice.
     pub(crate) has_changed: bool,
-    /// Reports work that was done, counted in rows in memory. Returns false when the slice is over.
+    /// Reports work done, where reading a row in memory costs 1. Returns false when the slice's
+    /// budget is used up.
     pub(crate) spend: &'a mut dyn FnMut(usize) -> bool,
 }
 
@@ -40,7 +41,7 @@ pub(crate) enum Table {
 pub(crate) enum View {
     /// It reads only rows that never change, and answers as of its first slice.
     History,
-    /// It is parked in this table, and answers as of its first slice.
+    /// It is notified before each change to this table, and answers as of its first slice.
     Parked(Table),
     /// It copies a bounded number of rows in its last slice, and answers as of that slice.
     Latest,
@@ -83,7 +84,7 @@ impl<F: FnMut(&mut Slice<'_>) -> bool + Clone + Send + 'static> Cursor for F {
 /// A read's handle of its parked cursor.
 pub(crate) struct Ticket(Arc<()>);
 
-/// The cursors that are parked in one table.
+/// The cursors of paused reads, which a table notifies before it changes a row.
 #[derive(Default)]
 pub(crate) struct Parked(Vec<(Weak<()>, Box<dyn Cursor>)>);
 

@@ -59,7 +59,6 @@ fn pair(value: u128, lane: usize) -> u64 {
     folded
 }
 
-/// The running state hash of a ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Digest {
     state: u128,
@@ -116,7 +115,6 @@ impl Digest {
         self.fold(xxh3_64(account.to_wire().as_bytes()));
     }
 
-    /// Adds a change of a credit limit to the digest.
     pub(crate) fn limited(&mut self, change: &CreditLimit) {
         self.fold(xxh3_64(change.as_bytes()));
     }
@@ -132,7 +130,6 @@ impl Digest {
         self.fold(pair(sums, 10));
     }
 
-    /// Adds the reply to a command to the digest.
     pub(crate) fn answered(&mut self, records: &[u8]) {
         self.fold(xxh3_64(records));
     }

@@ -36,7 +36,6 @@ use crate::volumes::names::CHILDREN;
 #[repr(C, align(64))]
 struct Aligned(EventRow);
 
-/// All rows of a group.
 pub(crate) struct EventRows {
     chapter_set: ChapterSet,
     old: OldRows,
@@ -144,7 +143,8 @@ impl EventRows {
         if !self.chapter_set.has_all_indexes() {
             return 0;
         }
-        // A replica that lags with its chapters keeps the newest, to which the next one is chained.
+        // Even if all attached chapters are old history, the newest must stay, because the next
+        // chapter's footer needs its checksum.
         let size = CHILDREN << self.chapter_set.row_bits().unwrap_or(0);
         self.old
             .rows()
@@ -161,7 +161,6 @@ impl EventRows {
         Ok(())
     }
 
-    /// Replaces an attached chapter with another copy of the same chapter.
     pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.chapter_set.replace(chapter)
     }
@@ -178,7 +177,6 @@ impl EventRows {
         RowRef::InMemory(&self.rows.get(row).0)
     }
 
-    /// Returns the id that a row holds.
     #[inline]
     pub(crate) fn id(&self, row: TransferRow) -> u128 {
         let row = row.0 as usize;
@@ -352,13 +350,11 @@ impl EventRows {
         self.balances.reserve(rows);
     }
 
-    /// Allocates from a source of prefaulted memory; see [`Pages::draw_on`].
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.rows.draw_on(Arc::clone(&prefaulted));
         self.balances.draw_on(prefaulted);
     }
 
-    /// Returns the bytes of memory that the rows, their balances and the list of chapters use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.balances.bytes() + self.chapter_set.bytes()
     }

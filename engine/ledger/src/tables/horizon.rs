@@ -1,4 +1,5 @@
-//! The horizon, below which applying an entry reads only the rows that the leader has prefetched.
+//! The horizon is the row at which old history ends. Below it, applying an entry reads only the
+//! *prefetched* rows, which the leader has put into the log before that entry.
 //!
 //! - The horizon and the prefetched rows change no reply, timestamp or digest.
 //! - Prefetched rows never become stale, so they may stay until the next prefetch replaces them.
@@ -25,7 +26,8 @@ pub const MOVE_HORIZON: u8 = 226;
 /// of rows.
 pub const RECALL: u8 = 227;
 
-/// The operation of an entry that gives the timeline its origin. Its payload is the cluster's number.
+/// The operation of an entry that records in which cluster the group's history (its timeline)
+/// began. Its payload is the cluster's number.
 pub(crate) const SET_ORIGIN: u8 = 237;
 
 /// The cluster in which a timeline began, and the time of the entry that recorded this. A restored
@@ -115,7 +117,7 @@ impl OldRows {
         self.reader.chapter_of(self.rows())
     }
 
-    /// Returns the end of the rows that were given up together with this one, if it was given up.
+    /// If this row's loss was accepted, returns the end of the range of lost rows around it.
     pub(crate) fn end_of_loss(&self, row: usize) -> Option<usize> {
         let end = self.losses.end_around(self.reader.chapter_of(row))?;
         Some(self.reader.first_row_of(end))
@@ -170,7 +172,8 @@ impl OldRows {
         Ended::from_number(self.prefetched.get(&row)?.outcome.get())
     }
 
-    /// Returns a row that is in no mapped chapter. A reader that misses it gets an empty spent id.
+    /// Returns a row that is in no mapped chapter. If the row is not cached or not prefetched, it
+    /// returns the spent id 0 as a placeholder.
     #[cold]
     pub(crate) fn row(&self, row: usize) -> EventRow {
         let found = match self.reading() {

@@ -50,7 +50,6 @@ pub(crate) struct IntentHead {
 
 const _: () = assert!(size_of::<IntentHead>() == size_of::<Transfer>());
 
-/// The way in which an intent ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Decision {
@@ -110,13 +109,12 @@ pub(crate) struct Intent {
     pub(crate) rule_decision: Option<Box<RuleDecision>>,
 }
 
-/// The open intents of a group.
 pub(crate) struct Intents {
     open: IdMap<Intent>,
     /// The ids that no other event may take or resolve.
     ids: IdMap<()>,
     escrows: IdMap<AccountEscrow>,
-    /// The sum of the intents' weights.
+    /// The number of reservations as which all intents together count against the limits.
     pub(crate) events: usize,
     /// True while an intent has imported events. Their timestamps are in the past, so no other row
     /// may be added before them.
@@ -147,7 +145,7 @@ impl Intents {
         self.open.get_mut(&number)
     }
 
-    /// Prefetches what the end of an intent reads.
+    /// Prefetches the memory that resolving this intent will read.
     pub(crate) fn prefetch(&self, number: u128) {
         if let Some(intent) = self.open.get(&number) {
             prefetch(&intent.head);

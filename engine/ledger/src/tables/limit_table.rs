@@ -72,12 +72,10 @@ impl CreditLimits {
         self.of(account).is_some_and(|limit| excess <= limit.amount)
     }
 
-    /// Begins a copy-on-write snapshot of the limits.
     pub(crate) fn freeze(&mut self) {
         self.rows.freeze();
     }
 
-    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.rows.thaw();
     }
@@ -94,7 +92,6 @@ impl CreditLimits {
         self.rows.take_frozen(count, each)
     }
 
-    /// Returns the bytes of memory that the limits use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes()
     }

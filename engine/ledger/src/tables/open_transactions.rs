@@ -10,7 +10,6 @@ use crate::tables::cursors::Parked;
 use crate::tables::intents::{Intent, Intents};
 use crate::tables::waiters::{TURN_NS, WHOLE_GROUP, Waiters};
 
-/// The group's unresolved transactions.
 pub(crate) struct OpenTransactions {
     pub(crate) intents: Intents,
     pub(crate) waiters: Waiters,
@@ -84,7 +83,6 @@ impl OpenTransactions {
         self.promised.contains(&id)
     }
 
-    /// Returns whether no transaction is open.
     pub(crate) fn is_empty(&self) -> bool {
         self.since.is_empty()
     }
@@ -146,7 +144,8 @@ impl OpenTransactions {
             return;
         };
         let accounts = intent.escrows.iter().map(|(account, _)| *account);
-        // While a payment was stuck, no waiter blocked other chains. Its end therefore counts for all of them.
+        // Waiters stop blocking younger chains while a payment is stuck. The time 0 makes this
+        // payment's progress restore the priority of all of them.
         let opened_at = if is_stuck(intent, now) {
             0
         } else {

@@ -14,7 +14,6 @@ use crate::records::limits::EVENTS_MAX;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::TransferRow;
 
-/// The way in which a pending transfer ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     /// The transfer was posted, in full or in part.
@@ -47,7 +46,7 @@ pub(crate) type OutcomeLine = [u8; 64];
 
 const EMPTY: OutcomeLine = [0; 64];
 
-/// A line, and a row number that is above those of all rows that set its outcomes.
+/// A line of outcomes and its *date*, which is a row number above those of all rows that set them.
 type Dated = (OutcomeLine, u64);
 
 /// The form of the lines in a snapshot.
@@ -57,7 +56,8 @@ pub(crate) enum Form {
     Plain,
     /// Each line follows its number, and empty lines other than the last are skipped.
     Numbered,
-    /// Like `Numbered`, but the line's date comes between the two.
+    /// Like `Numbered`, with the row count at the line's last change between the number and the
+    /// line.
     Dated,
 }
 
@@ -128,7 +128,8 @@ impl ReservationOutcomes {
         };
     }
 
-    /// Gives all lines the same date, because snapshots from before the first horizon have none.
+    /// Marks all lines as last changed at this row count. Snapshots from before the group's first
+    /// horizon do not store that count.
     pub(crate) fn date_all(&mut self, rows: usize) {
         let lines = self.lines.pages.values_mut().flat_map(Arc::make_mut);
         lines.for_each(|(line, date)| *date = if *line == EMPTY { 0 } else { rows as u64 });
@@ -153,12 +154,10 @@ impl ReservationOutcomes {
         self.lines.len
     }
 
-    /// Begins a copy-on-write snapshot of the outcomes.
     pub(crate) fn freeze(&mut self) {
         (self.frozen, self.taken) = (self.lines.clone(), 0);
     }
 
-    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.frozen = Lines::default();
     }
@@ -201,7 +200,6 @@ impl ReservationOutcomes {
         fits
     }
 
-    /// Returns the bytes of memory that the outcomes use.
     pub(crate) fn bytes(&self) -> usize {
         let lines: usize = self.lines.pages.values().map(|page| page.capacity()).sum();
         lines * size_of::<Dated>()

@@ -9,7 +9,7 @@ use crate::records::mutants::{Mutant, is_planted};
 /// The size in bytes of one owner in a snapshot.
 pub(crate) const OWNER_BYTES: usize = 20;
 
-/// The number of owners for which the index is divided into partitions.
+/// The expected number of owners, which sets the number of the index's partitions.
 const OWNERS_EXPECTED: usize = 1 << 20;
 
 /// An owner who has ever had a mark.
@@ -46,7 +46,6 @@ impl OwnerMarks {
         Some(self.index.find(self.hasher.hash(owner), is_it)? as usize)
     }
 
-    /// Returns the marks of an owner.
     #[inline(always)]
     pub(crate) fn of(&self, owner: u128) -> u32 {
         match self.rows.len() {
@@ -86,7 +85,6 @@ impl OwnerMarks {
         (self.find(owner).is_none()).then(|| *self.of_mut(owner) = u32::from_le_bytes(*marks))
     }
 
-    /// Returns the bytes of memory that the marks use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.index.bytes()
     }

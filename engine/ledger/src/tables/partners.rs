@@ -5,9 +5,9 @@
 //! or formatted again. To detect that, each node queries the partners about these payments
 //! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
 //!
-//! - No payment can stand for another, because the two regions work on payments in different
-//!   orders, and a retry can repeat a payment after the restore. The table therefore keeps all
-//!   payments of the last 256 tenths of a second that had any.
+//! - That a partner has one payment proves nothing about another, because the two regions work on
+//!   payments in different orders, and a retry can repeat a payment after the restore. The table
+//!   therefore keeps all payments of the last 256 tenths of a second that had any.
 //! - If these are too many, the busiest period drops one. A burst of payments after a restore thus
 //!   displaces its own payments, and not the lost ones.
 //! - A missing payment stays in the table until an operator dismisses it.
@@ -20,7 +20,6 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::mutants::{Mutant, is_planted};
 
-/// The length of a period in nanoseconds.
 const PERIOD_NS: u64 = 100_000_000;
 /// The maximum number of periods for which a partner's payments are kept.
 const PERIODS_MAX: usize = 256;

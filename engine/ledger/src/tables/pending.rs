@@ -109,7 +109,6 @@ struct Waiting {
     slot: Slot,
 }
 
-/// The pending transfers of one group.
 pub(crate) struct Pendings {
     reserved: Freezing<Reserved>,
     slot_rows: Freezing<SlotRows>,
@@ -141,7 +140,6 @@ impl Pendings {
         }
     }
 
-    /// Returns the number of open pending transfers.
     pub(crate) fn open_count(&self) -> usize {
         self.open
     }
@@ -269,7 +267,6 @@ impl Pendings {
         self.open(reservation, hash);
     }
 
-    /// Prefetches the index bucket of this hash into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self, hash: u64) {
         self.ids.prefetch(hash);
@@ -335,7 +332,6 @@ impl Pendings {
             .collect()
     }
 
-    /// Returns the time at which the next pending transfer expires.
     pub(crate) fn next_expiry(&self) -> Option<u64> {
         self.heap.first().map(|first| first.expires_at)
     }
@@ -418,7 +414,6 @@ impl Pendings {
         self.slot_rows.len()
     }
 
-    /// Returns the head of the list of free slots.
     pub(crate) const fn first_free(&self) -> u32 {
         self.free
     }
@@ -430,7 +425,6 @@ impl Pendings {
         self.outcomes.freeze();
     }
 
-    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         self.reserved.thaw();
         self.slot_rows.thaw();
@@ -530,7 +524,6 @@ impl Pendings {
         self.open as u64 == open && free_slots + self.open == self.slot_rows.len()
     }
 
-    /// Returns the bytes of memory that the slots, their indexes and the outcomes use.
     pub(crate) fn bytes(&self) -> usize {
         self.reserved.bytes()
             + self.slot_rows.bytes()

@@ -26,7 +26,7 @@ use crate::tables::pending::Slot;
 /// The size in bytes of a sum or of a [`Counted`] in a snapshot.
 pub(crate) const ELEMENT_BYTES: usize = 32;
 
-/// The number of customers for which an index is divided into partitions.
+/// The expected number of customers, which sets the number of an index's partitions.
 const CUSTOMERS_EXPECTED: usize = 1 << 22;
 
 /// One customer's sum. `packed` has the number of the period in its lowest 32 bits.
@@ -103,7 +103,8 @@ pub(crate) struct SumTable {
     ring: u32,
     rows: Freezing<Row>,
     index: IdIndex,
-    /// The row that each account's last transfer has counted in.
+    /// A cache of the row in which each account's last transfer was counted, which saves an index
+    /// lookup.
     hints: Hints,
     hasher: IdHasher,
     /// The period that was needed last, because finding a period takes calendar arithmetic.
@@ -219,7 +220,6 @@ enum Undo {
     Pending(Slot, Counted),
 }
 
-/// All totals of a group.
 pub(crate) struct Totals {
     /// The tables of the version in force and of the one that waits, ordered by serial number.
     tables: Vec<SumTable>,
@@ -232,7 +232,8 @@ pub(crate) struct Totals {
     pendings: Freezing<Counted>,
     /// The number of open intents that change each sum, keyed by serial number and customer.
     pub(crate) of_intents: BTreeMap<(u32, u128), u64>,
-    /// The debit and the credit account of the transfer that was judged last. No result depends on them.
+    /// The debit and the credit account of the transfer that was judged last. They only speed up
+    /// finding the sums, so no result depends on them.
     pub(crate) sides: [AccountRow; 2],
     undo: Vec<Undo>,
     is_in_chain: bool,
@@ -301,8 +302,9 @@ impl Totals {
         }
     }
 
-    /// Gives a table the calendar of the version that comes into force at the time `at`. Its time zone may
-    /// still be in the period before, which then takes over the sums, because no row may be ahead of the time.
+    /// Switches a table to the calendar of the rules that come into force at the time `at`. In the
+    /// new time zone, `at` may still lie in the previous period. The sums then move to that period,
+    /// because no row may belong to a future one.
     pub(crate) fn set_sum(&mut self, serial: u32, sum: Sum, at: u64) {
         let index = self.table_index(serial).expect("the version has it");
         let table = &mut self.tables[index];
@@ -383,8 +385,9 @@ impl Totals {
         mixed
     }
 
-    /// Takes a transfer out of its totals, except for the amount that is `posted`. Nothing says how
-    /// much of another field a partial post has used, so such a total keeps the whole value.
+    /// Subtracts a transfer from its totals, except for the amount that is `posted`. After a post,
+    /// a total over a field other than the amount keeps the whole value, because that field has no
+    /// posted share.
     pub(crate) fn give_back(&mut self, counted: &Counted, facts: &Facts, posted: Option<u128>) {
         for serial in counted.serials {
             let Some(sum) = self.table(serial).map(|table| table.sum) else {
@@ -408,7 +411,6 @@ impl Totals {
         counted.filter(|counted| !counted.is_empty())
     }
 
-    /// Sets the totals of the pending transfer in a slot.
     pub(crate) fn set_pending(&mut self, slot: Slot, counted: Counted) {
         while self.pendings.len() <= slot.index() {
             self.pendings.push(Counted::default());
@@ -459,7 +461,6 @@ impl Totals {
         (tables.collect(), self.pendings.len() as u64)
     }
 
-    /// Begins a copy-on-write snapshot.
     pub(crate) fn freeze(&mut self) {
         self.thaw();
         self.frozen = self.tables.iter().rev().map(|table| table.serial).collect();
@@ -467,7 +468,6 @@ impl Totals {
         self.pendings.freeze();
     }
 
-    /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
         (self.frozen, self.dropped) = (Vec::new(), Vec::new());
         self.tables.iter_mut().for_each(|table| table.rows.thaw());
@@ -527,7 +527,6 @@ impl Totals {
         Some(())
     }
 
-    /// Returns the bytes of memory that the totals use.
     pub(crate) fn bytes(&self) -> usize {
         let tables = self.tables.iter().chain(&self.dropped);
         tables

@@ -14,7 +14,6 @@ use crate::tables::transfer_table::TransferTable;
 
 const _: () = assert!(size_of::<Head>() <= TRAIL_BYTES);
 
-/// The end of a group's audit trail.
 #[derive(Clone, Copy, Debug, Default, Archive, Serialize, Deserialize)]
 pub(crate) struct TrailEnd {
     /// The hash of the newest record.
@@ -28,7 +27,8 @@ pub(crate) struct TrailEnd {
 }
 
 impl TrailEnd {
-    /// Appends a record about the version with this number, or an event that it has judged.
+    /// Appends an audit record. `version` is the version of the rules that the record is about, or
+    /// that judged its event.
     pub(crate) fn append(
         &mut self,
         table: &mut TransferTable,
@@ -37,7 +37,8 @@ impl TrailEnd {
         entry: &Entry,
     ) {
         let mut head = Head::default();
-        // A transaction's answer takes no timestamp, but readers need times that never fall.
+        // Answering a transaction request need not advance the clock, so `at` can decrease. Readers
+        // need record times that never do.
         self.time = self.time.max(at);
         head.position.set(table.len() as u64 + 1);
         head.previous.set(self.position);
@@ -65,7 +66,8 @@ impl TransferTable {
         let row = self.event(TransferRow(row));
         let (head, _) = Head::read_from_prefix(row.trail_bytes()).ok()?;
         let rows = (head.bytes.get() as usize).div_ceil(TRAIL_BYTES) as u64;
-        // A chapter may have been corrupted after its verification, and no link may then form a cycle.
+        // Links must point backwards, so that a chapter that was corrupted after its verification
+        // cannot cause a cycle.
         let is_sound = head.position == position
             && head.previous < position
             && head.previous_version < position

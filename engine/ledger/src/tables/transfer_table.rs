@@ -55,14 +55,14 @@ pub(crate) struct Counts {
     pub(crate) transfers: u64,
     pub(crate) spent: u64,
     pub(crate) expiries: u64,
-    /// The rows of the audit trail that have no id. Its keys count as spent ids.
+    /// The rows of the audit trail that have no id. Its key rows, which have one, count as spent
+    /// ids.
     pub(crate) trail: u64,
     /// The sum of the hashes of all transfer ids, with which a client can verify that each transfer
     /// is stored exactly once.
     pub(crate) id_sum: u128,
 }
 
-/// All transfers of a group.
 pub(crate) struct TransferTable {
     rows: EventRows,
     counts: Counts,
@@ -93,7 +93,8 @@ const FORGOTTEN_AT_ONCE: usize = (2 * EVENTS_MAX).next_multiple_of(TOGETHER);
 /// It keeps the list of partitions small enough for the CPU cache.
 const STRAYS_EXPECTED: usize = 1 << 23;
 
-/// The number of volumes below the horizon whose chapters stay mapped until their volumes are made.
+/// Chapters of old history stay mapped until their index volume is built, but for at most this many
+/// volumes.
 const VOLUMES_UNINDEXED_MAX: usize = 4;
 
 impl TransferTable {
@@ -114,17 +115,14 @@ impl TransferTable {
         }
     }
 
-    /// Prefaults the memory for the first `rows` transfers.
     pub(crate) fn reserve(&mut self, rows: usize) {
         self.rows.reserve(rows.min(self.rows_max));
     }
 
-    /// Allocates from a source of prefaulted memory; see [`crate::memory::pages::Pages::draw_on`].
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.rows.draw_on(prefaulted);
     }
 
-    /// Returns the number of rows of all kinds, which is also the number of the next row.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -171,18 +169,15 @@ impl TransferTable {
         self.rows.get(row)
     }
 
-    /// Returns the transfer at this row.
     #[inline]
     pub(crate) fn row(&self, row: TransferRow) -> Transfer {
         self.rows.get(row).transfer()
     }
 
-    /// Returns the balances of both accounts after the row.
     pub(crate) fn balances(&self, row: TransferRow) -> Both {
         self.rows.balances(row)
     }
 
-    /// Returns the numbers of the rows whose timestamps lie within `period`, including both ends.
     pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
         self.rows.range_within(period)
     }
@@ -287,7 +282,6 @@ impl TransferTable {
         Some(self.rows.get(row).as_record().unwrap_or(Record::FOREIGN))
     }
 
-    /// Returns the row of the transfer with this id.
     pub(crate) fn find_transfer(&self, id: u128) -> Option<TransferRow> {
         match self.find(id)? {
             Known::Transfer(row) => Some(row),
@@ -475,7 +469,6 @@ impl TransferTable {
         }
     }
 
-    /// Makes tier-1 chapters sparse from this ordinal on; see [`EventRows::thin_out_from`].
     pub(crate) const fn thin_out_from(&mut self, ordinal: u64) {
         self.rows.thin_out_from(ordinal);
     }
@@ -521,12 +514,10 @@ impl TransferTable {
         &mut self.rows
     }
 
-    /// Attaches the next chapter and frees the memory of its rows.
     pub(crate) fn attach_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.rows.attach_chapter(chapter)
     }
 
-    /// Replaces an attached chapter with another copy; see [`EventRows::replace_chapter`].
     pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.rows.replace_chapter(chapter)
     }
@@ -643,7 +634,6 @@ impl TransferTable {
         self.note_last_timestamp();
     }
 
-    /// Returns whether a transfer was created at this timestamp.
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
         let old = self.rows.old();
         if old.rows() > 0 && timestamp <= old.horizon.timestamp_last.get() {
@@ -659,13 +649,11 @@ impl TransferTable {
         first.is_some_and(|row| self.event(row).kind() == RowKind::Transfer)
     }
 
-    /// Returns the bytes of memory that the rows and their indexes use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.runs.bytes() + self.strays.bytes() + self.stray_rows.bytes()
     }
 }
 
-/// Returns a function that reads the id of a row.
 #[inline]
 fn id_of(rows: &EventRows) -> impl Fn(u64) -> u128 {
     |row| rows.id(TransferRow(row))

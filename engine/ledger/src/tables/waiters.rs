@@ -7,20 +7,21 @@
 //!   that all its groups agree on the order and two chains cannot block each other. Ids break ties.
 //! - A waiter blocks others only while the account's intents keep ending. If one is stuck, as behind a dead
 //!   region, the chains that do not depend on it go on, and the waiter blocks them again when it ends.
-//! - A plain payment between regions that only stands behind others is *passive*, and blocks no other
-//!   plain chain. Such payments would otherwise get their turns one by one, each after a round trip.
+//! - A plain payment between regions that waits only because others are ahead of it is *passive*,
+//!   and blocks no other plain chain. Such payments would otherwise get their turns one by one,
+//!   each after a round trip.
 //! - Only intents are blocked, because other writes end at once.
-//! - A payment from another region that has not waited yet passes those that have waited for less
-//!   than a second, because it holds its payer's money, and each new try costs a round trip. Once
-//!   it has waited, it is queued like any other chain.
+//! - A payment from another region that has not waited yet overtakes those that have waited for
+//!   less than a second, because it holds its payer's money, and each new try costs a round trip.
+//!   Once it has waited, it is queued like any other chain.
 
 use core::ops::Range;
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The nanoseconds for which a waiter stays queued without retrying, and for which it blocks others
-/// although no intent ends. A payment between continents needs less.
+/// The time in nanoseconds for which a waiter stays queued without a retry. A waiter also stops
+/// blocking others if no intent ends for this long. A payment between continents takes less.
 pub(crate) const TURN_NS: u64 = 1_000_000_000;
 
 /// The number of waiters that a group keeps. Further events wait without being queued.
@@ -87,7 +88,8 @@ impl Waiters {
         start..start + self.0[start..].partition_point(|one| one.account == account)
     }
 
-    /// Returns the index of an id's entry in a queue, unless it has been absent for too long.
+    /// Returns the index of an id's entry in a queue, unless the entry has expired for lack of a
+    /// retry.
     fn index_of(&self, account: u128, id: u128, now: u64) -> Option<usize> {
         (self.line(account)).find(|at| self.0[*at].id == id && self.0[*at].is_present(now))
     }
@@ -161,7 +163,8 @@ impl Waiters {
         }
     }
 
-    /// Lets a chain that has got its intent keep its entries, because another group may still hold it.
+    /// Renews the queue entries of a chain that has got its intent here, because another group may
+    /// still make the chain wait.
     pub(crate) fn keep_chain(&mut self, id: u128, now: u64) {
         for waiter in self.0.iter_mut().filter(|one| one.id == id) {
             waiter.retried_at.set(now);

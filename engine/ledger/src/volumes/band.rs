@@ -13,8 +13,9 @@ pub(super) const SAMPLES: usize = 128;
 /// them would then have to be looked up in a chapter.
 const WIDTH_MAX: u128 = 1 << 116;
 
-/// Returns the band for a volume with these samples of its earliest and its latest ids. The band
-/// lies above `floor`, so that only neighbouring volumes have bands that overlap.
+/// Returns a volume's band (its range of increasing ids), given samples of its earliest and its
+/// latest ids. The band lies above `floor`, so that only neighbouring volumes have bands that
+/// overlap.
 pub(super) fn find(early: &[u128], late: &[u128], floor: u128) -> IdRange {
     let early = early.iter().map(|id| (*id, false));
     let mut all = Vec::from_iter(early.chain(late.iter().map(|id| (*id, true))));
@@ -31,7 +32,8 @@ pub(super) fn find(early: &[u128], late: &[u128], floor: u128) -> IdRange {
     let Some(pair) = best.filter(|pair| length(pair) >= least) else {
         return IdRange::EMPTY;
     };
-    // The outer ends of both runs may be strays, so the band is measured from their middles.
+    // The outer ends of both runs may be unrelated random ids, so the band is measured from their
+    // middles.
     let [first, last] = [pair[0], pair[1]].map(|run| run[run.len() / 2].0);
     if last - first > WIDTH_MAX {
         return IdRange::EMPTY;

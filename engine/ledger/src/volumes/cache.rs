@@ -1,7 +1,8 @@
 //! The bounded cache through which all old history is read.
 //!
 //! It evicts whole files by the clock algorithm: a file that was used since the last round stays
-//! for another. A table's piece is used by nearly every batch of random ids, so pieces leave last.
+//! for another. Nearly every batch of random ids reads the files of the id tables, so those are
+//! evicted last.
 
 use core::cell::Cell;
 use core::fmt;
@@ -14,8 +15,8 @@ use crate::volumes::pages::{PAGE_BYTES, Page};
 /// The smallest size of a cache. One step of any reader fits into it.
 const BYTES_MIN: usize = 32 << 20;
 
-/// A cache for the pages of old history. Clones share it, and a lock guards it, so only the ledgers
-/// of one thread should.
+/// A cache for the pages of old history. Clones share one cache behind a lock, so to avoid
+/// contention only the ledgers of one thread should share it.
 #[derive(Clone)]
 pub struct PageCache(Arc<Mutex<Cache>>);
 
@@ -47,7 +48,7 @@ impl fmt::Debug for PageCache {
     }
 }
 
-/// The owner of a file, and the file's number.
+/// The cache's number for the group that owns a file, and the file's number.
 pub(super) type FileKey = (u64, u64);
 
 /// The cached parts of one file.

@@ -52,7 +52,7 @@ impl IdRange {
     }
 }
 
-/// Everything that a search must know about a volume to decide whether to enter it.
+/// The facts from which a search decides whether to descend into an index volume.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
@@ -67,7 +67,7 @@ pub(super) struct Summary {
     pub(super) timestamp_last: U64,
     /// The range of the rising ids, which have no entries in the table.
     pub(super) band: IdRange,
-    /// The highest id in any band up to the previous volume of height 1, and up to the last one.
+    /// The highest id in any `band` so far: without the last volume of height 1, and with it.
     pub(super) reach: [U128; 2],
     /// The range of the ids that have entries in the table.
     pub(super) listed: IdRange,
@@ -89,7 +89,7 @@ pub(super) struct ChapterEntry {
     /// The number of the chapter's file.
     pub(super) file: U64,
     pub(super) bytes: U64,
-    /// The range of the chapter's ids that lie in the volume's band.
+    /// The range of those ids of the chapter that lie in the volume's `band` of increasing ids.
     pub(super) band: IdRange,
     pub(super) footer: Footer,
 }
@@ -109,7 +109,7 @@ impl ChapterEntry {
     }
 }
 
-/// A verified head.
+/// The verified head file of an index volume, which describes the volume and its children.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(super) volume: Volume,
@@ -166,7 +166,6 @@ impl Head {
             .then(|| self.checksums[(before + page) as usize].get())
     }
 
-    /// Returns the timestamp of a child's last row.
     pub(super) fn timestamp_last(&self, child: usize) -> u64 {
         match self.chapters.get(child) {
             Some(chapter) => chapter.footer.timestamp_last.get(),
@@ -174,7 +173,7 @@ impl Head {
         }
     }
 
-    /// Returns a bitmap of the children in whose bands the id lies.
+    /// Returns a bitmap of the children whose range of increasing ids contains this id.
     pub(super) fn bands_around(&self, id: u128) -> u8 {
         let chapters = self.chapters.iter().map(|chapter| chapter.band);
         let bands = chapters.chain(self.children.iter().map(|child| child.band));

@@ -1,5 +1,5 @@
-//! A Bloom filter in memory over the keys in all tables of ids. It proves most new random ids absent
-//! with one access, where the roots would need one each.
+//! A Bloom filter in memory over the keys in all tables of ids. It proves most new random ids
+//! absent with one access, instead of one for each top-level index volume.
 //!
 //! The filter is split into blocks of 256 bits, and a key sets one bit in each word of one block.
 //! It is never stored, and no answer depends on its size.
@@ -12,7 +12,7 @@ use crate::volumes::cache::PageCache;
 
 type Block = [u32; 8];
 
-/// The number of ids in a block of a full filter, which then lets one new id in 800 through.
+/// The number of ids in a block of a full filter, whose false-positive rate is then 1 in 800.
 const IDS_PER_BLOCK: u64 = 16;
 
 pub(super) struct IdFilter {

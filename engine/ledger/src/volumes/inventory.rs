@@ -71,8 +71,8 @@ impl ChapterOrder {
         Self { shape, losses }
     }
 
-    /// Returns whether the chapter with this number holds only an index in some group. The old
-    /// history has no such chapters.
+    /// Returns whether a chapter with this number could be an index without rows, in any group. Old
+    /// history does not keep such chapters.
     #[must_use]
     pub fn may_be_index(number: u64) -> bool {
         let wholes = 0..=WHOLE_INDEXES_MAX.min(number >> (2 * FANOUT_BITS));
@@ -108,7 +108,8 @@ impl ChapterOrder {
         !self.is_index(number) && !is_given_up
     }
 
-    /// Returns whether a volume has files. It has none if an accepted loss took some of them.
+    /// Returns whether an index volume has files. It has none if it covers a volume whose loss an
+    /// operator has accepted.
     #[must_use]
     pub fn has_files(&self, position: Position) -> bool {
         !self.losses.has_gap(&position.volume().chapters())
@@ -177,7 +178,7 @@ impl Position {
         [Table::Ids, Table::Fields].map(|table| self.volume().piece_file(table, 0))
     }
 
-    /// Returns the last volume of height 1 that this one covers, which has the same seal.
+    /// Returns the last volume of height 1 that this one covers, which ends with the same chapter.
     #[must_use]
     pub const fn last_descendant(self) -> Self {
         Self::new(1, self.volume().chapters().end / VOLUME_CHILDREN - 1)
@@ -220,7 +221,7 @@ impl VolumeHead {
         })
     }
 
-    /// Returns whether the bytes are the whole piece with this number.
+    /// Returns whether the bytes are the complete table file with this number.
     #[must_use]
     pub fn has_piece(&self, file: u64, bytes: &[u8]) -> bool {
         let check = Check::Table(self.seal());

@@ -3,8 +3,9 @@
 //! - Each page is requested from the disk, the stores and the peers in turn, until a copy passes its check.
 //! - Reads from the disk never queue behind those from elsewhere, so an unreachable store delays
 //!   only the readers that need it.
-//! - The pages that a write needs are requested from the disk at once. Those of reads follow a few
-//!   at a time, so that neither a write nor the log queues behind them, and no turn verifies many.
+//! - The pages that a write needs are requested from the disk at once. Pages for queries are
+//!   requested a few at a time, so that neither a write nor the log queues behind them, and no pass
+//!   of the event loop has many to verify.
 //! - A page that no source has is not requested again for a short time, and its readers are refused.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,14 +21,14 @@ use crate::volumes::pages::{self, Check, PAGE_BYTES};
 /// The number of reads from stores and peers that one group has in flight at most.
 const REMOTE_READS_MAX: usize = 64;
 
-/// The number of reads from the disk that one group has in flight before the pages of reads wait.
+/// Pages for queries wait while a group has this many disk reads in flight.
 const DISK_READS_MAX: usize = 2;
 
 /// The nanoseconds after which a reader that has got none of its pages is refused.
 const LOAD_TIMEOUT_NS: u64 = 5_000_000_000;
 
-/// The nanoseconds after which any wait counts as one for a store, because the volumes that a reader
-/// needs may have to come from there. It ends before a client repeats its request.
+/// The nanoseconds after which a wait for the disk is reported as a wait for the object store, from
+/// which the needed index volumes may have to come. It is shorter than a client's retry interval.
 const DISK_TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// The nanoseconds for which a page that no source has is not requested again.
@@ -46,10 +47,10 @@ pub(super) fn sources(conditions: &Conditions) -> impl Iterator<Item = Source> +
 /// The number of a file, and the first page of a part of it.
 pub(super) type Part = (u64, u64);
 
-/// The content of a part that a reader has missed.
+/// The data that must be loaded after a cache miss.
 #[derive(Clone)]
 pub(super) enum Wanted {
-    /// The head of the volume with this seal.
+    /// The head file of the index volume whose last chapter has this checksum.
     Head(u128),
     /// This many pages, or fewer at the end of the file.
     Pages(usize, Check),
@@ -65,11 +66,12 @@ struct Load {
     has_failed: bool,
 }
 
-/// The things that one run of a reader has missed.
+/// The cache misses of one attempt to read old history.
 #[derive(Debug, Default)]
 pub(crate) struct Missed {
     pub(super) parts: Vec<Part>,
-    /// The number of chapters that the volumes must cover, if they cover fewer.
+    /// If the read needs index volumes that are not ready yet, the number of chapters that they
+    /// must cover.
     pub(super) chapters: Option<u64>,
     pub(super) since: u64,
     /// True if the reader needs rows whose loss was accepted.
@@ -82,7 +84,6 @@ impl Missed {
     }
 }
 
-/// The loads of one group.
 #[derive(Default)]
 pub(super) struct Loader {
     loads: BTreeMap<Part, Load>,
@@ -117,7 +118,7 @@ impl Loader {
         });
     }
 
-    /// Lets the parts that a write has missed overtake those of reads.
+    /// Gives the pages that a write waits for priority over those for queries.
     pub(super) fn hurry(&mut self, missed: &Missed) {
         let mut own = missed.parts.clone();
         own.sort_unstable();

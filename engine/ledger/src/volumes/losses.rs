@@ -1,8 +1,8 @@
 //! A set of lost chapters, such as those whose loss an operator has accepted.
 //!
 //! A chapter can be lost alone, and the files of its volume then go on describing it. If they are
-//! lost too, the whole volume is a *gap*. A volume above a gap has no files, and searches begin at its
-//! highest descendants that have none.
+//! lost too, the whole volume is a *gap*. A volume above a gap has no files, and searches begin at
+//! its highest descendants that contain no gap.
 
 use core::ops::Range;
 
@@ -13,7 +13,8 @@ use crate::volumes::head::Summary;
 use crate::volumes::names::{CHILDREN, Volume};
 
 impl LostRows {
-    /// Returns the record of a gap. `before` is the timestamp of the last row before it.
+    /// Returns the record of a completely lost volume. `before` is the timestamp of the last row
+    /// before it.
     pub(super) fn of_volume(volume: Volume, summary: &Summary, before: u64) -> Self {
         let ids = summary.band.joined(summary.listed);
         Self {
@@ -29,7 +30,7 @@ impl LostRows {
         }
     }
 
-    /// Returns those parts of a gap's summary that its neighbours need.
+    /// Returns those parts of a lost volume's summary that its neighbours need.
     pub(super) fn summary(&self) -> Summary {
         Summary {
             previous: self.seals[0],
@@ -101,7 +102,6 @@ impl Losses {
         self.gaps.is_empty() && self.singles.is_empty()
     }
 
-    /// Returns the number of lost chapters.
     pub(crate) fn chapters(&self) -> u64 {
         self.all().map(|one| one.end.get() - one.first.get()).sum()
     }
@@ -142,7 +142,8 @@ impl Losses {
         true
     }
 
-    /// Cuts these chapters out of the single ones. The parts that remain keep their bounds.
+    /// Removes these chapters from the records of individually lost chapters. What remains of a
+    /// record keeps its bounds on ids and timestamps.
     fn forget_singles(&mut self, chapters: &Range<u64>) {
         if overlapping(&self.singles, chapters).is_some() {
             let parts = self.singles.iter().flat_map(|one| {
@@ -155,7 +156,7 @@ impl Losses {
         }
     }
 
-    /// Returns whether one of these chapters lies in a gap.
+    /// Returns whether one of these chapters belongs to a completely lost volume.
     pub(super) fn has_gap(&self, chapters: &Range<u64>) -> bool {
         overlapping(&self.gaps, chapters).is_some()
     }
@@ -166,7 +167,7 @@ impl Losses {
         around(&self.gaps).or_else(|| around(&self.singles))
     }
 
-    /// Returns the highest volumes without a gap that cover the rest of this volume, oldest first.
+    /// Returns the largest subtrees of this volume that contain no lost volume, oldest first.
     pub(super) fn remains_of(&self, volume: Volume) -> Vec<Volume> {
         if !self.has_gap(&volume.chapters()) {
             return vec![volume];

@@ -1,4 +1,4 @@
-//! Volume maintenance, which is a replica's background work on its volumes.
+//! Volume maintenance, which is a replica's background work on old history and its index volumes.
 //!
 //! | task | what it does |
 //! |---|---|
@@ -11,8 +11,8 @@
 //! | [`repairing`] | uploads such files again, and finds out which rows nobody has |
 //!
 //! Nothing here is replicated state. A replica learns from the store itself what the store has, and
-//! reads each file from there before it drops it. It reads through its volumes only as far as their
-//! *seals*, the checksums of their last chapters, are those of its own timeline.
+//! reads each file from there before it drops it. It uses a volume only if the volume's *seal*, the
+//! checksum of its last chapter, matches the replica's own history.
 
 mod building;
 mod disk;
@@ -47,7 +47,7 @@ use crate::volumes::reader::Reader;
 /// The nanoseconds after which a task repeats a step that has failed.
 const RETRY_NS: u64 = 1_000_000_000;
 
-/// The end of a volume of height 1, as the number of volumes up to there, and its true seal.
+/// A count of index volumes of height 1, and the checksum that the last chapter in them must have.
 pub(crate) type Seal = (u64, u128);
 
 /// The facts about its ledger that volume maintenance needs.
@@ -55,12 +55,14 @@ pub(crate) type Seal = (u64, u128);
 struct View {
     shape: Option<Shape>,
     row_bits: u32,
-    /// The number of volumes of height 1 whose chapters are attached, and that the horizon passed.
+    /// The number of volumes of height 1 whose chapters are attached, and the number that lie below
+    /// the horizon.
     attached: u64,
     horizon: u64,
     /// The ordinal and the chapters of the next volume to make, if they are mapped.
     next: Option<(u64, Vec<Chapter>)>,
-    /// The latest seal that the ledger can vouch for among the volumes that were made.
+    /// The newest built volume for whose last chapter the ledger knows the checksum, and that
+    /// checksum.
     seal: Seal,
     losses: Arc<Losses>,
 }
@@ -70,26 +72,30 @@ struct View {
 struct State {
     conditions: Conditions,
     view: View,
-    /// It is `None` until it was read from the disk.
+    /// The progress of the maintenance, or `None` until it has been read from the disk.
     progress: Option<Progress>,
     /// The volumes that the progress on the disk counts as built.
     saved: Counts,
     /// The volumes that the store has. It is `None` until the store has answered.
     stored: Option<Counts>,
-    /// The volumes at which searches begin: those without a parent, or with one that has a gap.
+    /// The volumes at which searches begin: those without a parent, or whose parent covers a lost
+    /// volume.
     roots: Vec<Arc<Head>>,
     /// The accepted losses, as of the time when the roots were read.
     losses: Arc<Losses>,
     flaws: Flaws,
-    /// The number of volumes of height 1 whose chapters the store has shown since this start.
+    /// The number of volumes of height 1 whose chapters were checked for in the object store since
+    /// this replica started.
     confirmed: u64,
-    /// The end of the volumes of height 1 that lost chapters after the progress was last saved, or 0.
+    /// The ordinal after the last volume of height 1 whose chapters were evicted since the progress
+    /// was saved, or 0.
     evicted_unsaved: u64,
     census: Census,
     filter: Option<Shared<IdFilter>>,
-    /// The number of volumes of height 1 that the roots are known to describe truly.
+    /// The number of volumes of height 1 that are verified to match this replica's history.
     trusted: u64,
-    /// The number of times that the disk turned out to have volumes of another timeline.
+    /// The number of times that the disk turned out to have volumes of a different fork of the
+    /// history.
     resets: u64,
     /// The number under which the cache knows this group's files.
     owner: u64,
@@ -122,7 +128,7 @@ impl State {
         self.chapter_file((ordinal + 1) << CHILD_BITS) > self.conditions.needed_chapter
     }
 
-    /// Returns whether a volume has no files, because it is or includes a gap.
+    /// Returns whether a volume has no files, because it is or covers a lost volume.
     fn has_gap(&self, volume: Volume) -> bool {
         self.losses.has_gap(&volume.chapters())
     }
@@ -133,7 +139,7 @@ impl State {
         volume.height == 1 && !self.has_gap(volume) && volume.chapters().any(is_lost)
     }
 
-    /// Returns the summary of the root or the gap that ends before this chapter.
+    /// Returns the summary of the top-level or lost volume that ends just before this chapter.
     fn summary_before(&self, chapter: u64) -> Option<Summary> {
         let mut gaps = self.losses.gaps().iter();
         let root = (self.roots.iter()).find(|root| root.volume.chapters().end == chapter);
@@ -157,7 +163,6 @@ impl State {
         (self.chapter_file(low) == file).then_some(Volume::new(0, low))
     }
 
-    /// Returns the number of the file of the tier-0 chapter with this ordinal.
     fn chapter_file(&self, ordinal: u64) -> u64 {
         let shape = self.view.shape.unwrap_or(Shape::empty(None));
         shape.number(Name { tier: 0, ordinal })
@@ -168,12 +173,12 @@ impl State {
 enum Restart {
     /// The replica has taken over volumes that another one has made, or a loss was accepted.
     NewRoots,
-    /// Some volume belongs to another timeline, or the progress names one that no source has. An
-    /// interrupted restore to a later time leaves both behind.
+    /// A volume belongs to a different fork of the history, or the saved progress lists one that no
+    /// source has. An interrupted restore to a later time can cause both.
     Foreign,
 }
 
-/// The handle through which the tasks reach their surroundings.
+/// The maintenance tasks' access to files, to their shared state and to the page cache.
 #[derive(Clone)]
 struct Tasks {
     /// The requests for files, each with the number of its file.
@@ -257,11 +262,10 @@ impl Tasks {
     }
 }
 
-/// The volume maintenance of one group.
 pub(crate) struct VolumeMaintenance {
     tasks: Tasks,
     running: Procedure<'static, Infallible>,
-    /// The number of resets that the reader has followed.
+    /// The value of `State::resets` when the reader was last recreated.
     resets: u64,
 }
 
@@ -297,7 +301,7 @@ impl VolumeMaintenance {
             _ = executor::poll(self.running.as_mut());
         }
         let tasks = &self.tasks;
-        // The loader is no procedure, and recognizes its answers by their tokens.
+        // The loader is not async code, so it matches answers by token instead of awaiting them.
         let request = |file, command| tasks.request(file, command).token();
         reader.loader.get_mut().advance(conditions, request);
         let requests = tasks.port.take_requests().into_iter();

@@ -35,7 +35,7 @@ pub(super) fn copy(pieces: Vec<Vec<u8>>) -> Box<dyn ChapterWork> {
     }))
 }
 
-/// One piece of a table on its way from unsorted entries to pages.
+/// One file of a volume's table, while its entries are collected, sorted and written as pages.
 #[derive(Default)]
 pub(super) struct Piece {
     entries: Vec<Entry>,
@@ -159,7 +159,8 @@ impl FirstVolume {
             return false;
         }
         let (volume, seal) = (self.head.volume, self.head.summary.seal.get());
-        // An empty file fails every check, so nothing that rests on a damaged chapter is ever used.
+        // If a chapter is damaged, the file stays empty. It then fails verification, so no index of
+        // damaged data is ever used.
         self.damaged.is_some()
             || self.pieces[table as usize].write(volume, seal, table, 0, budget, to)
     }

@@ -16,16 +16,14 @@ pub(crate) const HEIGHTS: usize = 11;
 /// The file in which a replica records how far its work on volumes has come.
 pub(crate) const PROGRESS_FILE: u64 = INDEX_FILES;
 
-/// One of the two tables of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Table {
-    /// The ids that lie outside the band of their volume.
+    /// The ids outside the volume's band, which is its range of increasing ids.
     Ids = 0,
     /// The values of searchable fields, and the ids of the pending transfers that rows have ended.
     Fields = 1,
 }
 
-/// Identifies a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
     /// The height, from 1 to [`HEIGHTS`].
@@ -55,12 +53,10 @@ impl Volume {
         CHILD_BITS * self.height as u32 + 6
     }
 
-    /// Returns the number of the head's file.
     pub(crate) const fn head_file(self) -> u64 {
         self.file(2, 0)
     }
 
-    /// Returns the number of the file with one piece of a table.
     pub(crate) const fn piece_file(self, table: Table, piece: u64) -> u64 {
         self.file(table as u64, piece)
     }
@@ -89,7 +85,7 @@ impl Volume {
     }
 }
 
-/// A number of volumes for each height, which counts those from the first on.
+/// For each height, a number n that denotes the first n volumes of that height.
 pub(crate) type Counts = [u64; HEIGHTS + 2];
 
 /// Returns the volumes among these that have no parent, in the order of their rows.

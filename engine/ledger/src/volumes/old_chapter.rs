@@ -24,7 +24,7 @@ use crate::volumes::reader::Reader;
 /// The number of pages that are loaded together. A store and an encrypted disk read as many anyway.
 const WINDOW: usize = 16;
 
-/// The number of further windows that a reader gets who goes through the rows in order.
+/// The number of windows that are read ahead when rows are read in order.
 const WINDOWS_AHEAD: usize = 8;
 
 /// The number of a key's rows that one step of a search takes from the index.
@@ -59,7 +59,6 @@ impl<'a> OldChapter<'a> {
         &self.head.chapters[self.child].footer
     }
 
-    /// Returns the numbers of the chapter's rows.
     pub(crate) fn rows(&self) -> Range<usize> {
         self.reader.rows_of(self.head.volume.child(self.child))
     }

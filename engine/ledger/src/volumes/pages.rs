@@ -1,7 +1,8 @@
 //! The pages in which the files of volumes are read, and the checks that prove them intact.
 //!
-//! A table's page ends with its own checksum, which also covers its position and its volume's seal.
-//! A chapter has no room for that, so the checksums of its pages are in its volume's head.
+//! A table's page ends with its own checksum, which also covers its position and its volume's seal
+//! (the checksum of the volume's last chapter). A chapter has no room for that, so the checksums of
+//! its pages are in its volume's head.
 
 use std::sync::Arc;
 
@@ -18,12 +19,10 @@ pub(super) const CONTENT_BYTES: usize = PAGE_BYTES - size_of::<u64>();
 
 pub(crate) type Page = [u8; PAGE_BYTES];
 
-/// Returns the checksum of a page of a chapter.
 pub(super) fn chapter_checksum(page: &[u8]) -> u32 {
     xxh3_64(page) as u32
 }
 
-/// Returns the checksum with which a page of a table ends.
 pub(super) fn table_checksum(seal: u128, file: u64, page: u64, content: &[u8]) -> [u8; 8] {
     let address = [seal as u64, (seal >> 64) as u64, file, page].map(u64::to_le_bytes);
     xxh3_64_with_seed(content, xxh3_64(address.as_bytes())).to_le_bytes()
@@ -32,7 +31,7 @@ pub(super) fn table_checksum(seal: u128, file: u64, page: u64, content: &[u8]) -
 /// The way in which the pages of one file are verified.
 #[derive(Clone)]
 pub(super) enum Check {
-    /// The file is a piece of a table of the volume with this seal.
+    /// The file belongs to a table of the volume whose last chapter has this checksum.
     Table(u128),
     /// The file is this child of the volume with this head.
     Chapter(Arc<Head>, usize),

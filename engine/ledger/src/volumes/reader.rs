@@ -28,11 +28,11 @@ pub(crate) use crate::volumes::old_chapter::OldChapter;
 use crate::volumes::pages::{Check, Page};
 use crate::volumes::table::{self, SLOTS};
 
-/// The number of parts after which one run of a reader requests no more.
+/// The maximum number of page ranges that one attempt to read requests.
 const MISSES_MAX: usize = 256;
 
-/// The bytes that a cache must have for each such part. Otherwise the parts that a reader needs later
-/// could evict those that it needs first, in every run.
+/// The cache size required for each page range that one attempt requests. With less, the later
+/// ranges could evict the earlier ones in every attempt.
 const CACHE_BYTES_PER_MISS: usize = 1 << 20;
 
 /// A group's access to its volumes.
@@ -47,7 +47,7 @@ pub(crate) struct Reader {
     /// The number of times that a search has come upon lost rows, and whether it may go on then.
     losses_met: Cell<u64>,
     skips_losses: Cell<bool>,
-    /// The number of chapters that the roots are known to describe truly.
+    /// The number of chapters whose index volumes are verified to match this replica's history.
     pub(super) trusted: u64,
     pub(super) now: u64,
     /// The first clock reading that the reader has received. No wait counts from before it.
@@ -55,7 +55,7 @@ pub(crate) struct Reader {
     pub(super) loader: RefCell<Loader>,
     missed: RefCell<Missed>,
     misses_max: usize,
-    /// The number of accesses that have found nothing in the cache, and that it has served.
+    /// The numbers of cache misses and of cache hits.
     misses: Cell<u64>,
     pub(super) hits: Cell<u64>,
     /// The file, the number and the bytes of the block of rows that was read last.
@@ -87,7 +87,7 @@ impl Reader {
         }
     }
 
-    /// Returns the number of rows that the volumes are known to describe truly.
+    /// Returns the number of rows that verified index volumes cover.
     pub(crate) const fn trusted_rows(&self) -> usize {
         (self.trusted as usize) << self.row_bits
     }
@@ -97,7 +97,6 @@ impl Reader {
         self.misses.get()
     }
 
-    /// Returns the ordinal of the chapter that has this row.
     pub(crate) const fn chapter_of(&self, row: usize) -> u64 {
         (row >> self.row_bits) as u64
     }
@@ -111,7 +110,7 @@ impl Reader {
         self.losses_met.get()
     }
 
-    /// Runs searches for which lost rows do not exist.
+    /// Runs `search` so that it skips lost rows, instead of being refused because of them.
     pub(crate) fn skipping_losses<T>(&self, search: impl FnOnce() -> T) -> T {
         let did_skip = self.skips_losses.replace(true);
         let found = search();
@@ -123,19 +122,20 @@ impl Reader {
         self.losses_met.update(|met| met + 1);
         if !self.skips_losses.get() {
             self.misses.update(|misses| misses + 1);
-            // After a miss, a search may stray to rows that it does not need.
+            // Lost rows fail the read only if it had no cache miss before. After a miss, a search
+            // may visit rows that it does not need.
             let missed = &mut *self.missed.borrow_mut();
             missed.is_lost |= missed.is_empty();
         }
     }
 
-    /// Returns whether this run has missed so much that it should end.
+    /// Returns whether this attempt to read has had so many cache misses that it should stop.
     pub(crate) fn is_saturated(&self) -> bool {
         let missed = self.missed.borrow();
         missed.parts.len() >= self.misses_max || missed.chapters.is_some() || missed.is_lost
     }
 
-    /// Ends a run, and returns what it has missed.
+    /// Ends an attempt to read, and returns its cache misses.
     pub(crate) fn take_missed(&self) -> Missed {
         Missed {
             since: self.now,
@@ -143,7 +143,8 @@ impl Reader {
         }
     }
 
-    /// Ends the run of a write, whose pages are loaded before those of reads.
+    /// Ends a write's attempt to read old rows, and returns its cache misses. They are loaded
+    /// before those of queries.
     pub(crate) fn take_missed_by_write(&self) -> Missed {
         let missed = self.take_missed();
         if !missed.parts.is_empty() {
@@ -209,7 +210,7 @@ impl Reader {
         head
     }
 
-    /// Passes a page of a table to `look`, or misses it.
+    /// Passes a page of a table to `look`, or records a cache miss.
     fn table_page<T>(
         &self,
         volume: Volume,
@@ -343,7 +344,6 @@ impl Reader {
         Some(OldChapter::new(self, head, child))
     }
 
-    /// Returns the chapter that holds a row.
     pub(crate) fn chapter_of_row(&self, row: usize) -> Option<OldChapter<'_>> {
         self.chapter_at(row >> self.row_bits)
     }
@@ -399,7 +399,8 @@ impl Reader {
         let mut gaps = self.losses.gaps().iter();
         let earlier = gaps.rfind(|gap| gap.timestamp_last < timestamp);
         let start = earlier.map_or(0, |gap| (gap.end.get() as usize) << self.row_bits);
-        // Lost rows that all come later need not be read to know where they begin.
+        // If a lost range begins at or after `timestamp`, its first row is known without reading
+        // it, and bounds the search.
         let later = self
             .losses
             .all()

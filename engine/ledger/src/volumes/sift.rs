@@ -1,7 +1,9 @@
-//! Checks many ids against the roots at once, which is all that a new random id costs.
+//! Checks many ids at once against the top-level index volumes (roots). A new random id needs no
+//! further lookup.
 //!
-//! The filter spares most ids the roots that it covers. The others are handled in the order of their keys, so that neighbours share a piece, and in groups
-//! whose slots are prefetched together.
+//! The Bloom filter rules most ids out for the roots that it covers. The remaining ids are looked
+//! up in key order, so that neighbours read the same file, and in groups whose slots are prefetched
+//! together.
 
 use std::sync::Arc;
 
@@ -18,18 +20,18 @@ use crate::volumes::table::{self, SLOT_BYTES, SLOTS};
 /// The number of ids whose slots are prefetched together.
 const TOGETHER: usize = 64;
 
-/// The result of sifting one id.
+/// The result of checking one id against the index volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Verdict {
     /// No volume has the id.
     Absent,
-    /// A page was missed, so the id must be sifted again.
+    /// A page was not in the cache, so the id must be checked again.
     Unknown,
     /// A volume may have the id.
     Maybe,
 }
 
-/// An id that is being sifted.
+/// An id that is being checked against the index volumes.
 struct Candidate {
     key: u64,
     /// The id's position in the caller's list.
@@ -39,8 +41,8 @@ struct Candidate {
 }
 
 impl Reader {
-    /// Returns a verdict for each id. Each comes with the number of the first row that matters, and
-    /// no row from `end` on does.
+    /// Returns for each id whether old history may contain it. Each id is paired with the first row
+    /// to search, and all searches stop at the row `end`.
     pub(crate) fn sift(&self, ids: &[(u128, usize)], end: usize) -> Vec<Verdict> {
         let skipped = usize::from(is_planted(Mutant::RootSkipped) && self.roots.len() > 1);
         let roots = &self.roots[skipped..];
@@ -76,7 +78,8 @@ impl Reader {
         verdicts
     }
 
-    /// Removes and returns the candidates that the filter may have, and the chapters that it covers.
+    /// Removes and returns the candidates that the Bloom filter does not rule out. It also returns
+    /// the number of chapters that the filter covers.
     fn take_suspects(&self, candidates: &mut Vec<Candidate>) -> (Vec<Candidate>, u64) {
         let Some(filter) = self.filter.as_ref().map(Shared::lock) else {
             return (Vec::new(), 0);

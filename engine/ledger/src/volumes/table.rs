@@ -33,7 +33,6 @@ pub(super) type Entry = (u64, u8);
 
 const END: Entry = (u64::MAX, 0);
 
-/// Returns the key of an id in the table of ids.
 #[inline]
 pub(super) fn id_key(id: u128, seed: u64) -> u64 {
     xxh3_64_with_seed(&id.to_le_bytes(), seed)
@@ -44,7 +43,6 @@ pub(super) const fn hash_key(hash: u32) -> u64 {
     (hash as u64) << (u64::BITS - HASH_BITS)
 }
 
-/// Returns the key of a field's value in the table of fields.
 pub(super) const fn field_key(key: Key) -> u64 {
     hash_key(key.hash())
 }
@@ -139,7 +137,8 @@ pub(super) fn search(page: &Page, first: usize, key: u64) -> Option<u8> {
     Some(if found == key { children } else { 0 })
 }
 
-/// Appends the entries of these pages whose keys lie within `keys`, each as one of `child`.
+/// Appends the entries of these pages whose keys lie within `keys`, each with only the bit of
+/// `child` set.
 pub(super) fn read_entries(pages: &[u8], keys: (u64, u64), child: usize, to: &mut Vec<Entry>) {
     for page in pages.chunks_exact(PAGE_BYTES) {
         for (key, children) in (0..SLOTS).map(|at| slot(page, at)) {

@@ -33,7 +33,6 @@ impl Ahead {
         sifted: Sifted::Maybe,
     };
 
-    /// Returns the guessed rows, if both accounts have one.
     #[inline(always)]
     pub(super) fn rows(&self) -> Option<(AccountRow, AccountRow)> {
         self.debit.zip(self.credit)

@@ -77,8 +77,8 @@ impl TransferCreation<'_> {
         facts
     }
 
-    /// Finishes a transfer whose verdict must be remembered. It gathers the facts again, so that
-    /// those of all other transfers never have to be written to memory.
+    /// Records the rules' verdict on a transfer, and executes the transfer if it is allowed. This
+    /// rare path computes the `Facts` again, so that the common path need not write them to memory.
     #[inline(never)]
     fn note_and_carry_out(
         &mut self,
@@ -95,7 +95,8 @@ impl TransferCreation<'_> {
         Ok(movement.timestamp)
     }
 
-    /// Remembers the totals of an event that has just been stored, if it is pending.
+    /// If the transfer that was just stored is pending, records in which totals of the rules it was
+    /// counted.
     #[inline(always)]
     pub(super) fn note_totals(&mut self, event: &Transfer, ahead: &Ahead, counted: Counted) {
         if !counted.is_empty() && event.flags().has(TransferFlags::PENDING) {
@@ -104,7 +105,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Explains the status for an account that was not found, if the account is only hidden.
+    /// Returns `status`, which says "account not found". If the account exists but the client may
+    /// not pay in its ledger, that cause is noted for the audit trail.
     #[cold]
     fn not_found(&mut self, event: &Transfer, account: Option<AccountRow>, status: S) -> S {
         if let Some(row) = account {
@@ -144,8 +146,9 @@ impl TransferCreation<'_> {
         Ok(resolution.timestamp)
     }
 
-    /// Returns whether a refused event keeps its id. If it is imported, the command's later events
-    /// fail too, because a retry's timestamp could not come before theirs.
+    /// Returns whether a refused event's id stays usable for a retry. If it does and the event is
+    /// imported, the command's later events fail too. Storing them would make this event's
+    /// timestamp too old for the retry.
     #[inline(never)]
     pub(super) fn keeps_id(&mut self, event: &Transfer) -> bool {
         let acting = self.books.rules.acting.as_ref();
@@ -168,8 +171,9 @@ impl TransferCreation<'_> {
         (!books.rules.allows(Right::Pay, transfer.ledger.get())).then_some(transfer)
     }
 
-    /// Returns the status that the client gets for a refused event. The first difference from a
-    /// hidden transfer would let it guess that transfer's fields one by one.
+    /// Returns the status that the client gets for a refused event. If the id belongs to a transfer
+    /// that is hidden from the client, the status does not say which field differs. The client
+    /// could otherwise guess that transfer's fields one by one.
     #[inline(never)]
     pub(super) fn disclosed(&mut self, event: &Transfer, status: S) -> S {
         if !self.has_rules {
@@ -184,7 +188,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Prefetches the sums of the events of the next step, and the hints of the step after that.
+    /// Prefetches the customers' sums for the next `SUMS_AHEAD` events. For as many events after
+    /// those, it prefetches the hints, which cache the row numbers of the sums.
     #[inline(never)]
     pub(super) fn prefetch_sums(&self, index: usize) {
         let books = &*self.books;

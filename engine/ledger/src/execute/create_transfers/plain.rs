@@ -95,9 +95,9 @@ impl TransferCreation<'_> {
     }
 }
 
-/// The memory that later steps will need, of which each transfer prefetches its part.
+/// The data that later pipeline steps will read. Each executed transfer prefetches a part of it.
 struct Coming<'a, F> {
-    /// The guesses of the next step.
+    /// The guessed account rows for the events of the next pipeline step.
     next: &'a [Ahead],
     /// The events that will be hashed after the next step.
     later: &'a [Transfer],
@@ -168,7 +168,8 @@ fn move_amounts(
         *line = [
             from[0], from[1], from[2], from[3], to[0], to[1], to[2], to[3],
         ];
-        // The constants repeat what has been checked, so that the compiler can hash them in advance.
+        // These fields were checked above. Writing them as constants lets the compiler hash them at
+        // compile time.
         let stored = Transfer {
             amount: u128::from(amount).into(),
             timestamp: times.at(count).into(),

@@ -23,14 +23,14 @@ impl TransferCreation<'_> {
         self
     }
 
-    /// Returns the transfer that was stored last.
     pub(crate) fn newest(&self) -> Transfer {
         let transfers = &self.books.transfers;
         transfers.row(TransferRow::new(transfers.len() - 1))
     }
 
     /// Executes events that were validated earlier and have their final amounts, using consecutive
-    /// timestamps from `times`. This cannot fail. `counted` has those that are in totals already.
+    /// timestamps from `times`. This cannot fail. `counted` lists the events that were already
+    /// added to the rules' totals.
     pub(crate) fn store_all(&mut self, times: Timestamps, counted: &[(Facts, Counted)]) {
         let (events, mut counted) = (self.events, counted.iter().peekable());
         for (index, event) in events.iter().enumerate() {

@@ -60,7 +60,6 @@ impl Room {
         (least, largest)
     }
 
-    /// Returns the bytes of memory that the buffers use.
     pub(crate) fn bytes(&self) -> usize {
         let entries = [&self.ids, &self.fields].into_iter().flatten();
         let words: usize = entries.chain([&self.slices]).map(Vec::capacity).sum();

@@ -1,6 +1,7 @@
-//! Makes volumes from their children, adopts those that others have made, and verifies their seals.
+//! Builds index volumes from their children, adopts those that other replicas have built, and
+//! verifies that they match this replica's history.
 //!
-//! A head is written after its tables, so a volume whose head exists is complete.
+//! A volume's head file is written after its tables, so a volume whose head exists is complete.
 
 use core::convert::Infallible;
 use std::sync::Arc;
@@ -39,11 +40,13 @@ fn are_consecutive<'a>(summaries: impl Iterator<Item = &'a Summary>) -> bool {
 }
 
 impl Tasks {
-    /// Reads the heads of the roots, and checks that they and the gaps are of one timeline.
+    /// Reads the heads of the top-level volumes, and checks that they and the lost volumes form one
+    /// hash chain.
     pub(super) async fn read_roots(&self) -> Result<(), Restart> {
         let (known, now) =
             self.look(|state| (state.progress().lost_chapters, state.conditions.now));
-        // The progress may count volumes above a gap that is newer than the snapshot.
+        // The saved progress may reflect a loss that was accepted after the snapshot, so wait until
+        // the log has replayed it.
         let (losses, built) = self
             .until(|state| {
                 let is_current = state.view.losses.chapters() >= known;
@@ -85,13 +88,15 @@ impl Tasks {
         Err(Restart::NewRoots)
     }
 
-    /// Marks the roots as verified, up to the newest seal that the ledger can confirm.
+    /// Marks volumes as verified, up to the newest one whose last chapter's checksum the ledger can
+    /// confirm.
     pub(super) async fn verify_seals(&self) -> Result<Infallible, Restart> {
         loop {
             let is_new =
                 |state: &mut State| Some(state.view.seal).filter(|seal| seal.0 > state.trusted);
             let (volumes, seal) = self.until(is_new).await;
-            // A root has the seal of its last descendant, whose head may be only in the store.
+            // Prefer the top-level volume, which ends with the same checksum as its last
+            // descendant. The descendant's head may be only in the object store.
             let summary = match self.look(|state| state.summary_before(volumes << CHILD_BITS)) {
                 Some(summary) => Ok(summary),
                 None => (self.own_head(Volume::new(1, volumes - 1)).await).map(|head| head.summary),
@@ -116,7 +121,8 @@ impl Tasks {
             let is_mapped = |state: &mut State| {
                 state.view.next.as_ref().map(|next| next.0) == Some(volume.ordinal)
             };
-            // A replica that has its chapters makes its volumes itself, and depends on nobody.
+            // A replica that has the chapters builds the volume itself, so that it does not depend
+            // on the store or a peer.
             let is_old =
                 self.look(|state| volume.ordinal < state.view.horizon && !is_mapped(state));
             let is_first = !core::mem::replace(&mut has_looked, true) && volume.ordinal == 0;
@@ -142,14 +148,15 @@ impl Tasks {
         has_gap
     }
 
-    /// Ends the turn now and then while a task passes many volumes that need no work.
+    /// Yields to the event loop now and then while a task skips many volumes that need no work.
     pub(super) async fn pace(&self, volume: Volume) {
         if volume.ordinal % 1_024 == 1_023 {
             self.pause(RETRY_NS / 100).await;
         }
     }
 
-    /// Returns whether a source has the head of a volume, or, if it has a gap, the heads of its intact parts.
+    /// Returns whether a source has the head of a volume, or, if it covers a lost volume, the heads
+    /// of its intact parts.
     async fn has_heads(&self, source: Source, volume: Volume) -> bool {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             if self.head_from(source, remains, None).await.is_err() {
@@ -169,8 +176,8 @@ impl Tasks {
         true
     }
 
-    /// Counts the volumes below the horizon that any source has as built. Returns false if there
-    /// are no new ones.
+    /// Marks the index volumes of old history as built if a disk, a store or a peer has them.
+    /// Returns false if there are no new ones.
     async fn adopt(&self) -> bool {
         let (known, horizon) = self.look(|state| (state.progress().built, state.view.horizon));
         let (mut built, mut sources) = (known, self.sources());
@@ -335,14 +342,14 @@ impl Tasks {
                 );
                 self.cache.lock().forget((owner, file));
                 if piece % 8 == 7 {
-                    // Freeing many pages takes time, and waiting for the disk ends this turn.
+                    // Freeing many pages takes time, so this dummy read yields to the event loop.
                     _ = self.read(Source::Disk, file, 0, 1).await;
                 }
             }
         }
     }
 
-    /// Makes an upper volume, and first those of its children again whose tables are lost.
+    /// Builds a volume above height 1. If a child's table is lost, it rebuilds that child first.
     async fn make_upper_anyhow(
         &self,
         volume: Volume,
@@ -475,7 +482,8 @@ impl Tasks {
         let tables = files
             .map(|(file, _)| file)
             .filter(|file| *file >= INDEX_FILES);
-        // The store may lack them too. Those that were evicted leave the disk again after the check.
+        // The object store may lack the rebuilt files too, so have them checked. Those that had
+        // been evicted are removed from the disk again afterwards.
         self.change(|state| {
             (tables.chain([volume.head_file()])).for_each(|file| state.suspect_if_stored(file));
         });

@@ -29,8 +29,8 @@ enum Depth {
 }
 
 impl State {
-    /// Makes the evicted files count as adopted, so that they are fetched. Returns the new progress if
-    /// there were any.
+    /// Resets the progress so that the evicted files are fetched again, like those that another
+    /// replica built. Returns the new progress if there were any.
     fn call_back_evicted(&mut self) -> Option<Progress> {
         let (unsaved, none) = (
             core::mem::take(&mut self.evicted_unsaved),
@@ -90,12 +90,13 @@ impl State {
 }
 
 impl Tasks {
-    /// Lets the evicted files come back if the disk has no limit.
+    /// Has the evicted files fetched again if the disk has no limit.
     pub(super) async fn refill_unless_bounded(&self) {
         let stays_away =
             self.look(|state| state.is_bounded()) || is_planted(Mutant::EvictedStayAway);
         if !stays_away && let Some(progress) = self.change(State::call_back_evicted) {
-            // A file that is back while the saved progress counts it as evicted would never leave again.
+            // Save before fetching. A fetched file that the saved progress lists as evicted would
+            // never be evicted again.
             self.write_progress(progress).await;
         }
     }
@@ -133,7 +134,8 @@ impl Tasks {
 
     async fn is_absent(&self, volume: Volume, part: Part) -> bool {
         let file = [volume.piece_file(Table::Fields, 0), volume.head_file()][part as usize];
-        // A snapshot from a peer brings chapters without their table.
+        // Check a chapter too, because a peer's snapshot brings chapters without their volume's
+        // table.
         let last = self.look(|state| state.chapter_file(volume.chapters().end - 1));
         let has_chapters = (volume.height, part) == (1, Part::Rows);
         self.lacks(file).await && (!has_chapters || self.lacks(last).await)
@@ -143,15 +145,17 @@ impl Tasks {
         (self.read(Source::Disk, file, 0, 1).await).is_err_and(Lack::is_final)
     }
 
-    /// Counts a part of the volumes from `volume` up to `end` as evicted, because the store has them
-    /// and the disk has not. They were adopted, or evicted after the progress was last saved.
+    /// Marks this part of the volumes from `volume` up to `end` as evicted, because only the object
+    /// store has it. Another replica built these volumes, or they were evicted after the progress
+    /// was last saved.
     async fn skip(&self, volume: Volume, part: Part, mut end: u64) -> Result<(), Lack> {
         let (height, at) = (volume.height, part as usize);
         while let Some(ordinal) = self.look(|state| state.progress().kept(part, height).next()) {
             self.evict_part(Volume::new(height, ordinal), part).await?;
         }
         self.remove(&self.own_head(volume).await?, part).await?;
-        // The newest of them may be on the disk after all, and must be counted to leave it later.
+        // Exclude the newest volumes if they are on the disk after all. Marked as evicted, they
+        // would never be removed.
         while let last = Volume::new(height, end - 1)
             && last != volume
             && (self.look(|state| state.is_held(last, part)) || !self.is_absent(last, part).await)
@@ -213,8 +217,8 @@ impl Tasks {
         self.has_end(Source::Disk, file, check).await
     }
 
-    /// Returns whether a source has the last page of a file. That of a chapter has its footer, and
-    /// every page of a table has its volume's seal.
+    /// Returns whether a source has the intact last page of a file. That page identifies the file:
+    /// a chapter's has the footer, and a table's checksum is tied to its volume.
     pub(super) async fn has_end(&self, source: Source, file: u64, check: &Check) -> bool {
         let page = check.pages(&[]).saturating_sub(1);
         let read = self
@@ -223,8 +227,8 @@ impl Tasks {
         read.is_ok_and(|bytes| check.passes(file, page, &bytes))
     }
 
-    /// Fetches the heads and the ids of the volumes that have become roots by the loss of a sibling.
-    /// Without them, the replica could not tell what it has lost if the store is lost later.
+    /// Fetches the heads and id tables of the volumes that became top-level because a sibling was
+    /// lost. Without them, the replica could not tell what it has lost if the store is lost later.
     pub(super) async fn fetch_roots(&self) -> Result<Infallible, Restart> {
         let roots = self.look(|state| state.roots.clone());
         for root in roots {

@@ -1,10 +1,11 @@
 //! Removes the files from the disk that the store has, while the disk is above its limit.
 //!
-//! - A file leaves directly after it was read from the store and found to be exactly that file.
-//! - No chapter leaves while there is any doubt about the store, or while a snapshot needs it.
+//! - A file is removed directly after its copy in the store was read and verified.
+//! - No chapter is removed while there is any doubt about the store, or while a snapshot needs it.
 //! - The index files of a volume with a lost chapter stay, because they cannot be made again.
-//! - The ids of a root stay, so that new payments never wait for the store. That holds after a
-//!   crash too, because files stay until the saved progress names the volume that replaces them.
+//! - The id table of a top-level volume stays, so that new payments never wait for the store. That
+//!   holds after a crash too, because files stay until the saved progress names the volume that
+//!   replaces them.
 
 use core::convert::Infallible;
 use std::sync::Arc;
@@ -56,8 +57,8 @@ impl State {
         firsts.min_by_key(|(volume, _)| volume.chapters().end)
     }
 
-    /// Returns whether this is the part of a root that new payments need. The counts let it go if
-    /// the root's parent has a gap.
+    /// Returns whether this is the id table of a top-level volume, which new payments need. The
+    /// volume counts alone would allow its eviction if its parent covers a lost volume.
     fn is_ids_of_root(&self, volume: Volume, part: Part) -> bool {
         part == Part::Ids && self.roots.iter().any(|root| root.volume == volume)
     }
@@ -81,7 +82,8 @@ impl Tasks {
 
     pub(super) async fn evict_part(&self, volume: Volume, part: Part) -> Result<(), Lack> {
         let mut bytes = 0;
-        // The store has nothing of a volume with a gap, so whatever is left of it stays.
+        // A volume that is or covers a lost one is not in the object store, so its remaining files
+        // stay on the disk.
         match self.look(|state| state.has_gap(volume)) {
             true => self.pace(volume).await,
             false => {
@@ -103,7 +105,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Removes the files of a part from the disk, and fails if the store does not show them.
+    /// Removes the files of a part from the disk, and fails if their copies in the object store
+    /// cannot be verified.
     pub(super) async fn remove(&self, head: &Arc<Head>, part: Part) -> Result<(), Lack> {
         if self.look(|state| state.is_ids_of_root(head.volume, part)) {
             return Ok(());
@@ -122,14 +125,15 @@ impl Tasks {
         }
     }
 
-    /// Removes one file of a volume from the disk. The head has no check.
+    /// Removes one file of a volume from the disk. `check` is `None` for the head file.
     pub(super) async fn remove_file(
         &self,
         head: &Head,
         file: u64,
         check: Option<Check>,
     ) -> Result<(), Lack> {
-        // An index can be made again, and a repair leaves some on the disk while it doubts the store.
+        // Only chapters must stay while the store is in doubt. Index files can be rebuilt, and a
+        // repair must be able to remove those that it has rebuilt.
         let must_stay = || file < INDEX_FILES && self.look(|state| state.doubts_store());
         let is_irreplaceable =
             |state: &mut State| file >= INDEX_FILES && state.has_lost_chapter(head.volume);

@@ -60,7 +60,8 @@ pub(super) fn files_of(
     (0..chapters).map(chapter).chain(pieces)
 }
 
-/// Returns the part of a volume to which a file belongs, and its check unless it is the head.
+/// Returns the part of a volume to which a file belongs, and how to verify its pages (`None` for
+/// the head file).
 pub(super) fn find_file(head: &Arc<Head>, file: u64) -> Option<(Part, Option<Check>)> {
     if file == head.volume.head_file() {
         return Some((Part::Ids, None));
@@ -71,7 +72,6 @@ pub(super) fn find_file(head: &Arc<Head>, file: u64) -> Option<(Part, Option<Che
     })
 }
 
-/// Returns the size of one part of a volume.
 pub(super) fn bytes_of(head: &Head, part: Part) -> u64 {
     let table = |table| head.summary.layout(table).bytes.get();
     match part {
@@ -96,8 +96,8 @@ impl Tasks {
         })
     }
 
-    /// Reads a whole file of a volume from the store, and returns its size if it is exactly that
-    /// file. The head has no check.
+    /// Reads a whole file of a volume from the store, and returns its size if it is intact. `check`
+    /// is `None` for the head file.
     pub(super) async fn verify_stored(
         &self,
         head: &Head,
@@ -219,7 +219,8 @@ impl Tasks {
         Err(lack)
     }
 
-    /// Returns a volume's head from one source. With a seal, it must be that volume's.
+    /// Returns a volume's head from one source. If `seal` is given, the volume's last chapter must
+    /// have that checksum.
     pub(super) async fn head_from(
         &self,
         source: Source,
@@ -246,7 +247,8 @@ impl Tasks {
         Err(lack)
     }
 
-    /// Returns the head of a volume that was built, and proves that the roots lead to it.
+    /// Returns the head of a built volume, verified by following the checksums down from its
+    /// top-level ancestor.
     pub(super) async fn own_head(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
         let first = volume.chapters().start;
         let covers = |root: &&Arc<Head>| root.volume.chapters().contains(&first);
@@ -261,8 +263,8 @@ impl Tasks {
         (head.volume == volume).then_some(head).ok_or(Lack::Failed)
     }
 
-    /// Returns the summary of a volume or a gap that ends where this volume begins, unless it is the
-    /// first. It reads only heads that are above one of the two.
+    /// Returns the summary of the preceding volume, which may be a lost one, or `None` for the
+    /// first volume. It reads only the heads of the two volumes' ancestors.
     pub(super) async fn summary_before(&self, volume: Volume) -> Result<Option<Summary>, Lack> {
         let first = volume.chapters().start;
         let known = self.look(|state| state.summary_before(first));

@@ -1,4 +1,5 @@
-//! Adds the ids of the roots to the filter, and replaces the filter by a larger one when it is full.
+//! Adds the ids of the top-level index volumes to the Bloom filter, and replaces the filter by a
+//! larger one when it is full.
 //!
 //! A filter that cannot grow stays in use, and lets more ids through to the tables.
 
@@ -18,8 +19,8 @@ use crate::volumes::table;
 /// The number of keys by which the prefetching of blocks runs ahead.
 const AHEAD: usize = 16;
 
-/// The number of reads whose keys one turn may add. They are several times as many as a turn can
-/// create, so the filter catches up under any load.
+/// The number of file reads whose keys are added in one pass of the event loop. They hold several
+/// times as many ids as one pass can create, so the filter catches up under any load.
 const READS_AT_ONCE: usize = 10;
 
 impl State {

@@ -1,7 +1,8 @@
 //! The record of how far a replica's work on its volumes has come.
 //!
-//! It is saved after the work that it describes, so an old or a missing record only repeats work. An
-//! old record also counts files that have left since, so a start looks for those.
+//! It is saved after the work that it describes, so an old or a missing record only repeats work.
+//! An old record may also list files that were evicted since, so the replica checks for those at
+//! startup.
 
 use core::convert::Infallible;
 use core::ops::Range;
@@ -14,10 +15,9 @@ use crate::volumes::making;
 use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, PROGRESS_FILE, Volume};
 use crate::volumes::pages::PAGE_BYTES;
 
-/// The nanoseconds between two saves.
 const SAVE_EVERY_NS: u64 = 1_000_000_000;
 
-/// The files of a volume that come to the disk and leave it together.
+/// A set of a volume's files that are fetched and evicted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
     /// The table of fields and, at height 1, the chapters. They may go once the store has them.
@@ -29,8 +29,8 @@ pub(super) enum Part {
 impl Part {
     pub(super) const ALL: [Self; 2] = [Self::Rows, Self::Ids];
 
-    /// Returns the number of volumes of this height of which the volumes `others` make this part
-    /// dispensable.
+    /// Returns for how many volumes of this height this part may be evicted, given that the volumes
+    /// `others` exist.
     pub(super) const fn superseded(self, others: &Counts, height: usize) -> u64 {
         match self {
             Self::Rows => others[height],
@@ -50,9 +50,10 @@ pub(super) struct Progress {
     /// For each part, the volumes that were evicted, and those that are or were on this disk.
     pub(super) evicted: [Counts; 2],
     pub(super) filled: [Counts; 2],
-    /// The number of volumes of height 1 after the last adoption.
+    /// The number of volumes of height 1 when this replica last took over volumes that were built
+    /// elsewhere.
     pub(super) adopted: u64,
-    /// The size of the parts that are filled and not evicted.
+    /// The total size of the volumes' files that are on this disk.
     pub(super) disk_bytes: u64,
     /// The height and the ordinal of the volume that the scrub reads next.
     pub(super) scrub: [u64; 2],
@@ -123,8 +124,9 @@ impl Tasks {
         self.change(|state| (state.progress, state.evicted_unsaved) = (Some(progress), evicted));
     }
 
-    /// Returns the end of the volumes from which chapters have left although the progress does not say
-    /// so, or 0. Volumes leave in order, so these directly follow those that it counts as evicted.
+    /// Finds the volumes whose chapters were evicted after the progress was saved, and returns the
+    /// ordinal after the last one, or 0. Eviction goes in order, so they directly follow those
+    /// recorded as evicted.
     async fn find_unsaved_evictions(&self, progress: &Progress) -> u64 {
         let (kept, mut end) = (progress.kept(Part::Rows, 1), 0);
         let is_fetched = kept.end >= progress.adopted;

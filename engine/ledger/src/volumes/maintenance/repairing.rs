@@ -7,8 +7,9 @@
 //! otherwise ──► report the lost rows, and look again later
 //! ```
 //!
-//! Followers repair too. That needs no leader's survey, because only volumes are repaired whose
-//! seals the store has shown to be this timeline's, and because every replica has the same files.
+//! Followers repair too. They need not wait for the leader to check the store. Every replica has
+//! the same files, and a volume is repaired only if the store is known to hold it for this
+//! replica's history.
 
 use core::convert::Infallible;
 use std::collections::BTreeMap;
@@ -22,10 +23,11 @@ use crate::volumes::losses::Losses;
 use crate::volumes::names::{CHILDREN, HEIGHTS, Table, Volume};
 use crate::volumes::pages::Check;
 
-/// The number of flaws that a replica keeps. The scrub finds further ones when those have ended.
+/// The maximum number of suspect files that a replica tracks. The scrub finds further ones once
+/// these are resolved.
 const FLAWS_MAX: usize = 1_024;
 
-/// The longest time in nanoseconds between two examinations of a flaw.
+/// The longest time in nanoseconds between two examinations of a suspect file.
 const PAUSE_NS_MAX: u64 = 30_000_000_000;
 
 /// The nanoseconds for which losses are reported to an operator without another examination.
@@ -37,7 +39,7 @@ enum Finding {
     Unexamined,
     /// A source did not answer.
     Unreachable,
-    /// The store lacks the file and did not take it.
+    /// The object store lacks the file, and uploading it failed or is not allowed.
     Unrepaired,
     /// No source has this file, which is the examined one or one that is needed to make it again.
     /// The record is `None` for the table of an upper volume, whose rows belong to a lower one.
@@ -57,7 +59,7 @@ struct Flaw {
 #[derive(Default)]
 pub(super) struct Flaws {
     files: BTreeMap<u64, Flaw>,
-    /// The rows of all findings.
+    /// The rows that the examinations have found to be lost.
     losses: Losses,
     /// The time at which the last examination ended that an operator has waited for.
     refreshed_at: Option<u64>,
@@ -85,8 +87,8 @@ impl Flaws {
         self.files.values().any(|flaw| flaw.is_awaited)
     }
 
-    /// Has all files examined again unless that has just happened, because a file may have come back
-    /// since, and must then not be given up.
+    /// Schedules all suspect files for another examination, unless one has just ended. A file may
+    /// have reappeared, and an operator must then not accept its loss.
     pub(super) fn refresh(&mut self, now: u64) {
         if !self.are_awaited() && self.refreshed_at.is_none_or(|at| now > at + FRESH_NS) {
             for flaw in self.files.values_mut() {
@@ -167,7 +169,8 @@ impl State {
         volume.ordinal < self.stored.unwrap_or_default()[volume.height]
     }
 
-    /// Returns the volume whose head describes a file, unless the history does without that file.
+    /// Returns the volume whose head describes a file, or `None` if that volume is unverified or
+    /// the file's loss was accepted.
     fn owner_of(&self, file: u64) -> Option<Volume> {
         let own = self.volume_of(file)?;
         let is_given_up = own.height == 0 && self.losses.end_around(own.ordinal).is_some();
@@ -175,7 +178,7 @@ impl State {
         (self.is_trusted(volume) && !self.has_gap(volume) && !is_given_up).then_some(volume)
     }
 
-    /// Has a file examined, unless it is known to be flawed already.
+    /// Queues a file for examination, unless it is already tracked as suspect.
     pub(super) fn suspect(&mut self, file: u64) {
         if !self.flaws.is_full() && self.owner_of(file).is_some() {
             self.flaws.files.entry(file).or_insert(Flaw {
@@ -238,7 +241,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns a volume's head, or the loss of the highest volume on the way to it.
+    /// Descends from the top-level volume to this one, and returns its head. If a volume on that
+    /// path is lost, the error reports the highest such volume.
     async fn reach_head(&self, volume: Volume) -> Result<Arc<Head>, Finding> {
         let mut parent: Option<Arc<Head>> = None;
         for next in (volume.height..=HEIGHTS)
@@ -286,7 +290,8 @@ impl Tasks {
         };
         Err(match check {
             Check::Chapter(_, child) => {
-                // Without this chapter, the volume's tables could not be made again.
+                // Check the volume's tables too, because they cannot be rebuilt without this
+                // chapter.
                 let tables = [Table::Ids, Table::Fields].map(|table| volume.piece_file(table, 0));
                 self.change(|state| tables.into_iter().for_each(|table| state.suspect(table)));
                 Finding::Lost(lost, Some(lost_chapter(head, *child)))

@@ -2,8 +2,9 @@
 //!
 //! - A listing finds missing chapters at the cost of one request for a thousand of them. A replica
 //!   lists all chapters after its start, and again in each period.
-//! - A listing shows neither that a chapter is whole, nor that the keys fit. So the end of some
-//!   chapters is read after a start, and that of all while the cluster moves to another store.
+//! - A listing shows neither that a chapter is whole, nor that it can be decrypted. So the last
+//!   page of some chapters is read after a start, and that of every chapter while the cluster moves
+//!   to another store.
 //! - Only reading finds damaged files and missing indexes, so the volumes are also read in turn, at
 //!   a bounded rate.
 //! - Once a row is found to be lost, a *census* looks for every chapter, so that the operator learns
@@ -47,7 +48,7 @@ impl State {
         self.stored.unwrap_or_default()[height]
     }
 
-    /// Returns the number of volumes of this height up to the last of which the disk lacks a part.
+    /// Returns the ordinal after the last volume of this height for which the disk lacks this part.
     fn away(&self, height: usize, part: Part) -> u64 {
         let progress = self.progress.unwrap_or_default();
         let kept = progress.kept(part, height);
@@ -60,7 +61,8 @@ impl State {
         }
     }
 
-    /// Returns whether the disk lacks files that the store has not shown, or fails to provide.
+    /// Returns whether the disk lacks files that are not confirmed to be available in the object
+    /// store.
     pub(super) fn is_unconfirmed(&self) -> bool {
         let is_unstored = |(height, part)| self.away(height, part) > self.stored_volumes(height);
         let away = self.away(1, Part::Rows);
@@ -68,16 +70,18 @@ impl State {
         let evicted = self.progress.unwrap_or_default().kept(Part::Rows, 1).start;
         let is_unconfirmed = match self.conditions.has_store {
             true => has_doubts || Part::with_heights().any(is_unstored),
-            // These files count as unfetched only once the roots have been read.
+            // Without a store, evicted files are missing. They are reported as not yet fetched only
+            // after the top-level volumes are read, so report them here.
             false => evicted.max(self.evicted_unsaved) > 0,
         };
         is_unconfirmed && !is_planted(Mutant::StoreUnscrubbed)
     }
 
-    /// Returns whether further lost rows may be about to be found.
+    /// Returns whether the search for lost rows is still incomplete.
     pub(super) fn is_searching(&self) -> bool {
         let is_counting = self.census == Census::Open && !self.flaws.losses().is_empty();
-        // The upload or the fetch of such chapters is about to find them, or to miss them.
+        // Some chapters are neither on the disk nor confirmed in the store. Their upload or fetch
+        // will soon show whether they are lost.
         let has_unseen =
             self.confirmed < self.away(1, Part::Rows) && self.flaws.losses().is_empty();
         let is_starting = self.trusted < self.view.horizon || self.is_confirming() || has_unseen;
@@ -87,7 +91,8 @@ impl State {
             || (is_counting || is_starting) && !self.flaws.is_full()
     }
 
-    /// Returns whether the store claims to have chapters that the disk lacks, and has not shown them.
+    /// Returns whether chapters that should be only in the object store have yet to be confirmed
+    /// there.
     fn is_confirming(&self) -> bool {
         self.confirmed < self.away(1, Part::Rows).min(self.stored_volumes(1))
     }
@@ -110,7 +115,8 @@ impl State {
 }
 
 impl Tasks {
-    /// Lists the store after a start and when files were skipped, and takes the census.
+    /// Checks that the object store lists its chapters, after a start and when files were marked as
+    /// evicted without being fetched. Once a row is lost, it searches for every chapter.
     pub(super) async fn confirm_store(&self) -> Result<Infallible, Restart> {
         let mut is_first = true;
         loop {
@@ -154,8 +160,9 @@ impl Tasks {
         }
     }
 
-    /// Has each chapter of these volumes examined that the store should list and does not, or that
-    /// it need not have yet and no other source has. It pauses before each listing.
+    /// Queues the missing chapters of these volumes for examination. An uploaded chapter is missing
+    /// if the store does not list it, and any other if no source has it. It pauses before each
+    /// listing.
     async fn look_for_chapters(&self, volumes: Range<u64>, pause: u64) -> Result<(), Lack> {
         let (mut chapter, mut listing) = (volumes.start << CHILD_BITS, Listing::default());
         while chapter < volumes.end << CHILD_BITS && !is_planted(Mutant::StoreUnscrubbed) {
@@ -175,7 +182,8 @@ impl Tasks {
                 listing = self.list(file).await?;
             }
             let is_there = match is_stored {
-                // A listing does not show whether the keys fit, so one object of each is read.
+                // A listing does not show whether objects can be decrypted, so one object per
+                // listing is read.
                 true if is_first => self.read(Source::Store, file, 0, 1).await.is_ok(),
                 true => listing.files.binary_search(&file).is_ok(),
                 false => self.is_anywhere(file).await,
@@ -188,7 +196,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Has those of the samples among these volumes examined whose ends the store does not return.
+    /// Reads the last page of a sample of these volumes' chapters from the store, and queues those
+    /// that fail for examination.
     async fn sample_chapters(&self, volumes: Range<u64>) {
         for chapter in volumes.start << CHILD_BITS..volumes.end << CHILD_BITS {
             let Some(file) = self.look(|state| state.sample(chapter)) else {

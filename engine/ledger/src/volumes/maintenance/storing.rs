@@ -1,7 +1,8 @@
 //! Uploads volumes to the object store, and finds out which ones it has.
 //!
-//! The volumes of each height are stored in order, a parent after its children, and a head after the
-//! other files. So a head in the store proves that everything before and below it was read back.
+//! The volumes of each height are stored in order, a parent after its children, and a head after
+//! the other files. So a head in the store proves that all earlier volumes of its height and all
+//! its descendants were uploaded and read back.
 
 use core::convert::Infallible;
 
@@ -68,8 +69,8 @@ impl Tasks {
         Ok(found)
     }
 
-    /// Returns whether the store has this timeline's head of a volume, or, if it has a gap, the
-    /// heads of its intact parts.
+    /// Returns whether the object store has a volume's head, and it matches this replica's history.
+    /// If the volume covers a lost one, the heads of its intact parts are checked instead.
     async fn has_store_heads(&self, volume: Volume) -> Result<bool, Lack> {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             let seal = match self.own_head(remains).await {
