@@ -84,9 +84,9 @@ impl Client {
         Self::discovered(Discovery::known(layout, None), identity)
     }
 
-    /// Creates a client with a unique `identity` for a cluster that has been discovered. It uses the
-    /// certificates of the discovery, and follows the nodes' host names to new addresses. Its requests are
-    /// those of the certificate's holder.
+    /// Creates a client with a unique `identity` for a cluster that has been discovered. It uses
+    /// the certificates of the discovery, and follows the nodes' host names to new addresses. Its
+    /// requests are attributed to the certificate's holder.
     #[must_use]
     pub fn discovered(discovery: Discovery, identity: u128) -> Self {
         Self {
@@ -218,7 +218,6 @@ impl Client {
         Err(last)
     }
 
-    /// Returns the head of a new request.
     fn begin_request(
         &mut self,
         group: GroupId,

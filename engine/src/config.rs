@@ -89,7 +89,7 @@ pub struct NodeAddress {
 
 /// The version of the rules for applying entries: the operations, their effects, and the state
 /// digest. It is part of the layout digest, so nodes that would apply an entry differently refuse
-/// to connect. Version 2 added the origins of sessions (operations 252 and 253).
+/// to connect. Version 2 added the client identities of sessions (operations 252 and 253).
 pub const RULES: u64 = 2;
 
 /// The capacity limits of one group. They are part of the layout digest, because all replicas must

@@ -279,7 +279,7 @@ fn polling_ns(cores: u16, awake_us: u64, notices: &Notices) -> u64 {
     u64::from(may_poll) * awake_us * 1_000
 }
 
-/// Begins to follow the host names of the other nodes.
+/// Starts to resolve the host names of the other nodes in the background.
 fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Lookup, EngineError> {
     let names = addresses
         .endpoints()
@@ -290,7 +290,6 @@ fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Look
     Lookup::start(names, notices).map_err(|source| EngineError::Start { core: 0, source })
 }
 
-/// Logs the node's identity, addresses and settings at the start.
 fn log_start(
     notices: &Notices,
     layout: &Layout,

@@ -100,7 +100,8 @@ impl Pair {
         for event in &mut events {
             if event.flags().has(F::RESOLVING) && self.random.below(2) == 0 {
                 event.ledger.set(0);
-                // Such an event fails in group 0, so it takes an id of that group's ledger.
+                // A post or void of an unknown transfer fails in group 0, so give it an id of that
+                // group's ledger.
                 if !known.contains(&event.pending_id) {
                     event.id.set(event.id.get() | u128::from(LEDGERS - 1));
                     event.pending_id.set(1 << 50);

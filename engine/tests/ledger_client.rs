@@ -187,7 +187,7 @@ fn of_clients_that_race_for_an_account_id_exactly_one_creates_it() {
     let connect = |_| bank.connect();
     let clients = [1, 2, 3].map(connect);
     let taken = ledger::status::CreateAccountStatus::ExistsWithDifferentLedger.number();
-    // Single accounts, and batches that begin with a combined attempt.
+    // Single accounts, and batches that are large enough to be tried as one transaction first.
     let batches = (1..=30)
         .map(|id| id..id + 1)
         .chain([100..120, 120..140, 140..160]);
@@ -242,7 +242,7 @@ fn accounts_of_many_calls_are_created_at_once_and_refused_ones_leave_no_rows() {
     assert!(again.iter().all(|of| !create_all(of).contains(&CREATED)));
     assert_eq!(rows(), before);
 
-    // The new accounts of a resumed load share one transaction.
+    // When a bulk load is resumed, the accounts that are still new share one transaction.
     let resumed = Vec::from_iter([3, 6].into_iter().chain(300..400).map(|id| account(id, 1)));
     let results = create_accounts(&client, &resumed);
     assert!(!results[..2].contains(&CREATED) && results[2..] == [CREATED; 100]);

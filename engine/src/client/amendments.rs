@@ -36,7 +36,8 @@ impl Client {
             groups.for_each(|group| indexes.entry(group).or_default().push(at));
         }
         let mut results: Vec<Option<CreateResult>> = vec![None; amendments.len()];
-        // Group 0 gets a mark last and loses it first, so an owner's mark that it shows is in every group.
+        // An owner's mark (a label such as `frozen`) is set in group 0 last, and removed from it
+        // first. If group 0 shows the mark, every group therefore has it.
         let mut indexes = Vec::from_iter(indexes);
         if !amendments.iter().all(Amendment::is_removal) {
             indexes.reverse();
@@ -68,7 +69,7 @@ fn is_made(result: &CreateResult) -> bool {
         .contains(&result.status.get())
 }
 
-/// Returns the result of an owner's amendment that earlier groups have made, after the next group's answer.
+/// Combines the result of an owner's amendment in the earlier groups with the next group's answer.
 fn joined(so_far: CreateResult, next: CreateResult) -> CreateResult {
     match AmendmentStatus::from_number(next.status.get()) {
         Some(AmendmentStatus::Created) => next,

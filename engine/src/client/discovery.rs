@@ -58,8 +58,9 @@ pub(super) struct ClusterAnswer {
 }
 
 impl Discovery {
-    /// Returns the name in the certificate. A request with a node's certificate must state it, because it
-    /// would otherwise count as that of a gateway's local user.
+    /// Returns the name in the client's certificate. A request that is sent with a node's
+    /// certificate must name this caller, because it would otherwise be attributed to a local user
+    /// of that node's gateway.
     #[must_use]
     pub fn caller(&self) -> Option<Caller> {
         Caller::new(&self.tls.as_ref()?.certificate().name.holder.to_string())

@@ -1,7 +1,7 @@
 //! Chooses the node for each attempt of a client's request, and the pause before the next attempt.
 //!
-//! - A request goes to the last known leader of its group, or else to the nodes in the order of their
-//!   ranks. Those that have failed to answer come last.
+//! - A request goes to the last known leader of its group, or else to the nodes in the group's
+//!   order of preferred leaders. Nodes that have failed to answer come last.
 //! - A redirect is followed at once. After anything else the request backs off exponentially.
 
 use std::collections::BTreeMap;
@@ -28,7 +28,8 @@ pub(super) struct Leaders {
 /// The progress of one request's search for the leader.
 #[derive(Default)]
 pub(super) struct Attempts {
-    /// The position of the next node among the candidates, and whether the last attempt went to one.
+    /// The position of the next node to try while the leader is unknown. `was_guess` is true if the
+    /// last attempt's node was chosen in this way.
     candidate: usize,
     was_guess: bool,
     redirects: u32,
@@ -88,7 +89,8 @@ impl Leaders {
             }
             Outcome::Failed(now) => {
                 self.failures.insert(node, now);
-                // The node has become the last candidate, so the search begins at the first.
+                // The failed node has moved to the end of the candidates, so start again from the
+                // first.
                 if attempts.was_guess {
                     attempts.candidate = 0;
                 }

@@ -20,8 +20,8 @@ use super::search::OVERDUE_NS;
 use super::{ATTEMPT_MIN, Client, left, nanos};
 use crate::config::clock::SystemClock;
 
-/// The wait for a reply once the deadline has passed. Replies that arrived while another connection was
-/// awaited thus still count.
+/// The time to wait for a reply after the deadline has passed. It lets the client collect replies
+/// that arrived while it was waiting on another connection.
 const LATE_WAIT: Duration = Duration::from_millis(1);
 
 impl Client {
@@ -77,8 +77,8 @@ impl Client {
         (head.status == Status::Ok).then_some((body, leader))
     }
 
-    /// Sends a read without a body to the replica that leads a group, and returns `None` if no node
-    /// that answers does. Any other replica may serve an ordinary read.
+    /// Sends a read without a body to each node in turn, and returns the reply of the group's
+    /// leader, or `None` if no leader answers. An ordinary read might be served by another replica.
     #[doc(hidden)]
     pub fn read_at_leader(&mut self, group: u64, operation: u8) -> Option<Bytes> {
         let request = Ask {
@@ -108,7 +108,7 @@ impl Client {
         })
     }
 
-    /// Returns the placement that a node's core 0 reports.
+    /// Returns the node's site, address, keys and object store, as its core 0 reports them.
     pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
         let mut connection = self.take_connection(node, 0, ATTEMPT_MIN).ok()?;
         let reported = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;

@@ -11,8 +11,8 @@ use shard::shard::reads::{self, IN_PROGRESS, PROBE};
 use super::left;
 use crate::config::clock::SystemClock;
 
-/// The wait for the reply to one request. Halfway through, it probes the request. If that is a read
-/// in progress, the timeout restarts.
+/// The wait for the reply to one request. Halfway through the timeout, the client sends a probe. If
+/// the node answers that the request is a read in progress, the timeout restarts.
 pub(super) struct Wait {
     probe: RequestHead,
     /// The time at which the wait ends, and the time beyond which it is not extended.

@@ -5,7 +5,7 @@
 //!
 //! - Only a socket that a process still holds has an owner. The tables show user 0 for a socket
 //!   that its process has closed, although the bytes that it sent can still be read.
-//! - Reading the tables takes as long as the machine has sockets. A thread of its own reads them,
+//! - The time to read the tables grows with the number of sockets. A separate thread reads them,
 //!   once for all connections that wait, so that open connections are served meanwhile.
 //! - If the owner cannot be established, the connection is refused.
 
@@ -93,7 +93,7 @@ pub enum Stranger {
 /// The local and the remote address of a socket, as a table writes them.
 type Spelling = (String, String);
 
-/// Returns the ways in which the tables may write the socket from `from` to `to`.
+/// Returns each form in which the kernel's socket tables may list the socket from `from` to `to`.
 fn spellings(from: SocketAddr, to: SocketAddr) -> impl Iterator<Item = Spelling> {
     let spell = |address: SocketAddr, in_v6: bool| {
         let octets = match address.ip().to_canonical() {

@@ -159,7 +159,7 @@ impl Watched {
     /// Reloads the files if they have changed.
     fn reload(&self, folder: &Folder, in_force: &mut Files, now: u64) -> Result<(), String> {
         let files = folder.read().map_err(|error| {
-            // A revocation must not wait for another file to be mended.
+            // Apply the revocation list even while another file in the folder is unusable.
             if let Ok(revoked) = folder.read_revoked() {
                 let old = in_force.clone();
                 // The error that is returned already says that the folder needs attention.

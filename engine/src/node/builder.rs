@@ -50,8 +50,8 @@ impl NodeBuilder {
         Self { options, ..self }
     }
 
-    /// Names the site at which the node is. Rules say which sites are permitted, and at how many of them
-    /// a payment must be before it is answered.
+    /// Names the site at which the node is. The cluster's rules say which sites are permitted, and
+    /// how many of them must store a payment before it is answered.
     pub fn location(self, site: &str) -> Self {
         let location = site.to_owned();
         Self { location, ..self }
@@ -77,7 +77,7 @@ impl NodeBuilder {
         Self { monitor, ..self }
     }
 
-    /// Reads the key file of the object store unless that has been done, because it may be a pipe.
+    /// Reads the key file of the object store, but only once, because the file may be a pipe.
     pub(crate) fn with_cold_keys(mut self) -> Result<Self, EngineError> {
         let cold = (self.options.history.as_ref()).and_then(|archive| archive.cold.as_ref());
         if let (None, Some(cold)) = (&self.cold_keys, cold) {

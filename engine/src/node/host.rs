@@ -52,7 +52,8 @@ pub(crate) struct Host<M> {
     pub(crate) founding: Layout,
     /// The backup from which the cluster was restored.
     pub(crate) origin: Option<Origin>,
-    /// True if the restored state is missing, so that the disk must be a replacement.
+    /// True if the cluster was restored from a backup but this disk lacks the restored state, which
+    /// means that the disk is a replacement.
     pub(crate) lacks_restored_state: bool,
     /// The highest format level to which groups may rise automatically.
     pub(crate) level: u8,
@@ -310,8 +311,8 @@ impl<M: StateMachine + 'static> Host<M> {
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();
         let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
-        // A node with overridden addresses may be a copy running beside its original, and nothing
-        // else shows this until the log is read. It must not direct its clients to the original
+        // A node with overridden addresses may be a copy running beside its original, and that
+        // cannot be ruled out until the log is read. It must not direct its clients to the original
         // cluster, so it announces no addresses during recovery.
         let may_be_copy = !self.addresses.is_empty();
         let opened = Shard::open_answering(
@@ -341,7 +342,8 @@ impl<M: StateMachine + 'static> Host<M> {
                 endpoints.any(|(node, endpoint)| node == self.node && endpoint.fixed().is_none());
             shard.listens_apart_from(address, !is_named);
         }
-        // The gateway opens when all cores have started, which may be before this one's first turn.
+        // Report incidents at once, because they may have to keep the gateway from accepting
+        // clients. It opens when all cores have started, possibly before this core's first turn.
         shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
         shard.hold_level(self.level);
         shard.set_encryption(self.encryption.of_core(core));

@@ -2,7 +2,7 @@
 //! without starting the node.
 //!
 //! A start and a check both make a [`Plan`], so a rule that is added there holds for both. Where a
-//! start takes a port or writes to a folder, the check tries whether it could.
+//! start binds a port or writes to a folder, the check only tests whether that would succeed.
 
 use std::io;
 use std::net::SocketAddr;

@@ -143,8 +143,9 @@ impl Security {
     }
 
     /// Returns the rules by which the gateway admits clients. It also accepts plain TCP from local
-    /// users, because TigerBeetle's clients do not support TLS. Without a list, these are all users
-    /// if it listens on the loopback, and otherwise only root and the node's own user.
+    /// users, because TigerBeetle's clients do not support TLS. If no users are listed, it admits
+    /// all local users if it listens on the loopback, and otherwise only root and the node's own
+    /// user.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
@@ -255,7 +256,8 @@ impl SecurityReport {
         counters: &Arc<Counters>,
     ) -> Self {
         let has_tls = security.tls.is_some();
-        // With certificates the gateway accepts other connections only if that is allowed.
+        // With TLS, the gateway accepts remote clients without a certificate only if `anywhere` is
+        // set.
         let unchecked = gateway.filter(|_| security.gateway_users.is_none());
         let gateway_port = unchecked.filter(|gateway| !has_tls || gateway.anywhere);
         let open_locally = unchecked.filter(|_| has_tls && !security.trusts_network);
@@ -388,7 +390,7 @@ impl SecurityReport {
     }
 }
 
-/// Reports a gateway that lets every local user past the cluster's certificates.
+/// Reports a gateway to which every local user can connect without a certificate.
 fn open_locally(address: SocketAddr) -> Trouble {
     Trouble {
         what: kinds::OPEN_PORT,

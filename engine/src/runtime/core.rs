@@ -53,14 +53,14 @@ impl Stopper {
     }
 }
 
-/// How long a starting node waits for the ports and the log lock of a killed predecessor. The
-/// kernel releases a process's io_uring instances, which hold these resources, only some time after
-/// the process has exited.
+/// How long a starting node waits for the ports and the log lock of an earlier process that was
+/// killed. The kernel releases a process's io_uring instances, which hold these resources, only
+/// some time after the process has exited.
 const GHOST: Duration = Duration::from_secs(5);
 const GHOST_PAUSE: Duration = Duration::from_millis(10);
 
-/// Retries `attempt` for a few seconds while `may_pass` accepts its error, because a killed
-/// predecessor may still hold the resource.
+/// Retries `attempt` for a few seconds while `may_pass` accepts its error, because an earlier
+/// process that was killed may still hold the resource.
 #[expect(
     clippy::disallowed_methods,
     reason = "the kernel tells nobody when it has taken a dead ring apart"

@@ -5,7 +5,8 @@
 //! - Otherwise, cores are pinned only if the host has a CPU for every core of all the cluster's
 //!   nodes on that host, because two cores pinned to one CPU are slower than two unpinned ones.
 //!   CPUs reserved by nodes of other clusters are avoided.
-//! - Under a CPU quota, other containers use the same CPUs unseen, so no core is pinned.
+//! - Under a CPU quota, no core is pinned, because other containers may use the same CPUs and the
+//!   node cannot see them.
 //! - A node that is alone on its host pins core 0 to the CPU that handles its disk's interrupts
 //!   (decision 93).
 

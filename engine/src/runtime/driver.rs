@@ -173,7 +173,8 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Binds a socket. As long as it does not listen, it keeps nobody else from binding the address.
+/// Binds a socket without listening. Other sockets can still bind the address until this one
+/// listens.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
     let (socket, address) = socket_for(address)?;
     // A restart may listen while connections of the former process linger.

@@ -138,14 +138,15 @@ impl ServerBuilder {
     }
 
     /// Sets the memory in which all cores together cache old history. The default is a quarter of
-    /// the machine's memory. It is used only as far as old history is read, or ids are random.
+    /// the machine's memory. The cache fills only when old history is read, or when transfer ids
+    /// are random.
     pub fn history_cache(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
         self.memory.history_cache = bytes.into();
         self
     }
 
     /// Limits the old history that stays on the disk once the object store has it. By default all
-    /// of it stays. The index of random ids stays in any case.
+    /// of it stays. The index of random transfer ids always stays.
     pub fn cold_disk(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
         self.node.old_history.disk_bytes_max = bytes.into().map(|bytes| bytes.0);
         self

@@ -40,7 +40,7 @@ impl Memory {
         let share = prefault::share(layout, node);
         let unshelved = match self.transfers {
             Some(bytes) => prefault::waiting_within(layout, bytes.0),
-            // Without snapshots no chapter is written, so all transfers stay in memory.
+            // Without snapshots no chapter file is written, so all transfers stay in memory.
             None if options.image_after_bytes.0 == 0 => prefault::waiting_within(layout, share),
             None => prefault::waiting_max(layout, node),
         };
@@ -92,8 +92,8 @@ impl Memory {
     }
 }
 
-/// Returns a ledger's limits. `unshelved` transfers may wait in memory for their chapter, but never
-/// fewer than two chapters' worth, however many groups there are.
+/// Returns a ledger's limits. Up to `unshelved` transfers may wait in memory until they are written
+/// to a chapter file. That limit is at least two chapters, however many groups there are.
 pub(super) fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
     let default = LedgerLimits::default();
     let count = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);

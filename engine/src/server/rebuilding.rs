@@ -1,13 +1,16 @@
-//! The thread that rebuilds a chapter from the stored log when no node and no store has it.
+//! The thread that rebuilds a lost chapter (a file of past transfers) from the log in the object
+//! store.
 //!
-//! It works for the groups that its node leads, on one at a time and at the lowest priority. It only stores the
-//! chapter. The group's volume maintenance then finds it there, and verifies it like any other.
+//! A chapter is lost if no node and no store has it. The thread works for the groups that its node
+//! leads, on one at a time and at the lowest priority. It only stores the chapter. The maintenance
+//! of the group's index volumes then finds it there, and verifies it like any other.
 //!
 //! - The replay's files are in a folder of their own, under a key that is never stored if the node
 //!   has keys. The work is given up before it fills the disk.
 //! - It writes into the store only while the node's own uploads are allowed.
 //! - A node that stops does not wait for it.
-//! - The node's status has each failure, for which `quorate backup accept-loss` waits.
+//! - The node's status reports each failed attempt. `quorate backup accept-loss` waits for that
+//!   report.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -47,11 +50,11 @@ const NICENESS: i32 = 19;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The first and the longest pause before the same chapter is tried again. The first is longer than
-/// volume maintenance needs to find a chapter that has come back.
+/// the maintenance of index volumes needs to find a rebuilt chapter.
 const PAUSE_NS_MIN: u64 = 60 * SECOND;
 const PAUSE_NS_MAX: u64 = 3_600 * SECOND;
 
-/// The number of consecutive checks at which a group must lack no chapter for its replay to be given up.
+/// A replay is abandoned after this many consecutive checks find that its group lacks no chapter.
 const LOOKS_UNWANTED: u32 = 30;
 
 /// The free bytes on the disk that a replay leaves to the node.
@@ -61,9 +64,8 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 /// longer, and the next start then removes them.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Everything that the thread needs.
 pub(super) struct Rebuilding {
-    /// The node and its store, as the maker of restore points knows them.
+    /// The settings of the node and its object store, which the backup's threads also use.
     pub(super) node: RestorePoints,
     pub(super) dir: PathBuf,
     pub(super) previous_store: Option<String>,
@@ -122,7 +124,7 @@ impl Rebuilding {
         }
     }
 
-    /// Returns the first chapter that nobody has, for each group that this node leads.
+    /// Returns, for each group that this node leads, the first chapter that no node or store has.
     fn lost_chapters(&self, client: &mut Client) -> BTreeMap<u64, u64> {
         let list = |status: &Value, name| status[name].as_array().cloned().unwrap_or_default();
         let mut lost = BTreeMap::new();
@@ -229,7 +231,8 @@ impl Attempt<'_> {
         if let Some(address) = rebuilding.previous_store.as_ref()
             && !wanted.is_empty()
         {
-            // Without an expectation, the guard lets the reads of another store through.
+            // The default expectation turns off the identity check, which would refuse to read
+            // another store.
             let mut previous = node.open_store_at(address, Expectation::default())?;
             let timeline = async |store: &Store| rebuilding.timeline_in_previous(store).await;
             let more = match self.watch.run(&mut previous, timeline)? {
@@ -252,8 +255,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Stores those of the `wanted` chapters that one store's log can give, and removes them from
-    /// the list. Returns the reason for each of the others.
+    /// Rebuilds as many of the `wanted` chapters as possible from one store's log, uploads them,
+    /// and removes them from the list. Returns the reason why each remaining chapter failed.
     fn replay(
         &mut self,
         source: &mut Runner<NodeStore>,
@@ -289,7 +292,7 @@ impl Attempt<'_> {
     }
 }
 
-/// The reasons to give an attempt up, which are checked while its procedures run.
+/// The conditions under which an attempt is abandoned. They are checked while it runs.
 struct Watch<'a> {
     rebuilding: &'a Rebuilding,
     client: &'a mut Client,

@@ -56,7 +56,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 /// The least time between two checkpoints of a standby, in nanoseconds.
 const CHECKPOINT_EVERY_NS: u64 = 10_000_000_000;
 
-/// A standby spends at most the reciprocal of this number, as a share of its time, on checkpoints.
+/// A standby spends at most `1 / CHECKPOINT_SHARE` of its time on checkpoints.
 const CHECKPOINT_SHARE: u64 = 10;
 
 /// A report of a running restore or standby. Times are in nanoseconds since the Unix epoch.
@@ -103,7 +103,8 @@ pub fn is_unfinished(dir: &Path) -> bool {
 /// The other nodes must be restored to the time in the result.
 ///
 /// A standby that runs in the folder is stopped once that time has been found in the store, and the
-/// restore continues from its state. The time that a standby saved last needs no store.
+/// restore continues from its state. The time of a standby's last checkpoint can be restored
+/// without the store.
 ///
 /// # Errors
 /// Fails if the options, the folder or the store cannot be used, or if the time is not kept. Without `at`, it
@@ -143,8 +144,8 @@ pub fn restore(
     origin.ok_or(RestoreFailure::OldHistoryAway { cause })
 }
 
-/// Finishes a standby's checkpoint without the store. Returns `None` if the standby was still
-/// running, and has saved a later time when it stopped.
+/// Completes a restore from a standby's checkpoint, without the store. Returns `None` if the
+/// standby was still running, and saved a later checkpoint when it stopped.
 fn restore_saved(
     options: &RestoreOptions,
     record: &Record,
@@ -168,7 +169,7 @@ fn restore_stored(
 ) -> Result<Origin, RestoreFailure> {
     let mut source = Source::open(options)?;
     let applied = earlier.map(Record::applied).unwrap_or_default();
-    // Nothing is created or stopped for a time that cannot be restored.
+    // Check that the time can be restored before creating files or stopping a standby.
     let mut route = match at {
         Some(_) => source.route(at, &BTreeSet::new())?,
         None => newest_route(&mut source, &applied)?,
@@ -181,7 +182,7 @@ fn restore_stored(
         source.check_newest(&route)?;
     }
     let mut run = RestoreRun::open(options, record::Backup::of(&route), true, report)?;
-    // A standby may have passed the route's restore point meanwhile.
+    // A standby may have advanced beyond the chosen restore point meanwhile.
     if at.is_none() && run.saved_at().is_some() {
         route = newest_route(&mut source, &run.applied())?;
         run.check_not_behind(&route)?;

@@ -36,7 +36,7 @@ const TIMEOUT_NS: u64 = 2_000_000_000;
 const REMOTE_TIMEOUT_NS: u64 = 4_000_000_000;
 /// The time for which a region is skipped after a call to it has timed out.
 const SKIPPED_NS: u64 = 5_000_000_000;
-/// The pause after which the known leaders are no longer trusted.
+/// After this time without any answer, the next call forgets the cached leaders.
 const STALE_NS: u64 = 250_000_000;
 
 struct RunnerState {
@@ -66,7 +66,7 @@ impl Calls {
         self.shared.node_index
     }
 
-    /// Returns the map that is in force, if the cluster is a region.
+    /// Returns the current map of regions, if the cluster is a region.
     pub(crate) fn map(&self) -> Option<Arc<Regions>> {
         self.shared.map.borrow().clone()
     }
@@ -208,7 +208,7 @@ impl Runner {
         self.caller.filter(|_| self.open.contains_key(&id))
     }
 
-    /// Replaces the map by one that has passed the check for harmful changes.
+    /// Replaces the map of regions by one that has passed the check for harmful changes.
     pub fn change_map(&mut self, map: &Arc<Regions>) {
         self.coordinator.change_map(map, Routes::new());
         self.calls.shared.map.replace(Some(Arc::clone(map)));
@@ -264,7 +264,8 @@ impl Runner {
         std::mem::take(&mut self.effects)
     }
 
-    /// Hands the procedures everything that has ended, and returns whether any of them can go on.
+    /// Tells the procedures which calls and waits have ended, and returns whether any of them can
+    /// go on.
     fn wake(&mut self, now: Time) -> bool {
         let mut ended = self.coordinator.take_outcomes();
         if now.since(self.swept_at) >= SWEEP_NS {

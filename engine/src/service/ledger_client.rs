@@ -14,8 +14,9 @@
 //!   in flight are sent together in the next request.
 //! - Each call is a separate batch, so a chain or a run of imported events never mixes with other
 //!   calls.
-//! - A call that waits for an open chain, for another region or for the object store holds up no other
-//!   call, so later calls may overtake it. An equal write waits for its end.
+//! - A call that waits for an open chain, for another region or for the object store holds up no
+//!   other call, so later calls may overtake it. Only a repetition of the same write waits until
+//!   that call has ended.
 //! - An acknowledged write is durable on a quorum. The client retries after a lost connection or a
 //!   leader's failure, and the write is still executed exactly once.
 //! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the
@@ -108,7 +109,8 @@ pub struct LedgerClient {
     /// gateways.
     cluster: Option<Arc<Discovery>>,
     caller: Option<Caller>,
-    /// The value of `latency` in its requests, which chooses among duplicates.
+    /// The value for the header field `latency`, which selects the rows to return if several groups
+    /// have the same id.
     read_option: u32,
 }
 
@@ -179,9 +181,10 @@ impl LedgerClient {
         })
     }
 
-    /// Returns a client with the same connections whose calls are those of a caller, so that its rights
-    /// apply. A cluster with TLS accepts that only with a node's certificate, as
-    /// [`Server::client`](crate::Server::client) has it, and a gateway only within its own process.
+    /// Returns a client that shares these connections and acts for `caller`, whose rights then
+    /// apply. A cluster with TLS accepts this only with a node's certificate, which
+    /// [`Server::client`](crate::Server::client) uses. A gateway accepts it only from its own
+    /// process.
     #[must_use]
     pub fn acting_for(self, caller: Option<Caller>) -> Self {
         Self { caller, ..self }
@@ -198,8 +201,9 @@ impl LedgerClient {
         }
     }
 
-    /// Returns a client with the same connections whose reads query only the group of this ledger,
-    /// and so choose among duplicates. The ledger must be below `u32::MAX`.
+    /// Returns a client with the same connections whose reads query only the group of this ledger.
+    /// This selects one row if several groups have the same id. The ledger must be below
+    /// `u32::MAX`.
     #[must_use]
     pub fn reading_group_of(self, ledger: u32) -> Self {
         Self {

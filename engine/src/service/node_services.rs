@@ -37,7 +37,7 @@ use crate::service::region::remote::RemoteRegions;
 use crate::service::region::survey::Survey;
 use crate::service::region::watch::{self, Finding};
 
-/// The pause between two rounds of a region's survey.
+/// The pause between two rounds of collecting the reports of all regions.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the services that this node needs. `tls` holds its certificates for the cores.
@@ -65,7 +65,8 @@ pub(crate) fn start(
                 }
             },
         )?);
-        // A new map must not strand an open payment, so the file is read directly after each count.
+        // A new map of regions must not leave an open payment without its decision cluster, so the
+        // file is read directly after each count of the open payments.
         let mut file = MapFile::new(region, layout, node);
         threads.push(ServiceThread::start(
             "region-map",
@@ -95,7 +96,7 @@ pub(crate) fn start(
 }
 
 impl Runner {
-    /// Starts the procedures of a node's services. The findings of the region's watch are dropped.
+    /// Starts the procedures of a node's services. The findings of `region::watch` are discarded.
     pub fn spawn_node_services(&mut self) {
         self.spawn_reporting(drop);
     }

@@ -33,7 +33,7 @@ const TRANSFER_BYTES: u64 = 128 + 64;
 /// find it.
 const TOUCHED_BYTES: usize = 2 << 20;
 
-/// After each step the thread rests for this many times its duration.
+/// After each step the thread sleeps for this many times its duration.
 const RESTS: u32 = 3;
 
 /// Transfers that have not been written to a chapter yet may use `1 / MEMORY_SHARE` of the memory.
@@ -42,7 +42,8 @@ const MEMORY_SHARE: u64 = 8;
 /// covers several times the longest pause between two chapters. A follower may need half as much
 /// again, and still stays below a gigabyte.
 const CORE_BYTES: u64 = 512 << 20;
-/// Memory of a transfer that waits for its chapter: its row, its balances and its index entries.
+/// Memory of a transfer that is not yet in a chapter file: its row, its balances and its index
+/// entries.
 const WAITING_TRANSFER_BYTES: u64 = 240;
 
 /// The minimum and the maximum number of prefaulted chunks to keep ready.
@@ -52,21 +53,23 @@ const AHEAD_MAX: u64 = 64;
 /// The thread's name. A benchmark uses it to wait until a fixed amount has been prefaulted.
 const THREAD: &str = "prefault";
 
-/// Default number of transfers of each group that may wait in memory for their chapter.
+/// Returns how many transfers of each group may by default stay in memory until they are written to
+/// a chapter file.
 #[must_use]
 pub fn waiting_max(layout: &Layout, node: NodeId) -> u64 {
     let most = CORE_BYTES * u64::from(layout.cores);
     waiting_within(layout, share(layout, node).min(most))
 }
 
-/// Returns how many transfers of each group can wait for their chapter within `bytes` of memory.
+/// Returns how many transfers of each group fit into `bytes` of memory until they are written to a
+/// chapter file.
 #[must_use]
 pub fn waiting_within(layout: &Layout, bytes: u64) -> u64 {
     bytes / WAITING_TRANSFER_BYTES / layout.groups.max(1)
 }
 
-/// Returns the bytes of memory that a node may use for waiting transfers. Nodes that the layout
-/// puts on one host divide the amount.
+/// Returns the bytes of memory that a node may use for transfers that are not yet in a chapter
+/// file. Nodes that the layout puts on one host divide the amount.
 #[must_use]
 pub fn share(layout: &Layout, node: NodeId) -> u64 {
     let host = |id: u32| layout.nodes.iter().find(|known| known.id == id);

@@ -45,14 +45,14 @@ use crate::telemetry::trouble::Trouble;
 /// The map of all regions, and the certificates of the local region.
 ///
 /// A running server follows changes of the map's file. Each of its threads has a clone of this
-/// value, and takes a new map between two pieces of its work.
+/// value, and switches to a new map between two pieces of its work.
 #[derive(Clone, Debug)]
 pub struct Region {
     path: PathBuf,
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
-    /// The value of [`RegionState::changes`] at which `map` was taken.
+    /// The value of [`RegionState::changes`] at which `map` was copied.
     seen: u64,
     shared: Arc<RegionState>,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Findings {
     deciders: Option<Vec<u64>>,
     /// The fastest route to each region, as far as the survey has measured it.
     routes: Routes,
-    /// The troubles that the watch, the map's file and the survey have found, by their [`Source`].
+    /// The problems that `watch`, `map_file` and `survey` have found, by their [`Source`].
     troubles: [Vec<Trouble>; 3],
     /// The node's report about itself, of which each thread fills in what it knows.
     pub(crate) own: NodeReport,
@@ -85,7 +85,7 @@ pub(crate) struct Findings {
     pub(crate) bank: Option<Arc<Bank>>,
 }
 
-/// A thread that finds troubles.
+/// A thread that detects problems for the node's status.
 #[derive(Clone, Copy)]
 enum Source {
     Watch,
@@ -124,8 +124,8 @@ impl Region {
         })
     }
 
-    /// Takes the map that is in force. Returns whether it, the order of the deciders or a route has changed
-    /// since the last call.
+    /// Switches to the current map. Returns whether the map, the order of the decision clusters or
+    /// a route has changed since the last call.
     pub(crate) fn refresh(&mut self) -> bool {
         let changes = self.shared.changes.load(Ordering::Acquire);
         let has_changed = std::mem::replace(&mut self.seen, changes) != changes;
@@ -199,7 +199,6 @@ impl Region {
         (self.shared.findings.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the region's certificates.
     pub(crate) fn tls(&self) -> &Tls {
         &self.tls
     }

@@ -1,8 +1,9 @@
-//! The thread that runs the maker of restore points while its node leads group 0, and otherwise
-//! follows the backup's age.
+//! The thread that creates the backup's restore points while its node leads group 0, and otherwise
+//! tracks the backup's age.
 //!
-//! The maker reaches the groups as an ordinary client, through a second thread. Each period of
-//! leadership has a maker and a connection to the store of its own.
+//! The *maker* is the procedure that creates them. It reaches the groups as an ordinary client,
+//! through a second thread. Each period of leadership has a maker and a connection to the store of
+//! its own.
 
 mod comparison;
 mod last;
@@ -76,7 +77,6 @@ impl Periods {
 /// A connection to an object store, with the checks that every request of a node must pass.
 pub(crate) type NodeStore = Enforced<Guard<Remote>>;
 
-/// Everything that the thread needs.
 #[derive(Clone)]
 pub(crate) struct RestorePoints {
     pub(crate) layout: Layout,
@@ -96,7 +96,8 @@ type Requests = Vec<(u64, Ask)>;
 type Answers = Vec<(u64, Option<Bytes>)>;
 
 impl RestorePoints {
-    /// Starts the thread, which is awaited at a stop, and that of the final restore point.
+    /// Starts the backup's thread, for which a stopping node waits, and the thread that awaits the
+    /// final restore point.
     pub(crate) fn start(self) -> io::Result<(ServiceThread, FinalRestorePoint)> {
         let restore_points = Arc::new(self);
         let last = FinalRestorePoint::start(Arc::clone(&restore_points))?;
@@ -140,7 +141,7 @@ impl RestorePoints {
         self.tls.iter().cloned().fold(client, Client::with_tls)
     }
 
-    /// Returns the leader of group 0 as this node knows it, if the group is at the backup's level.
+    /// Returns the leader of group 0 as this node knows it, if its format level supports backups.
     fn leader(&self, client: &mut Client) -> Result<NodeId, Obstacle> {
         let (reply, leader) = client
             .read_with_leader(self.node, &BARRIERS)
@@ -187,7 +188,8 @@ impl RestorePoints {
         let mut look_at = 0;
         while !stop.load(Ordering::Acquire) {
             if SystemClock.now().0 >= look_at {
-                // A busy core may miss one query, and that must not end the maker.
+                // A busy core may miss one query, and that must not stop the creation of restore
+                // points.
                 if self.leader(client).is_ok_and(|leader| leader != self.node)
                     || (client.placement_of(self.node)).is_some_and(|own| own.withholds_uploads)
                 {
@@ -276,8 +278,8 @@ impl RestorePoints {
     }
 }
 
-/// Runs a procedure on a store until it ends, or until `longest_wait` fails. That is called before each
-/// poll, and returns the time for which the thread may sleep after it.
+/// Runs a procedure on a store until it ends, or until `longest_wait` fails. That function is
+/// called before each poll, and returns the time for which the thread may sleep after it.
 pub(crate) fn block_on<T, E>(
     runner: &mut Runner<NodeStore>,
     procedure: impl Future<Output = T>,

@@ -40,10 +40,10 @@ use crate::network::addresses::{self, Addresses};
 pub const FORMAT_VERSION: u64 = 1;
 /// The format of an encrypted folder.
 const FORMAT_ENCRYPTED: u64 = 2;
-/// The format of a restored cluster's folder. A version that ignored its origin would join nodes of
-/// another timeline.
+/// The format of a restored cluster's folder. Older versions must refuse it, because they would
+/// ignore which backup it came from, and join nodes with a different history.
 const FORMAT_RESTORED: u64 = 3;
-/// The format of a folder that is both, and the newest that `Folder::open` reads.
+/// The format of a restored and encrypted folder. It is the newest that `Folder::open` reads.
 const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
 
 const DESCRIPTION: &str = "quorate.toml";
@@ -90,8 +90,8 @@ pub struct Folder {
     dir: PathBuf,
     node: NodeId,
     layout: Layout,
-    /// The number of leading nodes of the layout that founded the cluster. It is one less than the
-    /// number of nodes if this node joined later.
+    /// The number of nodes, at the front of the layout, that founded the cluster. It is one less
+    /// than the number of nodes if this node joined later.
     pub(crate) founders: usize,
     /// The format level of the version that formatted the folder, or 0 if that version did not
     /// record it.
@@ -117,8 +117,8 @@ pub(crate) fn format_with<E: From<EngineError>>(
     let (layout, node) = (&options.layout, options.node);
     check_founding(options, founders).map_err(EngineError::from)?;
     fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
-    // The first check keeps the lock file out of other people's folders. Only the second one is
-    // safe against another `format`.
+    // Check before locking, so that no lock file is created in an unrelated folder. Check again
+    // under the lock, because another `format` may be running.
     remains(dir)?;
     let _lock = lock(dir)?;
     for path in remains(dir)? {
@@ -156,7 +156,7 @@ pub(crate) fn check_founding(options: &FormatOptions, founders: usize) -> Result
     address.map(drop).ok_or(ConfigError::UnknownNode { id })
 }
 
-/// Writes the description of a restored node, after which the folder can be started.
+/// Writes `quorate.toml` of a restored node, after which the folder can be started.
 pub(crate) fn describe_restored(
     dir: &Path,
     FormatOptions { layout, node, .. }: &FormatOptions,
@@ -168,12 +168,12 @@ pub(crate) fn describe_restored(
     replace_file(dir, DESCRIPTION, &text)
 }
 
-/// Returns whether a folder has a description, valid or not.
+/// Returns whether a folder has `quorate.toml`, valid or not.
 pub(crate) fn is_described(dir: &Path) -> bool {
     dir.join(DESCRIPTION).exists()
 }
 
-/// Returns the origin in a folder's description, without locking the folder.
+/// Returns the backup from which a folder was restored, without locking the folder.
 pub(crate) fn origin_of(dir: &Path) -> Option<Origin> {
     Origin::noted_in(&read_description(&dir.join(DESCRIPTION)).ok()?)
 }

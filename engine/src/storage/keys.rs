@@ -55,7 +55,7 @@ pub struct FolderKeys {
     keyring: Keyring,
     /// The number of unencrypted records that the logs contained when they were opened.
     clear_records: Arc<AtomicU64>,
-    /// Dropping the last clone of this sender ends the thread that keeps the SIGBUS handler.
+    /// Dropping the last clone of this sender ends the thread that reinstalls the SIGBUS handler.
     _alive: Sender<()>,
 }
 
@@ -187,8 +187,8 @@ fn open_keyring<'a>(
     Ok((files, keyring))
 }
 
-/// Returns the encrypted copies that were set aside in a folder. Each has a keyring of its own, which
-/// [`check`] and [`rotate`] take like that of any folder.
+/// Returns the encrypted copies of cores' folders that were saved before an accepted loss of data.
+/// Each has its own keyring, on which [`check`] and [`rotate`] work as for any folder.
 ///
 /// # Errors
 /// Fails if the copies cannot be listed.

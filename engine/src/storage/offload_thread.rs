@@ -56,7 +56,7 @@ enum OffloadCommand {
     Connect(Core),
     /// Upload a sealed segment.
     Store(Upload),
-    /// Let the manifest of this group have pages.
+    /// Allow this group's manifest in the object store to be split into pages.
     AllowPages(u64),
     /// Find the file that holds an entry. The numbers are the core's token, the group and the
     /// entry's index.
@@ -130,7 +130,8 @@ impl OffloadThread {
             let has_previous_store = previous.is_some();
             let mut settings = Settings::new(plan(archive, options));
             (settings.policy, settings.is_encrypted) = (options.stay.policy(), is_secret);
-            // A core's share of the cache that cannot hold two files would download them again for every read.
+            // Give each core enough cache for two files. With less, it would download them for
+            // every read.
             let least = options.cache.0.min(2 * archive.of_core(0).file_bytes);
             settings.cache_bytes = least.max(options.cache.0 / u64::from(layout.cores));
             settings.resumes = uploads::of_core(dir, layout, core);
@@ -169,7 +170,7 @@ impl OffloadThread {
         (0..layout.cores).map(start).collect()
     }
 
-    /// Returns the node's knowledge of the store that it must have.
+    /// Returns the facts by which the node recognizes its own object store.
     pub(crate) fn expectation(&self) -> Expectation {
         self.0.expectation.clone()
     }
@@ -350,7 +351,6 @@ impl StoreClient for OffloadClient {
     }
 }
 
-/// The state of the offload thread.
 struct Work<'a> {
     uploader: Uploader<Remote>,
     remembered: PathBuf,

@@ -14,16 +14,16 @@ use shard::metrics::kinds;
 use crate::telemetry::trouble::Trouble;
 
 const SECOND: u64 = 1_000_000_000;
-/// An age is a warning from this many periods on, but never below `OLD_NS_MIN`, nor below two
-/// periods of a light load.
+/// The backup's age causes a warning once it reaches this many intervals between restore points.
+/// The threshold is at least `OLD_NS_MIN`, and at least twice the interval under a light load.
 const OLD_PERIODS: u64 = 5;
 const OLD_NS_MIN: u64 = 10 * SECOND;
-/// The factor by which that age grows before it is a failure, whatever the load.
+/// The backup's age is a failure at this multiple of the warning threshold for the usual interval.
 const FAILURE_FACTOR: u64 = 6;
 
 /// The name of the cause that is reported when a cluster has no backup although nothing has failed.
 const LEVEL: &str = "level";
-/// The cause that is given when the maker names none.
+/// The cause that is reported for a late backup when no other is known.
 const SLOW: &str = "the store is slow";
 
 /// A handle to a node's knowledge of the backup. Clones share it.
@@ -59,8 +59,8 @@ enum Stop {
 }
 
 impl BackupAge {
-    /// Creates the knowledge of a node that has just started, given the usual period of restore
-    /// points and that under a light load.
+    /// Creates the state of a node that has just started, given the usual period of restore points
+    /// and that under a light load.
     pub(crate) fn new(every_ns: u64, light_every_ns: u64, now: Time) -> Self {
         let old_ns = every_ns.saturating_mul(OLD_PERIODS).max(OLD_NS_MIN);
         Self(Arc::new(Mutex::new(Known {
@@ -81,7 +81,7 @@ impl BackupAge {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a report of this node's own maker of restore points.
+    /// Records a report from the procedure that creates restore points on this node.
     pub(crate) fn made(&self, report: &Report, now: Time) {
         let mut known = self.known();
         if let Some(age) = report.age(now.0) {
@@ -90,8 +90,8 @@ impl BackupAge {
                 (None, false) => complete_at,
                 (None, true) => known.complete_at.min(complete_at),
                 (Some(_), false) => known.complete_at.max(complete_at),
-                // A new maker knows only the restore point's time, and not for how long after that the backup
-                // stayed complete.
+                // A new leader knows only the restore point's time, and not for how long after that
+                // the backup stayed complete.
                 (Some(_), true) => known.complete_at,
             };
             known.newest = report.newest;
@@ -99,7 +99,7 @@ impl BackupAge {
         (known.is_maker, known.cause) = (true, report.obstacle().map(cause_of));
     }
 
-    /// Records that this node cannot start a maker of restore points.
+    /// Records why this node cannot begin to create restore points.
     pub(crate) fn hindered(&self, obstacle: &Obstacle) {
         let mut known = self.known();
         (known.is_maker, known.cause) = (false, Some(cause_of(obstacle)));
@@ -214,7 +214,8 @@ impl BackupAge {
 
 impl Known {
     fn trouble(&self, age: u64, now: Time) -> Option<Trouble> {
-        // A cluster that was stopped needs some time to catch up.
+        // Count only the time since the start, because the backup needs time to catch up after a
+        // stop.
         if age.min(now.since(self.started)) < self.old_ns {
             return None;
         }
@@ -294,7 +295,7 @@ mod tests {
             age.to_json(at(117))["trouble"]["text"],
             "the backup lacks the last 20 s: node 3 leads group 0 and has no --cold"
         );
-        // Its own maker cannot read the store, and so knows no restore point.
+        // This node takes over the backup but cannot read the store, so it finds no restore point.
         age.made(&Report::default(), at(118));
         let shown = age.to_json(at(127));
         assert_eq!(

@@ -203,7 +203,6 @@ impl Drop for NoticeWriter {
     }
 }
 
-/// The state of the writer thread.
 struct Coordinator<W> {
     node: Option<NodeId>,
     limit: Limit,

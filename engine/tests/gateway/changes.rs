@@ -35,7 +35,7 @@ fn resolve(id: u128, pending_id: u128, flags: TransferFlags, amount: u128) -> Tr
 }
 
 /// Starts a cluster with three groups on one core, creates two accounts in each, and waits until
-/// the groups can close their time.
+/// the groups accept `CLOSE_TIME`.
 fn three_groups() -> (Bank, Caller) {
     let bank = Bank::open(Io::Threads, 3, 1, 3);
     let mut caller = Caller::registered(bank.gateway(0), 1);

@@ -222,7 +222,7 @@ fn a_flood_that_writes_to_another_group_ends_nobody_elses_session_there() {
         );
     }
     is_served(&mut customer, 1);
-    // This session is older than all of those, and writes to group 1 for the first time.
+    // This session is older than all the new ones, and writes to group 1 for the first time.
     is_served(&mut quiet, 2);
     // The session stays valid when the client connects from another address.
     let mut moved = caller_from(3, &bank, 2);

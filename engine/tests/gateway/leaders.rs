@@ -81,7 +81,7 @@ fn a_query_that_reaches_all_gateways_is_executed_by_one() {
     let mut caller = Caller::registered(bank.gateway(leader(&bank, 0)), 7);
     let accounts = [account(1, 1), account(2, 2)];
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 2]);
-    // With this view, no gateway leaves the request to the leader's.
+    // With this view number, no gateway ignores the request in favour of the leader's gateway.
     caller.envelope.view = u32::MAX;
     let mut filter = QueryFilter::new_zeroed();
     filter.limit = 2.into();

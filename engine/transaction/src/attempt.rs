@@ -9,10 +9,11 @@
 //! Screen --> Reserve --> CheckIds ----------> Decide --> Follow --> Done     (accounts)
 //! ```
 //!
-//! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
-//! the *gate*. A chain with intents (level 5) goes through the step `HomeGroup` if another cluster decides,
-//! or if the chain is aborted before the home group has reserved. Such a chain starts another attempt
-//! if, and only if, the home group's record says [`RESTARTED`], or that a resolver has voided it. All
+//! The *home group* is the chain's first group in the client's region. The ledger's interface calls
+//! it the *gate*. On the *shortcut*, the payee's region votes straight to the deciding group. A
+//! chain with intents (level 5) goes through the step `HomeGroup` if another cluster decides, or if
+//! the chain is aborted before the home group has reserved. Such a chain starts another attempt if,
+//! and only if, the home group's record says [`RESTARTED`], or that a resolver has voided it. All
 //! coordinators of a request therefore agree on whether it has ended.
 
 mod account_ids;
@@ -43,9 +44,9 @@ const BUSY_REMOTE_MAX: u32 = 20;
 /// while another transaction holds its ids. It must release them long before a resolver considers
 /// it abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// The same limit for an attempt that is in the wait queue of an account in another region. It keeps
-/// its position there when it restarts, so it loses little, and an older payment in the other direction
-/// may be waiting for it.
+/// Replaces `HELD_ROUNDS_MAX` for an attempt that is in the wait queue of an account in another
+/// region. It is low because an older payment in the opposite direction may be waiting for this
+/// attempt. A restart costs little, since the chain keeps its position in the queue.
 const IN_QUEUE_ROUNDS_MAX: u32 = 1;
 /// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
@@ -67,15 +68,17 @@ pub(crate) enum CommitStep {
     Screen,
     /// The groups of the client's region reserve their events.
     Reserve,
-    /// The other groups are queried for the ids again, because a competing chain would by then see the
-    /// chain's intents.
+    /// The other groups are queried for the account ids again after reserving. Of two chains that
+    /// race for an id, at least one then sees the other.
     CheckIds,
-    /// On the shortcut, the home group delegates the transaction before any request goes to a remote
-    /// region.
+    /// The home group hands the decision over to the decision cluster before any request goes to a
+    /// remote region. This step is used if the payee votes directly (the shortcut).
     Delegate,
-    /// The groups of remote regions reserve their events. On the shortcut, the decider decides too.
+    /// The groups of remote regions reserve their events. If the payee votes directly, the deciding
+    /// group decides in the same round.
     ReserveRemote,
-    /// The home group delegates the transaction to its decider, or withdraws it.
+    /// The chain's first local group records that the transaction is handed over to the deciding
+    /// group, or that it is withdrawn.
     HomeGroup,
     /// The deciding group posts or voids its part, which is the commit point.
     Decide,
@@ -115,7 +118,7 @@ pub(crate) struct CommitAttempt {
     is_redirected: bool,
     /// True if the decider did not respond to the request to decide.
     is_decider_silent: bool,
-    /// True while the attempt is on the shortcut.
+    /// True while the payee's region is to send its vote straight to the deciding group.
     takes_shortcut: bool,
     step: CommitStep,
     /// The reason for aborting the chain, or `None` while it can still be posted.
@@ -499,8 +502,8 @@ impl CommitAttempt {
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
-                // Without intents there is no home group that could withdraw the transaction, so this
-                // part is left to the decider that it recorded.
+                // Below level 5, no local group can withdraw the transaction, so this part is left
+                // to the deciding group that it recorded.
                 part.is_left = !has_intents;
                 differs = true;
             }
@@ -523,8 +526,8 @@ impl CommitAttempt {
 
     /// Returns the reason for aborting the attempt after the groups have answered, if there is one.
     fn failure(&self) -> Option<Reason> {
-        // An attempt that gives way lacks the answers of some groups, so its first failed event is
-        // unknown.
+        // An attempt that restarts to avoid a deadlock lacks the answers of some groups, so its
+        // first failed event is unknown.
         let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
         let first_failed_event = self.first_failed_event().map(|found| {
             if self.is_combined() {
@@ -565,7 +568,8 @@ impl CommitAttempt {
                 State::Void => Some((event, part.status())),
                 _ => None,
             };
-            // A concealed cause counts only if no other group has reported one.
+            // Prefer any real cause to `CONCEALED`, the status that hides the cause from other
+            // regions.
             Some((answer.status == CONCEALED, reason?))
         });
         let (is_concealed, (event, status)) = reasons.min()?;
@@ -577,8 +581,9 @@ impl CommitAttempt {
         Some((event.min(self.events.len() - 1), status))
     }
 
-    /// Returns the failure that is reported to the client. A repeated payment answers `exists` at its
-    /// first event, as in one group, although only the local groups get requests.
+    /// Returns the failure that is reported to the client. For a repeated payment between regions,
+    /// only local groups are asked. Their `exists` is moved to the chain's first event, where a
+    /// single group would report it.
     fn reported(&self, event: usize, status: u32) -> Reason {
         let is_first_local = event == self.parts[self.home_part].first_position();
         match is_first_local

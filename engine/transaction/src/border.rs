@@ -173,7 +173,7 @@ impl Border<'_> {
     }
 
     /// Returns whether the number or id lies in the range of a cluster in the map other than the
-    /// sender's. A cluster that the sender succeeds counts as another.
+    /// sender's. A cluster from which the sender was restored counts as another.
     fn is_anothers(&self, from: &Region, number: u128) -> bool {
         let owner = address::owner(number);
         owner != from.cluster as u32 && self.regions.answering_for(owner).is_some()
@@ -184,7 +184,7 @@ impl Border<'_> {
     fn resolve(&self, from: &Region, requested: &Resolve) -> Vec<u8> {
         let is_its = address::owner(requested.number.get()) == from.cluster as u32;
         let number = requested.number.get();
-        // Only a reconciliation may end the transactions of a cluster that has a successor.
+        // Only a reconciliation may end the transactions of a cluster that a restore has replaced.
         let is_known_to_few =
             numbers::is_hashed(number) && self.regions.of_cluster(address::owner(number)).is_some();
         let is_guarded =
@@ -252,7 +252,8 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
-        // Any region may query a state, and the group that has the failed event knows the cause anyway.
+        // Hide the cause of a failure, because any region may query a state. The group with the
+        // failed event knows the cause anyway.
         let is_query =
             |passed: &[u8]| Resolve::ref_from_bytes(passed).is_ok_and(|one| one.posts == TELL);
         if is_confidential(answer.status.get())

@@ -20,7 +20,8 @@ use zerocopy::IntoBytes;
 use crate::regions::Regions;
 use crate::{Ask, address};
 
-/// The check of one group's partners. Like the rest of the crate it does no I/O.
+/// The check that remote groups (partners) still have one group's payments. Like the rest of the
+/// crate it does no I/O.
 #[derive(Debug)]
 pub struct HistoryCheck {
     /// The lower 32 bits of the local cluster's number.
@@ -36,7 +37,7 @@ struct Confirmed {
     /// The local timestamp below which all payments are confirmed.
     before: u64,
     witness: PartnerPayment,
-    /// The timestamp at which the partner posted the witness.
+    /// The partner's timestamp of the witness, which is the confirmed payment that it posted last.
     posted_at: u64,
 }
 
@@ -46,7 +47,8 @@ struct Confirmed {
 pub struct Inquiry {
     /// The request for the partner's peering port.
     pub ask: Ask,
-    /// The witness of `confirmed` if there is one, and then the unconfirmed payments.
+    /// The confirmed payment that the partner posted last, if any, and then the unconfirmed
+    /// payments.
     payments: Vec<PartnerPayment>,
     confirmed: Option<Confirmed>,
 }

@@ -44,7 +44,8 @@ pub enum Mutant {
     SilentDeciderKept,
     /// A reconciliation takes a group's silence to mean that the group has posted nothing.
     VoidsBeforeAllAnswered,
-    /// A resolver voids a transaction that the successor of its decider does not know to be posted.
+    /// A resolver voids a transaction because a deciding cluster that was restored has no post for
+    /// it.
     SuccessorDecides,
     /// A chain may overtake an earlier chain of its request that has to wait.
     ChainsOvertake,
@@ -60,9 +61,10 @@ pub enum Mutant {
     MissingVoteIsYes,
     /// A payee's region votes for a payment although one of its transfers breaks a rule.
     ObjectionVotesYes,
-    /// A payment takes the shortcut although its home group may still withdraw it.
+    /// The payee votes straight to the deciding group although the payer's region may still
+    /// withdraw the payment.
     ShortcutUndelegated,
-    /// A running node takes a map that gives a ledger to another region.
+    /// A running node accepts a map that gives a ledger to another region.
     LedgerMayMove,
     /// A ledger client's session stays busy while the chains of its request wait.
     ChainsKeepSession,

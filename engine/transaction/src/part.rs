@@ -27,7 +27,7 @@ pub(crate) struct Part {
     pub(crate) is_left: bool,
     /// True if the group's last answer was that another transaction holds one of the ids.
     pub(crate) is_held: bool,
-    /// True if that answer also put the chain in a wait queue that is advancing.
+    /// True if the group's last answer also put the chain in a wait queue that is advancing.
     pub(crate) is_queued: bool,
     /// True if the group is in a remote region that did not answer the request to reserve, and no other
     /// decider can replace it.
@@ -79,14 +79,15 @@ impl Part {
 
     /// Returns whether the group's void blames no event, which means that no coordinator requested it.
     pub(crate) fn was_abandoned(&self) -> bool {
-        /// The hash that a void's record has in place of a failed event's.
+        /// The value that a void's record has in place of the failed event's hash, if no event
+        /// failed.
         const NO_CULPRIT: u64 = 1;
         let blames_none = |answer: Answer| answer.first_group <= NO_CULPRIT;
         self.state() == Some(State::Void) && self.answer.is_some_and(blames_none)
     }
 
-    /// Returns the index in the chain of the event that an answer blames, which counts only the
-    /// events that the group has received.
+    /// Returns the index in the chain of the event that an answer reports as failed. The answer's
+    /// own index counts only the events that the group has received.
     pub(crate) fn blamed(&self, answer: &Answer) -> usize {
         let position = self
             .positions
@@ -106,8 +107,9 @@ impl Part {
         Some((self.blamed(&answer), status))
     }
 
-    /// Returns the status with which the group refused or voided the chain. A taken transaction
-    /// number becomes a restart. A remote status that clients may not know becomes `GIVEN_UP`.
+    /// Returns the status with which the group refused or voided the chain. A collision of
+    /// transaction numbers becomes a restart. A remote status that clients may not know becomes
+    /// `GIVEN_UP`.
     pub(crate) fn status(&self) -> u32 {
         let status = self.answer.map_or(0, |answer| answer.status.get());
         let is_known = CreateTransferStatus::from_number(status).is_some() && status < OURS;

@@ -79,7 +79,7 @@ pub struct Region {
     pub decides: bool,
 }
 
-/// The keys of a region that matter after a restore.
+/// The settings of a region that matter after a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovery {
@@ -109,7 +109,7 @@ pub struct Regions {
     kept: Vec<(u32, u32, usize)>,
     /// The line at which each region begins.
     lines: Vec<usize>,
-    /// The keys for recovery of each region that has any, by the number of its cluster.
+    /// The recovery settings of each region that has any, by the number of its cluster.
     recovery: BTreeMap<u64, Recovery>,
     /// The sites and deciders of each region that names any, by the number of its cluster.
     placements: BTreeMap<u64, Placement>,
@@ -183,7 +183,7 @@ impl Regions {
         all.find(|region| region.cluster as u32 == cluster)
     }
 
-    /// Returns the keys of a region that matter after a restore.
+    /// Returns the settings of a region that matter after a restore.
     #[must_use]
     pub fn recovery(&self, region: &Region) -> &Recovery {
         static NONE: Recovery = Recovery {
@@ -194,20 +194,20 @@ impl Regions {
         self.recovery.get(&region.cluster).unwrap_or(&NONE)
     }
 
-    /// Returns each cluster that has a successor, together with that successor.
+    /// Returns each cluster that was replaced after a restore, together with its successor.
     pub fn successions(&self) -> impl Iterator<Item = (u64, u64)> {
         let all = self.recovery.iter();
         all.flat_map(|(new, keys)| keys.succeeds.iter().map(|old| (*old, *new)))
     }
 
-    /// Returns the region that succeeds the cluster whose number has these lower 32 bits.
+    /// Returns the region that was restored from the cluster whose number has these lower 32 bits.
     #[must_use]
     pub fn successor_of(&self, cluster: u32) -> Option<&Region> {
         let (_, new) = self.successions().find(|(old, _)| *old as u32 == cluster)?;
         self.of_cluster(new as u32)
     }
 
-    /// Returns the region that has or succeeds the cluster whose number has these lower 32 bits.
+    /// Returns the region that has, or was restored from, the cluster with these lower 32 bits.
     #[must_use]
     pub fn answering_for(&self, cluster: u32) -> Option<&Region> {
         self.of_cluster(cluster)

@@ -111,7 +111,8 @@ impl Resolver {
         (resolver, request)
     }
 
-    /// Makes the round query the home groups (gates) too. The group must run a version that knows level 5.
+    /// Makes the round also query each transaction's home group (gate), which is its first group in
+    /// the client's region. The resolver's group must run a version that knows level 5.
     #[must_use]
     pub const fn asking_gates(mut self) -> Self {
         self.queries_home_groups = true;

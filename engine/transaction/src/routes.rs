@@ -38,7 +38,7 @@ pub struct Visit {
 }
 
 impl Visit {
-    /// Creates a visit from its fields, in their order.
+    /// Creates a value from the two measured times.
     #[must_use]
     pub const fn new(round_trip_ns: u64, commit_ns: u64) -> Self {
         Self {

@@ -28,7 +28,7 @@ use crate::round::{Round, overflows, put};
 use crate::routes::Routes;
 use crate::{Ask, Garbled, address, numbers};
 
-/// The smallest number of chains for which a combined attempt saves more than it risks.
+/// The smallest number of chains for which it pays to first try them all as one transaction.
 const COMBINED_CHAINS_MIN: usize = 8;
 /// The smallest number of chains that are sent after some had to wait.
 const WINDOW_MIN: usize = 8;
@@ -114,7 +114,7 @@ fn combined_attempt(members: &[Member]) -> Option<CommitAttempt> {
 /// the caller sends the requests from `asks` and passes the replies to `answered`.
 pub struct Sequence {
     members: Vec<Member>,
-    /// The combined attempt alone, or one attempt for each member.
+    /// Either one attempt that combines all chains, or one attempt for each chain.
     chains: Vec<CommitAttempt>,
     is_combined: bool,
     /// The index of the first chain that has not ended.
@@ -135,7 +135,7 @@ pub struct Sequence {
     yielding: Vec<usize>,
     /// The index after the last chain that was ever sent.
     begun: usize,
-    /// True if attempts that begin now take the shortcut.
+    /// True if, in new attempts, the payee's region votes straight to the deciding group.
     takes_shortcut: bool,
     /// The number of groups that must not have the ids of new accounts, or 0 if ids are not checked.
     groups: u64,
@@ -143,8 +143,8 @@ pub struct Sequence {
     checking: Vec<usize>,
     /// True if no other coordinator can be running the same request.
     is_alone: bool,
-    /// The chains that are left for a combined attempt of their own, and the results of those before
-    /// `members`.
+    /// The chains that will later be tried together as one transaction. The next field has the
+    /// results of the chains before `members`.
     postponed: Vec<Member>,
     earlier_results: Vec<Vec<CreateResult>>,
     round: Round,
@@ -202,8 +202,9 @@ impl Sequence {
         self
     }
 
-    /// Makes the chains take their payee's route, if all of them pay the same remote group and no other.
-    /// Only then does one group see all remote parts, and keep their order without the coordinator.
+    /// Uses the payee's entry in `routes` to choose the deciding group and the path, if all chains
+    /// pay the same remote group and no other. Only then does one group see all remote parts, and
+    /// keep their order without the coordinator.
     ///
     /// The caller must send the [notifications](Self::take_news) of a round before its requests.
     #[must_use]
@@ -237,7 +238,7 @@ impl Sequence {
         if matches!(step, CommitStep::Screen | CommitStep::CheckIds) {
             return self.check_ids(due, step);
         }
-        // These are the groups in which an earlier chain comes first.
+        // The groups in which a chain must wait for an earlier chain of the request.
         let mut behind: Vec<u64> = Vec::new();
         // Only the chains that leave the region have the cluster in the addresses of local groups.
         let local_cluster = u64::from(self.local_cluster);
@@ -251,7 +252,9 @@ impl Sequence {
             let mut sub_requests = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders, self.takes_shortcut);
-                // Another coordinator may have decided a chain that this one wants to release.
+                // Chains that are releasing their intents count as behind in every group, because
+                // another coordinator may have decided them, and they must not be posted out of
+                // order.
                 let yields = !self.yielding.is_empty();
                 let is_behind = |group| yields || behind.contains(&in_full(group));
                 sub_requests = chain.sub_requests(self.round.after, is_behind);
@@ -265,7 +268,8 @@ impl Sequence {
                 CommitStep::Reserve | CommitStep::Delegate | CommitStep::ReserveRemote => {
                     sub_requests.iter().map(|one| one.group).collect()
                 }
-                // Only a deciding group that gets its request in its turn ends its part in this round.
+                // Later chains wait in every group where this one is unfinished. The exception is a
+                // deciding group that is sent its decision, since that ends its part in this round.
                 _ => (chain.unfinished_groups())
                     .filter(|(part, _)| step != CommitStep::Decide || !has_request(*part))
                     .map(|(_, group)| in_full(group))
@@ -346,8 +350,8 @@ impl Sequence {
         due
     }
 
-    /// Lets the chains that had to wait be sent again. The window follows the progress since the
-    /// last time, so that the work of sending chains in vain stays within a multiple of the rest.
+    /// Lets the chains that had to wait be sent again. The window is sized by the progress since
+    /// the last wait, which keeps the wasted work within a multiple of the useful work.
     fn try_again(&mut self) {
         let progress = self.first - self.blocked_at.unwrap_or(0);
         self.stalls = if progress == 0 { self.stalls + 1 } else { 0 };
@@ -391,7 +395,8 @@ impl Sequence {
         };
         self.round.pause_ns = self.round.pause_ns.max(self.chains[at].backoff_ns());
         self.chains[at] = next;
-        // A later chain could otherwise be posted while this one is still on its way.
+        // Stop the payee's direct votes, which could post a later chain before this one's next
+        // attempt.
         self.leave_shortcut();
         true
     }
@@ -410,7 +415,8 @@ impl Sequence {
         let renewed_at = self.renewed_at.get_or_insert(now);
         if now - *renewed_at >= RENEWAL_NS && !is_planted(Mutant::IntentsNotRenewed) {
             *renewed_at = now;
-            // The route is as old as the request, so its decider may have failed meanwhile.
+            // Stop the payee's direct votes, which allow no failover. The deciding group was chosen
+            // when the request began, and may have failed since.
             self.leave_shortcut();
             for sub_request in self.chains[self.first..]
                 .iter()
@@ -473,7 +479,7 @@ impl Sequence {
         Ok(())
     }
 
-    /// Goes on chain by chain.
+    /// Stops running all chains as one transaction, and continues with one transaction per chain.
     fn end_combined_attempt(&mut self) {
         self.chains = self.members.iter().map(Member::attempt).collect();
         if self.groups > 0 {
@@ -483,9 +489,9 @@ impl Sequence {
         (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
     }
 
-    /// Gives up a combined attempt in which an account exists, and keeps the chains after the last such
-    /// account for another combined attempt. A load that is resumed would otherwise import them one at
-    /// a time. Returns false if all ids are new.
+    /// Gives up running all chains as one transaction if one of their accounts exists. The chains
+    /// after the last existing account are tried together later, because a resumed bulk load would
+    /// otherwise create them one at a time. Returns false if all ids are new.
     fn postpone_new_accounts<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> bool {
         let last_in = |states: &B| {
             states

@@ -1,7 +1,7 @@
 //! The syntax that the map of regions shares with flags and settings files: durations, encodings of
 //! text, and the mistakes that an editor hides.
 //!
-//! It is in this crate because the map is the lowest reader of what people type.
+//! It is in this crate because no lower crate parses text that people type.
 
 use std::time::Duration;
 

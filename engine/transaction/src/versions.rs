@@ -3,8 +3,9 @@
 //! Every node's resolver does this, and all steps are idempotent. A group checks the signatures
 //! itself, and takes the versions one by one, because each is signed by the approvers of the one before.
 //!
-//! A group's time is first advanced past that at which group 0 accepted the version. With a slow clock,
-//! a restore could otherwise give it a version that group 0 has lost.
+//! A group's time is first advanced past the time at which group 0 accepted the version. If the
+//! group's clock is slow, a restore to an earlier time could otherwise leave it with a version that
+//! group 0 lacks.
 
 use ledger::instruction::operation::{ADOPT_RULES, CLOSE_TIME, GET_RULES};
 use ledger::regime::RulesState;
@@ -18,11 +19,11 @@ use crate::{Ask, Garbled};
 enum VersionStep {
     /// Group 0 is queried for the number of its newest version.
     Newest,
-    /// The current group is queried for the number of its own.
+    /// The current group is queried for the number of its newest version.
     Own,
     /// Group 0 is queried for the version that the current group needs next.
     Fetch,
-    /// The current group's time is advanced past that of the version's record.
+    /// The current group's time is advanced past the time at which group 0 accepted the version.
     Close,
     Adopt,
 }
@@ -115,7 +116,8 @@ impl VersionCarrier {
                 let body = self.fetched.as_ref().ok_or(Garbled)?.encoded.clone();
                 return Ok(Some(self.request(ADOPT_RULES, body)));
             }
-            // The group's state shows whether it has advanced, also if another node was faster.
+            // Ignore the answer and query the group's version, since another node may have been
+            // faster.
             VersionStep::Adopt => {}
         }
         if matches!(self.step, VersionStep::Newest) {

@@ -80,8 +80,8 @@ fn subject(message: &Resolve) -> Subject {
     Subject::new(message.number.get(), fingerprint, message.after.get())
 }
 
-/// Returns the coordinator's request to decide by a vote. It has the form of a void, which is also what
-/// a port of an older version makes of it.
+/// Returns the coordinator's request to decide by a vote. It has the form of a void, and a peering
+/// port of an older version treats it as one.
 pub(crate) fn awaiting(number: u128, fingerprint: u64, voter: u64) -> Resolve {
     let subject = Subject::new(number, fingerprint, voter);
     message(subject, 0, RESTARTED, AWAITS_VOTE)
@@ -126,7 +126,8 @@ pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
 
 fn status_of(head: &Reserve, answer: &Answer) -> u32 {
     match (State::from_number(answer.state.get()), answer.status.get()) {
-        // The group follows only the decider that it has recorded, which another coordinator may have named.
+        // The group obeys only the deciding group that it has recorded. Another coordinator may
+        // have named a different one, and the vote must then not be yes.
         (Some(State::Reserved), _) if answer.first_group != head.first_group => UNDECIDED,
         (Some(State::Reserved), _) if is_planted(Mutant::ObjectionVotesYes) => YES,
         (Some(State::Reserved), 0) => YES,
@@ -168,7 +169,7 @@ impl<T> Default for BallotBox<T> {
     }
 }
 
-/// The output omits the contents, as that of all requests does.
+/// The output omits the contents, so that no request's data is printed.
 impl<T> std::fmt::Debug for BallotBox<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BallotBox").finish_non_exhaustive()

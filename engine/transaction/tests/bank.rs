@@ -41,7 +41,7 @@ pub(crate) struct Bank<S> {
 }
 
 impl<S> Bank<S> {
-    /// Creates empty groups at these addresses, which share this number of lanes of timestamps.
+    /// Creates empty groups at these addresses, which share this number of timestamp lanes.
     pub(crate) fn empty(scenario: S, addresses: Vec<u64>, lanes: u64) -> Self {
         let mut bank = Self {
             groups: Vec::new(),

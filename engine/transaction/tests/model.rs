@@ -37,7 +37,7 @@ fn scenario(maps: &'static [u8]) -> Scenario {
     }
 }
 
-/// Returns all reachable states, or the first state that breaks a promise.
+/// Returns all reachable states, or the first state that violates an invariant.
 fn search(scenario: &Scenario) -> Result<BTreeSet<System>, String> {
     let first = System::new(scenario);
     let (mut seen, mut queue, mut next) =
@@ -46,7 +46,8 @@ fn search(scenario: &Scenario) -> Result<BTreeSet<System>, String> {
         system.resolve(scenario, &mut next);
         system.reconcile(scenario, &mut next);
         next.retain(|one| *one != system);
-        // Records only advance, so a step in every state means that all intents end.
+        // Records never go back to an earlier state. So all intents end if every state with an open
+        // intent allows a further step.
         let is_open = system.groups.iter().any(|one| one.state == State::Open);
         let is_stuck = is_open && next.is_empty() && system.reconciled.is_none();
         if let Some(promise) = system

@@ -472,7 +472,8 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
         let [begun, new] = [5, 6].map(|amount| bank.payment(DE, &[US], amount));
         let [(number, mut first), (_, mut second)] =
             [&begun, &new].map(|one| bank.coordinator(1, one));
-        // The survivor keeps the old ledger, and each coordinator has reserved there.
+        // A surviving node of the replaced cluster keeps the old ledger, in which both coordinators
+        // reserve.
         let mut survivor = Bank::new([1; 3], has_decider);
         for _ in 0..2 {
             let requests = first.asks();

@@ -100,7 +100,7 @@ fn local_transfers_and_payments_abroad_keep_the_order_of_their_request() {
             vec![event(1, id, (3, 1), amount, F::LINKED), there]
         };
         let local = |id, accounts, amount| vec![event(1, id, accounts, amount, F::NONE)];
-        // Account 3 has 100.
+        // Account 3 starts with a balance of 100.
         let chains = vec![
             remote(1, 60),
             local(3, (3, 1), 60),

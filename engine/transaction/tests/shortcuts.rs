@@ -193,8 +193,8 @@ fn only_the_payee_that_was_named_can_vote() {
     assert_eq!(released_by(address::of(2, 1), 2), None);
 }
 
-/// Lets two coordinators run one request while messages are lost and resolvers interfere. Returns the
-/// number of payments that were made, or the promise that was broken.
+/// Lets two coordinators run one request while messages are lost and resolvers interfere. Returns
+/// the number of payments that were made, or the invariant that was violated.
 fn compete(seed: u64) -> Result<usize, &'static str> {
     let mut bank = Bank::new(seed, seed % 4 * 10);
     let count = 1 + bank.world.below(3);

@@ -1,6 +1,6 @@
-//! The known addresses of a host name, in the order in which its owner dials them.
+//! The known addresses of a host name, in the order in which they are dialled.
 //!
-//! The owner never waits for the name server. The last known addresses stay in use until a lookup
+//! The caller never waits for the name server. The last known addresses stay in use until a lookup
 //! succeeds, and the first of them stays first for as long as the name has it.
 
 use std::io;
@@ -13,7 +13,7 @@ use raft::ids::Time;
 use crate::network::addresses::name_resolver::{self, LookupResult, PAUSE, Subscription};
 use crate::network::addresses::place::Place;
 
-/// The addresses of one host and port, as one owner knows them. An IP address is never looked up.
+/// The cached addresses of one host and port. An IP address is never looked up.
 #[derive(Debug)]
 pub struct HostName {
     endpoint: Place,
@@ -44,8 +44,8 @@ impl HostName {
         }
     }
 
-    /// Creates a name that is looked up every few seconds. `wake` is called after each lookup, and the
-    /// owner must then call [`Self::update`].
+    /// Creates a name that is looked up every few seconds. `wake` is called after each lookup, and
+    /// the caller must then call [`Self::update`].
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
@@ -79,14 +79,14 @@ impl HostName {
         self.addresses.is_empty() && !self.has_failed
     }
 
-    /// Moves on to the next address, if this one is the address to dial.
+    /// Moves on to the next address, if `address` is the one that would be dialled.
     pub fn skip(&mut self, address: SocketAddr) {
         if self.address() == Some(address) {
             self.addresses.rotate_left(1);
         }
     }
 
-    /// Takes the outcome of the next lookup, or returns `None` if no further one has ended.
+    /// Applies the next completed lookup and returns its outcome, or `None` if there is none.
     pub fn update(&mut self) -> Option<io::Result<()>> {
         let answer = self.lookups.as_ref()?.1.try_recv();
         if matches!(answer, Err(TryRecvError::Disconnected)) {

@@ -1,8 +1,8 @@
-//! Follows the host names of a node's peers, in case they move.
+//! Resolves the host names of a node's peers repeatedly, in case the peers move.
 //!
 //! - Cores report which peers are connected, and poll a version counter to notice new addresses.
-//!   They never block. A thread takes their reports and subscribes to the names, because a thread that
-//!   a core started would inherit that core's CPU affinity.
+//!   They never block. A separate thread receives their reports and starts the lookup threads,
+//!   because a thread that a core started would inherit that core's CPU affinity.
 //! - The names of connected peers are resolved too, but less often. A node that has moved may dial
 //!   this one before the name server knows of the move, and the gateway still needs its address.
 
@@ -69,7 +69,7 @@ struct NamedPeer {
 }
 
 impl Lookup {
-    /// Begins to follow these names, until the last core drops its clone.
+    /// Resolves these names repeatedly, until the last core drops its clone.
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
@@ -196,8 +196,8 @@ impl Peers {
 }
 
 impl PeerAddresses {
-    /// Takes the answer about a peer's name, and returns the pause before the next lookup. While the peer
-    /// is unreachable, each answer moves on to the next of its addresses.
+    /// Handles the result of looking up a peer's name, and returns the pause before the next
+    /// lookup. While the peer is unreachable, each result moves on to the next of its addresses.
     fn take_answer(
         &self,
         node: NodeId,
@@ -208,8 +208,8 @@ impl PeerAddresses {
         let Peers { named, connected } = &mut *peers;
         let peer = (named.get_mut(&node)).filter(|peer| peer.name.place() == endpoint)?;
         let before = peer.name.address();
-        // A connection alone is not enough: the peer may have dialled this node, and clients still need
-        // the peer's address.
+        // Lookups slow down only if the peer is connected and its address is known. The peer may
+        // have dialled this node, and clients still need its address.
         let mut cores = connected.range((node, 0)..=(node, u16::MAX));
         let is_settled = cores.next().is_some() && before.is_some();
         let say = |severity, kind, text| self.notices.say(severity, kind, node.0.into(), text);

@@ -54,8 +54,8 @@ impl Folder {
         self.dir.join(name).symlink_metadata().is_ok()
     }
 
-    /// Switches to the usual names that have appeared. It never switches back, so that a lost file
-    /// of authorities is not replaced by a wider one.
+    /// Switches from a file's Kubernetes name to its usual name once that file exists. It never
+    /// switches back, so that a lost file of authorities is not replaced by one that trusts more.
     pub(super) fn look_again(&mut self) {
         for (at, name) in USUAL.into_iter().enumerate() {
             if self.has(name) {
@@ -120,7 +120,8 @@ impl Folder {
         })
     }
 
-    /// Returns the error for a failure. It is `Credentials` if that can carry the whole text.
+    /// Converts a failure to an error. It returns `Credentials` if that error's own message is the
+    /// complete description, and otherwise `File` with the description.
     pub(super) fn refuse(&self, unusable: Unusable) -> TlsError {
         let (dir, text) = (self.dir.clone(), self.describe(&unusable));
         if text == unusable.error.to_string() {

@@ -1,7 +1,8 @@
 //! An in-process channel between the gateway and a core of the same node.
 //!
-//! - The channel has a lane for each thread of the gateway, so these threads share no queue. To the
-//!   core, each lane looks like a client connection that opens once and never closes.
+//! - The channel has a *lane*, which is a pair of queues, for each thread of the gateway, so these
+//!   threads share no queue. To the core, each lane looks like a client connection that opens once
+//!   and never closes.
 //! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
 //!   detects corruption in memory.
 //! - Each direction preserves order. A receiver checks its queue and marks itself asleep under one
@@ -19,17 +20,17 @@ use raft::ids::Time;
 
 use crate::runtime::driver::wake::Wake;
 
-/// The connection id under which the core sees the first lane. The other lanes count down from it.
-/// Socket ids count up from 1, and never get that far.
+/// The connection id under which the core sees the first gateway thread's lane. The ids of the
+/// other lanes count down from it. Socket ids count up from 1, and never get that far.
 const CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
 const fn connection_of(lane: usize) -> ConnectionId {
     ConnectionId(CONNECTION.0 - lane as u64)
 }
 
-/// The number of request bytes after which one poll stops taking requests from a lane.
+/// The number of request bytes after which one poll stops taking requests from a gateway thread.
 const LOOK_BYTES: usize = 8 << 20;
-/// The maximum number of requests that one poll takes from a lane.
+/// The maximum number of requests that one poll takes from a gateway thread.
 const POLL_REQUESTS_MAX: usize = 1024;
 
 /// Both directions between one core and the gateway. One per core of a node with a gateway; cloning
@@ -37,7 +38,7 @@ const POLL_REQUESTS_MAX: usize = 1024;
 #[derive(Clone, Debug)]
 pub struct GatewayChannel {
     lanes: Arc<[Lane]>,
-    /// The lane that the gateway's end of this handle uses.
+    /// The index of the gateway thread that uses this handle, which selects its pair of queues.
     own: usize,
 }
 
@@ -182,7 +183,7 @@ pub(crate) struct CoreEnd {
     is_open: bool,
     /// For each lane, the answers to hand to the gateway at the next flush.
     answers: Vec<Vec<Outgoing>>,
-    /// The lanes that have such answers.
+    /// The indexes of the lanes that have answers to flush.
     answered: Vec<usize>,
     /// The `Event::Sent` of flushed answers, which the next poll reports.
     left: Vec<Event>,
@@ -203,7 +204,7 @@ impl CoreEnd {
         }
     }
 
-    /// Returns the lane that has this connection id, or `None` for a socket.
+    /// Returns the gateway thread's lane that has this connection id, or `None` for a socket.
     pub(crate) fn lane_of(&self, connection: ConnectionId) -> Option<usize> {
         let lane = usize::try_from(CONNECTION.0 - connection.0).ok();
         lane.filter(|lane| *lane < self.lanes.len())
@@ -230,7 +231,7 @@ impl CoreEnd {
         }
     }
 
-    /// Queues an answer in a lane, which leaves with the next flush.
+    /// Queues an answer for one gateway thread. The next flush delivers it.
     pub(crate) fn send(&mut self, lane: usize, frame: Outgoing) {
         if self.answers[lane].is_empty() {
             self.answered.push(lane);

@@ -33,8 +33,8 @@ pub struct GroupCopy {
 }
 
 impl GroupCopy {
-    /// Begins the copy of one group of a route in the empty folder `dir`. If `is_secret`, the files
-    /// are encrypted with a key that is never stored.
+    /// Begins the copy of one group in the empty folder `dir`. `route` lists the backup's objects.
+    /// If `is_secret`, the files are encrypted with a key that is never stored.
     ///
     /// # Errors
     /// Fails if the folder cannot be used.
@@ -55,9 +55,10 @@ impl GroupCopy {
         })
     }
 
-    /// Brings the copy to the backup barrier of a route's restore point, and compares its digest
-    /// with the cluster's. `progress` is called with the bytes of each step. Like a restore, it
-    /// does without an object that is lost if it can, and logs that.
+    /// Replays the group's log up to the backup barrier (the log entry that the restore point of
+    /// `route` names), and compares the state's digest with the cluster's. `progress` is called
+    /// with the bytes of each step. Like a restore, it does without an object that is lost if it
+    /// can, and logs that.
     ///
     /// # Errors
     /// Fails if an object or the folder cannot be used, or if the digests differ.
@@ -83,7 +84,8 @@ impl GroupCopy {
             )
         };
         let mut files = Files::new(store, &mut self.archive, progress);
-        // The route's own time may cut the log before the barrier, where no digest is known.
+        // Ignore the time of `route`. It may end the replay before the backup barrier, and the
+        // digest is known only at the barrier.
         let group = self.replay.group() as usize;
         let (mut part, mut causes) = (route.groups[group].clone(), Vec::<ObjectError>::new());
         while let Err(error) = (self.replay.advance(&mut files, &machine, &part, u64::MAX)).await {

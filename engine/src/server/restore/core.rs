@@ -29,7 +29,7 @@ pub(super) type NewMachine<'a> = &'a (dyn Fn(u64) -> Sessions<Ledger> + Sync);
 pub(super) struct OldHistory {
     /// True if it is copied to the disk, instead of being left in the store.
     pub(super) is_copied: bool,
-    /// True if it may lack chapters there.
+    /// True if the restore may go on although the store lacks chapters.
     pub(super) accepts_loss: bool,
 }
 
@@ -43,7 +43,8 @@ impl OldHistory {
 #[derive(Clone, Copy)]
 pub(super) struct Goal<'a> {
     pub(super) route: &'a Route,
-    /// True if each group is compared with the digest of its backup barrier at the end.
+    /// True if each group's final state is checked against the digest recorded at its backup
+    /// barrier.
     pub(super) verifies: bool,
     pub(super) old_history: OldHistory,
 }
@@ -103,7 +104,7 @@ impl Core {
         Ok(bytes)
     }
 
-    /// Brings the core's groups to the time of the goal's route.
+    /// Brings the core's groups to the time that is being restored.
     pub(super) fn advance(
         &mut self,
         goal: Goal<'_>,

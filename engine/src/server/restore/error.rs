@@ -61,7 +61,7 @@ pub enum RestoreFailure {
         /// The newest time that the store can restore.
         stored: u64,
     },
-    /// The store has another timeline than the one that the folder has followed.
+    /// The store holds a different timeline (fork of the cluster) than the folder has followed.
     #[error(
         "the store has the backup of another cluster with the number {cluster}, or of a copy of it that went another way"
     )]
@@ -134,7 +134,8 @@ impl RestoreFailure {
         }
     }
 
-    /// Adds the time of a standby's state to a failure that names no later time.
+    /// Adds the time of a standby's checkpoint to a store's failure, as a time that can still be
+    /// restored, unless the failure already suggests a later one.
     pub(super) fn offering(self, saved_at: Option<u64>) -> Self {
         let is_offered = |saved_at: &u64| match &self {
             Self::Route(RouteError::TooEarly { .. } | RouteError::Gap { .. }) => false,

@@ -109,7 +109,7 @@ impl RestoreOptions {
         let cores = self.cores.unwrap_or(backup.cores);
         let mut layout = Layout::new(self.cluster, nodes.collect(), cores, backup.groups);
         layout.segment_bytes = self.segment_bytes.unwrap_or(layout.segment_bytes);
-        // With other limits, the log would give other results.
+        // With other limits, replaying the log would give other results.
         layout.limits = Limits {
             accounts_max: backup.accounts_max,
             transfers_max: backup.transfers_max,

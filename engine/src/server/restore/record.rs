@@ -1,8 +1,9 @@
 //! The file `restore.json`, which marks a folder as an unfinished restore, and the file
 //! `take-over`, which signals a standby to stop.
 //!
-//! The record is written before any other file of a restore, and is removed after the folder's
-//! description. It holds the standby's checkpoint, so that all groups change to a new one at once.
+//! The record is written before any other file of a restore, and is removed once the folder's
+//! description has been written. It holds the standby's checkpoint, so that all groups change to a
+//! new one at once.
 
 use std::path::Path;
 use std::time::Duration;
@@ -88,7 +89,7 @@ pub(super) struct Record {
     /// The restore point of the saved state. The record of an earlier release has none.
     #[serde(default)]
     pub(super) reached: Option<Reached>,
-    /// The origin in the identity of the store, once the folder has seen one.
+    /// The origin of the timeline that the store's `identity` object names, once one has been read.
     #[serde(default)]
     pub(super) history: Option<u64>,
 }
@@ -148,12 +149,12 @@ impl Record {
         replace_file(dir, RECORD, &text)
     }
 
-    /// Removes the record of a finished restore. It would do no harm, so a failure is ignored.
+    /// Removes the record of a finished restore. A leftover record is harmless, so errors are
+    /// ignored.
     pub(super) fn remove(dir: &Path) {
         let _ = [RECORD, TAKE_OVER].map(|name| fs::remove_file(dir.join(name)));
     }
 
-    /// Returns the time of the checkpoint.
     pub(super) fn saved_at(&self) -> Option<u64> {
         self.manifests().map(|(time, _)| time)
     }

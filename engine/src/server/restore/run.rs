@@ -42,7 +42,7 @@ pub(super) struct RestoreRun<'a> {
     record: Record,
     machine: Box<dyn Fn(u64) -> Sessions<Ledger> + Sync>,
     cores: Vec<Core>,
-    /// The time at which all groups are, or `None` if they are not at one time.
+    /// The time to which all groups are restored, or `None` if their times differ.
     time: Option<u64>,
     /// The last restore point that all groups have reached.
     reached: Option<Reached>,
@@ -53,7 +53,7 @@ pub(super) struct RestoreRun<'a> {
 }
 
 impl<'a> RestoreRun<'a> {
-    /// Validates the options, takes the folder, and continues from its checkpoint if it has one. A
+    /// Validates the options, locks the folder, and continues from its checkpoint if it has one. A
     /// run that `finishes` stops a standby in the folder.
     pub(super) fn open(
         options: &'a RestoreOptions,
@@ -65,7 +65,8 @@ impl<'a> RestoreRun<'a> {
         let (layout, machine) = (&format.layout, machines(options, &format)?);
         let mut record = Record::new(options, backup, layout.cores, !finishes);
         log::check_space(dir, &format)?;
-        // A standby is not stopped for a run that would be refused.
+        // Check this before locking, so that a restore which would be refused does not stop a
+        // standby.
         continued(options, &record)?;
         match options.keys.clone() {
             None if keys::is_encrypted(dir) => return Err(KeysError::Forgotten.into()),
@@ -112,12 +113,10 @@ impl<'a> RestoreRun<'a> {
         })
     }
 
-    /// Returns the time at which all groups are.
     pub(super) const fn time(&self) -> Option<u64> {
         self.time
     }
 
-    /// Returns the time of the folder's checkpoint.
     pub(super) fn saved_at(&self) -> Option<u64> {
         self.record.checkpoint.as_ref().map(|(time, _)| *time)
     }
@@ -129,18 +128,20 @@ impl<'a> RestoreRun<'a> {
         all.iter().map(|replay| replay.applied()).collect()
     }
 
-    /// Fails if a route belongs to another timeline than the one that the folder has.
+    /// Fails if the objects in `route` belong to another fork of the cluster than the folder's
+    /// state.
     pub(super) fn check(&self, source: &mut Source, route: &Route) -> Result<(), RestoreFailure> {
         check_timeline(&self.record, self.reached.as_ref(), source, route)
     }
 
-    /// Fails if the folder has a later state than a route to the newest restore point.
+    /// Fails if the folder's state is later than the newest restore point, to which `route` leads.
     pub(super) fn check_not_behind(&self, route: &Route) -> Result<(), RestoreFailure> {
         let reached = self.reached.as_ref().map(|reached| reached.time);
         check_not_behind(self.time.or(reached).or(self.saved_at()), route)
     }
 
-    /// Brings all groups to the route's time. It finds other routes around objects that are lost.
+    /// Restores all groups to the time of `route`. If an object is lost, it looks for other objects
+    /// that lead to the same time.
     pub(super) fn advance(
         &mut self,
         source: &mut Source,
@@ -192,8 +193,9 @@ impl<'a> RestoreRun<'a> {
         Ok(())
     }
 
-    /// Fails if the rules that the groups have now forbid this copy. The rules are known only from the
-    /// copy itself, so what has been fetched is removed again, except for a state that was saved before.
+    /// Fails if the groups' data residency rules forbid this copy. The rules are known only after
+    /// the data has been fetched, so a forbidden copy is removed again, except for an earlier
+    /// checkpoint.
     fn check_residency(&mut self) -> Result<(), RestoreFailure> {
         let (options, has_keys) = (self.options, self.keys.is_some());
         let address = self
@@ -204,7 +206,8 @@ impl<'a> RestoreRun<'a> {
         let replays = self.cores.iter().flat_map(|core| &core.replays);
         let mut residencies = replays.filter_map(|replay| replay.machine()?.residency());
         let breach = residencies.find_map(|rules| {
-            // After a disaster, the permitted sites may be gone.
+            // Only a standby must be at a permitted site. A restore need not, because a disaster
+            // may have destroyed those sites.
             let is_permitted =
                 self.finishes || rules.permits_node(&options.location, address, true);
             match rules.demands_keys() && !has_keys {
@@ -256,7 +259,7 @@ impl<'a> RestoreRun<'a> {
         }
     }
 
-    /// Follows one route. The inner error is that of the replay.
+    /// Replays the backup's objects that one route lists. The inner error is that of the replay.
     fn take(
         &mut self,
         source: &mut Source,
@@ -369,7 +372,8 @@ fn continued(options: &RestoreOptions, new: &Record) -> Result<Option<Record>, R
     Ok(Some(earlier))
 }
 
-/// Fails unless a route belongs to the timeline in which a folder has reached a restore point.
+/// Fails unless `route` is on the same timeline (fork of the cluster) as the restore point that a
+/// folder has reached.
 pub(super) fn check_timeline(
     record: &Record,
     reached: Option<&Reached>,
@@ -397,7 +401,7 @@ pub(super) fn check_timeline(
     }
 }
 
-/// Fails if a standby at this time would go back by following a route to the newest restore point.
+/// Fails if a standby's `time` is later than the newest restore point, to which `route` leads.
 pub(super) fn check_not_behind(time: Option<u64>, route: &Route) -> Result<(), RestoreFailure> {
     let later = time.filter(|time| *time > route.time);
     later.map_or(Ok(()), |standby_at| {

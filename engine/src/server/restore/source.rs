@@ -21,8 +21,8 @@ use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::storage::keys::{Provider, read_cold_keys};
 
-/// The attempts of a request while a route is sought, which end within about two seconds if the
-/// store refuses connections. Downloads have the usual number of retries.
+/// The number of attempts of each request while a restore looks for the objects that it needs. They
+/// take about two seconds if the store refuses connections. Downloads retry as usual.
 const ROUTE_ATTEMPTS: u32 = 5;
 
 /// The longest time between two polls of a procedure, in nanoseconds.
@@ -149,7 +149,7 @@ impl Source {
         self.store.procedure += 1;
         let runner = Runner::new(&mut self.store, false);
         let wait = |time| {
-            // A timeout is as good a reason to poll as an answer.
+            // The procedure is polled after a timeout too, so the result does not matter.
             let _ = self.woken.recv_timeout(time);
             self.woken.try_iter().for_each(drop);
             !is_cancelled()
@@ -157,7 +157,7 @@ impl Source {
         drive(runner, procedure, wait)
     }
 
-    /// Returns a route that avoids the objects in `lost`.
+    /// Returns the objects from which a time can be restored without those in `lost`.
     pub(super) fn route(
         &mut self,
         at: Option<u64>,
@@ -168,8 +168,8 @@ impl Source {
         })
     }
 
-    /// Returns a route to the newest restore point, for groups that have applied these indexes.
-    /// Returns `None` if it was cancelled.
+    /// Returns the objects that take the groups from these applied indexes to the newest restore
+    /// point. Returns `None` if it was cancelled.
     pub(super) fn route_onward(
         &mut self,
         applied: &[u64],
@@ -195,7 +195,7 @@ impl Source {
         Ok(route)
     }
 
-    /// Fails if a route to the newest time ends earlier than the backup once did.
+    /// Fails if the backup once had a later restore point than the one to which `route` leads.
     pub(super) fn check_newest(&mut self, route: &Route) -> Result<(), RouteError> {
         self.run(async |store| {
             route

@@ -54,7 +54,8 @@ impl Links {
         self.poll.registry()
     }
 
-    /// Serves a runner until `stop` is set. In a region, both follow the map that is in force.
+    /// Serves a runner until `stop` is set. Changes to the map of regions are applied to the runner
+    /// and to the connections.
     pub(crate) fn run(
         mut self,
         mut runner: Runner,

@@ -45,7 +45,8 @@ impl Event {
         }
     }
 
-    /// Returns the transfer, the expiry, the change of a credit limit, or the spent id.
+    /// Returns the transfer, the expiry, the change of a credit limit, or the id that a failed
+    /// transfer has spent.
     #[must_use]
     pub const fn change(&self) -> Option<&ChangeEvent> {
         match &self.0 {
@@ -54,7 +55,7 @@ impl Event {
         }
     }
 
-    /// Returns the event's timestamp, or 0 for a spent id.
+    /// Returns the event's timestamp, or 0 for the spent id of a failed transfer.
     #[must_use]
     pub const fn timestamp(&self) -> u64 {
         match &self.0 {
@@ -160,7 +161,7 @@ impl Stream {
         Ok(Some((GroupId(group as u64), event)))
     }
 
-    /// Puts a group into the list that fits the rest of its page.
+    /// Puts a group into `ready`, `due` or `idle`, depending on what is left of its page.
     fn schedule(&mut self, group: usize) {
         let page = &self.pages[group];
         match page.events.front() {
@@ -171,7 +172,7 @@ impl Stream {
             }
             None => self.idle.push(group),
         }
-        // A group that is always ahead of the reader must not keep the idle ones from being read.
+        // Read the idle groups again regularly, so that a group with a backlog cannot starve them.
         if self.full_pages >= self.pages.len() {
             self.due.append(&mut self.idle);
             self.full_pages = 0;

@@ -81,7 +81,8 @@ pub(super) struct Acceptor {
     outlets: Vec<Outlet>,
     /// True until `accept` would block, because the poll is edge-triggered.
     has_more: bool,
-    /// True if connections cannot be taken now, and no event will report when that is over.
+    /// True if connections cannot be accepted at the moment, and no event will signal when they
+    /// can.
     must_retry: bool,
 }
 
@@ -157,7 +158,7 @@ impl Acceptor {
         }
     }
 
-    /// Closes the connection if the chosen thread has not even taken the earlier ones.
+    /// Passes a connection to the least loaded thread, or closes it if that thread's queue is full.
     fn hand_over(&self, arrival: Arrival) {
         let outlet = (self.outlets.iter()).min_by_key(|outlet| outlet.load.load(Relaxed));
         let outlet = outlet.expect("a gateway has a thread");

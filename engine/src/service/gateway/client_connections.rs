@@ -53,7 +53,7 @@ struct ClientConnection {
     proven: bool,
     /// The name in the connection's certificate.
     caller: Option<Caller>,
-    /// The reason why the connection needs a certificate although some local users do not.
+    /// The reason why the connection failed the check of local users, and so needs a certificate.
     stranger: Option<Stranger>,
     /// The kernel may have more to read.
     readable: bool,
@@ -110,7 +110,6 @@ impl ClientConnections {
         self.open == 0
     }
 
-    /// Returns the number of open connections.
     pub(crate) const fn open(&self) -> u64 {
         self.open
     }
@@ -297,7 +296,8 @@ impl ClientConnections {
         let mut taken = 0;
         while connection.readable && taken < limits::READ_PER_TURN {
             match connection.wire.read(connection.reader.space()) {
-                // The client may be waiting for replies, so `sweep_secured` closes the connection.
+                // The client has finished sending, but may still wait for replies. `sweep_secured`
+                // closes the connection later.
                 Ok(0) if connection.wire.is_half_closed() => connection.readable = false,
                 Ok(0) => return self.close(id),
                 Ok(count) => {

@@ -86,8 +86,8 @@ use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
 use crate::service::region::remote::RemoteRegions;
 
-/// The time in a ping with which a ledger client queries whether its read is in progress.
-/// TigerBeetle's clients send a reading of their clock, which never gets that far.
+/// The special timestamp in a ping by which a ledger client asks whether its read is in progress.
+/// TigerBeetle's clients send their clock's value there, which is never this high.
 pub(crate) const IS_READING: u64 = u64::MAX;
 /// The time in a pong which confirms that the read is in progress. Any other pong repeats the time of its ping.
 pub(crate) const READING: u64 = u64::MAX - 1;
@@ -198,7 +198,8 @@ impl Coordinator {
         self
     }
 
-    /// Sends the keep-alives that the registrations at any thread of the gateway have made necessary.
+    /// Sends keep-alives for the idle sessions that new registrations, at any thread of the
+    /// gateway, could otherwise evict.
     pub(crate) fn follow_registrations(&mut self, now: Time, out: &mut Vec<Effect>) {
         (self.sessions).send_keep_alives(&mut self.sub_requests, now, out);
     }
@@ -223,7 +224,8 @@ impl Coordinator {
         }
     }
 
-    /// Takes the node's present map and routes, and returns the routing state if they have changed.
+    /// Loads the node's current map of regions and routes, and returns the routing state if they
+    /// have changed.
     pub(crate) fn take_new_map(&mut self) -> Option<&RemoteRegions> {
         let remote = self.sub_requests.routing.remote.as_mut()?;
         remote.refresh().then_some(remote)

@@ -1,7 +1,8 @@
 //! The callers for whom ledger clients of this process send requests to a gateway.
 //!
-//! TigerBeetle's protocol has no field for a name. The HTTP API sends payments to other regions through its own
-//! node's gateway, so it leaves the name here under the random id of its session, which no other process knows.
+//! TigerBeetle's protocol has no field for a caller's name. The HTTP API sends payments to other
+//! regions through its own node's gateway, so it leaves the name here under the random id of its
+//! session, which no other process knows.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -29,7 +29,7 @@ pub const REQUESTS_PER_CONNECTION: usize = 64;
 /// The maximum number of a ledger client's requests without a session that are in flight, and their bytes.
 pub(crate) const SESSIONLESS_MAX: usize = 16_384;
 pub(crate) const SESSIONLESS_BYTES_MAX: usize = REQUESTS_PER_CONNECTION * MESSAGE_BYTES_MAX;
-/// The maximum size of a message that joins the sub-requests of several such requests.
+/// The maximum size of a message that joins the sub-requests of several requests without a session.
 pub(crate) const JOINED_BYTES_MAX: usize = 64 << 10;
 /// The time after which the answer to a joined message is no longer expected.
 pub(crate) const JOINED_NS: u64 = 30 * SECOND;
@@ -59,13 +59,14 @@ pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
 pub(crate) const READ_WINDOW: usize = 128;
 /// The maximum bytes that the answers to one read's sub-requests in flight can have.
 pub(crate) const READ_WINDOW_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
-/// The number of sub-requests of reads in flight above which only a connection's first read begins.
+/// Once reads have this many sub-requests in flight, a new read begins only if its connection has
+/// no other.
 pub(crate) const READ_WINDOWS_MAX: usize = 256;
-/// The bytes that are reserved for answers to reads, above which only a connection's first read
-/// begins.
+/// Once this many bytes are reserved for answers to reads, a new read begins only if its connection
+/// has no other.
 pub(crate) const READ_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
-/// The bytes of the read requests and of their sub-requests, above which only small ones are taken.
-/// Slow reads could otherwise reach [`REQUEST_BYTES_MAX`], and so stop all other requests. A client
+/// Once reads and their sub-requests occupy this many bytes, only small reads are accepted. Slow
+/// reads could otherwise reach [`REQUEST_BYTES_MAX`], and so stop all other requests. A client
 /// identity's own bytes count twice, so that it leaves at least half to the others.
 pub(crate) const READ_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
 /// The bytes of a read request and of its sub-requests, up to which it counts as small.

@@ -1,7 +1,8 @@
-//! The registrations of sessions, which are all that the threads of a gateway have to agree on.
+//! Tracks session registrations, the only state on which a gateway's threads must agree.
 //!
 //! The sessions of all threads compete for one table in group 0. So the rate limit holds for all
-//! threads together, and each thread must learn when the others' registrations endanger its idle sessions.
+//! threads together, and each thread must learn when the others' registrations could evict its idle
+//! sessions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

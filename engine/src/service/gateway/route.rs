@@ -170,8 +170,8 @@ pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
     ids
 }
 
-/// Returns the events, each with its index, whose ledger no region of the map keeps, in chains that
-/// also have an event of the local region and could be a payment to another one.
+/// Returns the events, with their indexes, whose ledger is in no region of the map. Only chains
+/// that also have a local event are considered, because they could be payments to another region.
 pub(crate) fn unmapped_events(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
@@ -340,7 +340,8 @@ fn spread<T: Event>(
             spreading.crossed.clear();
         }
         let imports = count > 0 && events[start].seen().imported;
-        // A group judges the flag `imported` by the first event of its part, which may differ.
+        // A group checks the flag `imported` against the first event of its own part, which may not
+        // be the first event of the batch.
         let is_mixed = (events[start..end].iter()).any(|event| event.seen().imported != imports);
         for chain in chains(&events[start..end]) {
             let chain = start + chain.start..start + chain.end;
@@ -349,8 +350,8 @@ fn spread<T: Event>(
             let must_wait = !has_parts
                 || ledgers.has_intents && (is_mixed || spreading.crossed.contains(&only));
             if hands_back && is_mixed {
-                // The whole batch is handed back, because its first event determines whether the batch is an
-                // import.
+                // The whole batch goes back to the client unexecuted, because its first event
+                // determines whether the batch is an import.
                 spreading.refuse(vec![NOT_BEGUN; own.len()]);
             } else if !is_remote(only) && !must_wait && groups.iter().all(|group| *group == only) {
                 spreading.take(only, batch, counts.len(), own);

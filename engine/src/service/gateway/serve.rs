@@ -281,7 +281,8 @@ impl EventLoop {
         self.write_upstreams(now);
     }
 
-    /// Accepts new connections if this thread has the listener, and takes those that are its own.
+    /// Accepts new connections if this thread has the listener, and adds those assigned to this
+    /// thread.
     fn accept(&mut self, now: Time) {
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.accept(self.counters.is_withheld());

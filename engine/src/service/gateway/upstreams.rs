@@ -334,7 +334,7 @@ impl Upstreams {
         self.queue_for(None, at, request, registry, now)
     }
 
-    /// Acts as [`Self::ask`] for a caller. Its name never goes to another region.
+    /// Acts as [`Self::ask`] on behalf of a caller, whose name is never sent to another region.
     pub(crate) fn queue_for(
         &mut self,
         caller: Option<Caller>,

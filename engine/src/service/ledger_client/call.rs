@@ -41,7 +41,8 @@ impl Drop for Charge {
 pub(super) struct QueuedCall {
     pub(super) operation: u8,
     pub(super) caller: Option<Caller>,
-    /// The value of `latency` in a request with this call.
+    /// The value for the header field `latency`, which selects the groups whose rows a read
+    /// returns.
     pub(super) read_option: u32,
     /// The events that have no result yet, or the body of a read.
     pub(super) elements: Vec<u8>,
@@ -58,7 +59,7 @@ pub(super) struct QueuedCall {
     /// True if repetitions of the call wait for its end.
     pub(super) is_original: bool,
     pause_ns: u64,
-    /// The results so far, if some events have been handed back.
+    /// The results so far, if some events came back unexecuted.
     results: Vec<CreateResult>,
 }
 
@@ -66,7 +67,7 @@ pub(super) struct QueuedCall {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     Done(Vec<u8>),
-    /// Some of its events had to wait, or shared their part with one that had to.
+    /// Some events came back unexecuted, because they or others sent to the same group had to wait.
     Withdrawn,
     /// Only chains over several groups are left, and the events that must follow them.
     HasChains,
@@ -118,7 +119,7 @@ impl QueuedCall {
             .get_or_insert_with(|| xxh3_128(&self.elements))
     }
 
-    /// Takes the call's part of a reply, and keeps only the events that were handed back.
+    /// Records the call's part of a reply, and keeps only the events that came back unexecuted.
     pub(super) fn answer(&mut self, rows: &[u8]) -> Progress {
         let new = <[CreateResult]>::ref_from_bytes(rows)
             .ok()
@@ -150,8 +151,8 @@ impl QueuedCall {
         }
     }
 
-    /// Delivers the call's result. A refusal says that nothing has happened, so it cannot be the result
-    /// once some events were executed.
+    /// Delivers the call's result. `Refused` promises that nothing was executed, so it is replaced
+    /// by `Forgotten` (outcome unknown) if some events already were.
     pub(super) fn end(mut self, result: Result<Vec<u8>, LedgerClientError>) {
         self.charge = None;
         self.slot.put(result.map_err(|error| match error {
@@ -162,7 +163,7 @@ impl QueuedCall {
         }));
     }
 
-    /// Plans the next attempt, after this many calls of one request were withdrawn.
+    /// Plans the next attempt, after this many calls of one request came back unexecuted.
     pub(super) fn split(&mut self, withdrawn: usize, now: Time) {
         self.calls_max = withdrawn.div_ceil(2);
         if withdrawn == 1 {

@@ -34,8 +34,9 @@ pub(super) struct Demands {
     nodes: BTreeMap<usize, Node>,
     /// The node index of each read in flight, by sub-request id.
     reads_in_flight: BTreeMap<u64, usize>,
-    /// For each client, the number of its last request that closed the groups' time. That request's
-    /// reads go to the leaders, because they must see everything up to the closed time.
+    /// For each client, the number of its last request that obtained a closed timestamp from the
+    /// groups. That request's reads go to the leaders, because they must see everything up to that
+    /// timestamp.
     closing: BTreeMap<u128, u64>,
 }
 
@@ -97,7 +98,8 @@ impl Demands {
     /// round trip or failure.
     pub(super) fn answered(&mut self, head: &mut ReplyHead, node_index: usize, now: Time) {
         head.group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
-        // A read that was cancelled is refused late, when another node may have it already.
+        // Ignore the late refusal of a cancelled read, which may already have been sent to another
+        // node.
         if self.reads_in_flight.get(&head.id) != Some(&node_index) && head.status != Status::Ok
             || self.reads_in_flight.remove(&head.id).is_none()
         {

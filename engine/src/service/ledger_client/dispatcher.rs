@@ -9,9 +9,9 @@
 //!
 //! - A session has one request in flight, so there are several sessions, called lanes here. Consecutive
 //!   calls of the same operation and caller share a request.
-//! - No write waits in a lane, because the coordinator hands back whatever would. Withdrawn calls are sent
-//!   again in requests of half as many, until the call that waits is alone. That one is *held*, and is
-//!   tried again from time to time.
+//! - No write waits in a lane, because the coordinator *withdraws* events that would wait: it
+//!   returns them unexecuted. Their calls are sent again, half as many per request, until the call
+//!   that waits is alone. That one is *held*, and is tried again from time to time.
 //! - A slow read leaves its lane as soon as it holds up another call. Each of its calls begins again in a
 //!   request without a session.
 //! - A repetition of a call that waits is sent only when that call has ended.
@@ -47,7 +47,7 @@ const SLOW_READ_NS: u64 = 250_000_000;
 pub enum Way {
     /// They go to a coordinator of the client's own.
     Direct,
-    /// The same, but they are all follower reads, which need no session.
+    /// Like `Direct`, but all requests are follower reads, which need no session.
     OnlyReads,
     /// They go to a gateway.
     Gateway,
@@ -62,7 +62,7 @@ pub struct Outgoing {
     /// The request's body.
     pub body: Vec<u8>,
     pub(super) caller: Option<Caller>,
-    /// The number of its lane, or [`LANES`] if it has no session.
+    /// The index of the request's session, or [`LANES`] if it has none.
     pub(super) lane: usize,
 }
 
@@ -81,10 +81,11 @@ struct Lane {
 #[derive(Debug)]
 pub struct Dispatcher {
     way: Way,
-    /// The bytes of all calls that are in no lane.
+    /// The bytes of all calls that are not in a session's request.
     queued: Arc<AtomicUsize>,
     queue: VecDeque<QueuedCall>,
-    /// The calls that were withdrawn alone, the next to be tried first.
+    /// The calls that came back unexecuted even when sent alone, in the order of their next
+    /// attempts.
     held: VecDeque<QueuedCall>,
     lanes: Vec<Lane>,
     sessionless: Sessionless,
@@ -204,15 +205,15 @@ impl Dispatcher {
             .min()
     }
 
-    /// Returns the time at which the next held call is tried. There is none while another is being
-    /// tried, so that held calls take at most one lane.
+    /// Returns the time at which the next call in `held` is retried. Returns `None` while one is
+    /// being retried, so that these calls occupy at most one session.
     fn next_held_until(&self) -> Option<Time> {
         let until = self.held.front()?.held_until;
         let mut sent = self.lanes.iter().filter_map(|lane| lane.calls.first());
         until.filter(|_| !sent.any(|call| call.held_until.is_some()))
     }
 
-    /// Returns the next request that can be sent. A lane without a session registers one first.
+    /// Returns the next request that can be sent. A session is registered before its first use.
     pub fn next_request(&mut self, now: Time) -> Option<Outgoing> {
         if self.sessionless.may_send(now) {
             let client = self.new_client();
@@ -374,7 +375,8 @@ impl Dispatcher {
 
     fn evicted(&mut self, mut calls: Vec<QueuedCall>, reason: Reason, is_untouched: bool) {
         let is_forgotten = matches!(reason, Reason::NoSession | Reason::SessionTooLow);
-        // A gateway of an earlier release gives this reason also after it has executed events.
+        // The outcome is unknown, because a gateway of an earlier release may report `InvalidBody`
+        // even after it has executed events.
         let is_unknown = self.way == Way::Gateway
             && reason == Reason::InvalidBody
             && calls.iter().any(QueuedCall::writes);
@@ -428,8 +430,8 @@ impl Dispatcher {
         self.fail_queued(error);
     }
 
-    /// Drops the reads and the repetitions that nobody waits for, and takes slow reads out of their lanes.
-    /// Returns the client ids whose requests the caller must cancel.
+    /// Drops the reads and the repetitions that nobody waits for, and takes slow reads out of their
+    /// sessions. Returns the client ids whose requests the caller must cancel.
     pub(super) fn sweep(&mut self, now: Time) -> Vec<u128> {
         let is_needless = |call: &QueuedCall| call.is_abandoned() && !call.writes();
         self.queue.retain(|call| !is_needless(call));

@@ -71,8 +71,8 @@ impl Gateways {
     /// Resolves the gateways' names for the first time, which may block.
     pub(super) fn new(cluster: u64, addresses: &[Place], tls: Option<Tls>) -> Self {
         Self {
-            // The view stays 0, because a gateway serves a client with an outdated view itself and
-            // does not leave it to the leader's gateway.
+            // The view number stays 0. A gateway serves a client with an outdated view itself,
+            // instead of leaving the request to the leader's gateway.
             envelope: Envelope {
                 cluster: cluster.into(),
                 view: 0,

@@ -1,7 +1,8 @@
-//! The requests without a session, each of which has one slow read, or the chains over several groups of one call.
+//! The requests without a session. Each carries one slow read, or one call's cross-group chains.
 //!
-//! A window limits the bytes in flight, so that a client cannot flood the groups with intents. A request
-//! counts against the window only for a short time after it was sent, so one that waits long blocks no other.
+//! A window limits the bytes in flight, so that a client cannot flood the groups with open
+//! transactions. A request counts against the window only for a short time after it was sent, so
+//! one that waits long blocks no other.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,7 +32,8 @@ pub(super) struct Sessionless {
     /// The calls in flight by their ascending client ids, each with the time at which it was sent.
     sent: BTreeMap<u128, (Time, QueuedCall)>,
     bytes: usize,
-    /// The weights of the requests in the window, by the time at which they leave it and their client id.
+    /// The bytes that each request counts against the window, keyed by the time at which it stops
+    /// counting and by its client id.
     young: BTreeMap<(Time, u128), usize>,
     young_bytes: usize,
 }
@@ -75,7 +77,7 @@ impl Sessionless {
     /// Returns the request for the next call, under a client id that no other request has.
     pub(super) fn send(&mut self, client: u128, now: Time) -> Outgoing {
         let call = self.unsent.pop_front().expect("it may be sent");
-        // The protocol allows no zeros as session and number.
+        // The protocol does not allow 0 as the session or the request number.
         let request = Request {
             parent: WITHOUT_SESSION,
             client,

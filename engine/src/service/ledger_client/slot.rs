@@ -49,7 +49,8 @@ impl Slot {
     }
 }
 
-/// The future result of a call. Dropping it cancels a read, but not a write, unless that only repeats one that still waits.
+/// The future result of a call. Dropping it cancels a read. A write is cancelled only if it repeats
+/// an earlier call that is still waiting.
 #[derive(Debug)]
 #[must_use = "a call that nobody waits for may have failed"]
 pub struct Pending<R> {
@@ -90,7 +91,8 @@ impl<R> Pending<R> {
         Pending::of(self.slot)
     }
 
-    /// Returns true while the call only waits for an equal one. Dropping it then cancels it.
+    /// Returns true while the call only waits for an identical earlier call. Dropping it then
+    /// cancels it.
     #[doc(hidden)]
     #[must_use]
     pub fn is_repetition(&self) -> bool {

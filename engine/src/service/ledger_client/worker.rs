@@ -157,7 +157,7 @@ fn identity() -> io::Result<u128> {
     Ok(u128::from_le_bytes(bytes).max(1))
 }
 
-/// Returns the connection under which the coordinator knows a lane.
+/// Returns the connection under which the coordinator knows one of the client's sessions.
 const fn connection(lane: usize) -> ClientConnectionId {
     ClientConnectionId {
         place: lane as u32,
@@ -367,7 +367,6 @@ impl Work {
         self.act(now);
     }
 
-    /// Carries out the coordinator's actions.
     fn act(&mut self, now: Time) {
         let found = self.coordinator.take_found();
         if let Route::Demanding(demands) = &mut self.route {

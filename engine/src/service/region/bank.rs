@@ -70,11 +70,11 @@ pub struct NodeReport {
     pub round_trips_ns: BTreeMap<u32, u64>,
     /// The digest of its map without the peering addresses.
     pub map: String,
-    /// True if its file has another map, which it has not taken yet or has refused.
+    /// True if its file has a different map of regions, which it has refused or not applied yet.
     pub has_other_file: bool,
     /// The number of open payments between regions in its groups.
     pub open_payments: u64,
-    /// The age of the oldest of them.
+    /// The age of the oldest open payment.
     pub oldest_open_ns: u64,
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct RegionReport {
     pub(crate) nodes: Vec<NodeReport>,
     /// The links by the other region's name, with the payments that all nodes have received.
     pub(crate) links: BTreeMap<String, Link>,
-    /// The part of those payments that the answering node has received itself.
+    /// The part of the incoming payments in `links` that the answering node has received itself.
     pub(crate) incoming_here: BTreeMap<String, f64>,
     pub(crate) decider: Option<String>,
 }
@@ -195,13 +195,13 @@ impl Bank {
         link.map_or(0.0, |link| link.incoming_per_second)
     }
 
-    /// Returns whether a node of this region, which must still answer, has another map.
+    /// Returns whether this region still answers, and has a node with a different map of regions.
     #[must_use]
     pub fn has_other_map(&self, region: &RegionView) -> bool {
         region.health != Health::Silent && region.nodes.iter().any(|node| node.map != self.map)
     }
 
-    /// Returns whether every node in the map has reported the same map, and no other in its file.
+    /// Returns whether all nodes report the same map of regions, both in use and in their files.
     #[must_use]
     pub fn has_one_map(&self) -> bool {
         self.regions.iter().all(|region| {
@@ -212,8 +212,8 @@ impl Bank {
         })
     }
 
-    /// Returns the view as JSON that fits into one reply. A very large bank loses the links of other
-    /// regions for that, and then their further nodes.
+    /// Returns the view as JSON that fits into one reply. If it is too large, the links of the
+    /// other regions are left out first, and then their nodes.
     pub(crate) fn to_reply(&self) -> Vec<u8> {
         let mut bank = self.clone();
         let cuts: [fn(&mut RegionView); 3] = [

@@ -1,4 +1,4 @@
-//! Blocking connections to peering ports, for the survey and for votes.
+//! Blocking connections to the peering ports of regions, for fetching reports and sending votes.
 
 use std::time::Duration;
 
@@ -47,7 +47,8 @@ pub(super) fn exchange(
 ) -> Result<(Status, Bytes), ClientError> {
     let body = Bytes::copy_from_slice(body);
     connection.send(head, std::slice::from_ref(&body), crc(&body))?;
-    // A connection is kept only after an answer, so no earlier one can be under way.
+    // A connection is reused only after its answer has arrived, so this cannot be an earlier
+    // answer.
     let frame = connection.receive(TIMEOUT)?;
     match ReplyHead::decode(&frame.head) {
         Ok(reply) if frame.kind == Kind::REPLY && reply.id == head.id => {

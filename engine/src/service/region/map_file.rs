@@ -16,15 +16,15 @@ use crate::service::region::{Region, Source};
 use crate::telemetry::notices::TARGET;
 use crate::telemetry::trouble::Trouble;
 
-/// The reason why a file is not taken, and the remedy.
+/// The reason why a file is refused, and the remedy.
 type Refusal = (String, String);
 
 /// The watcher of the map's file. Each node of a region has one.
 pub(crate) struct MapFile {
     region: Region,
     cluster: u64,
-    /// The position and the entry of the map's address on which the node's peering port listens, unless
-    /// its address was given.
+    /// The index and the value of the map's address on which this node's peering port listens, or
+    /// `None` if a listening address was configured.
     own_port: Option<(usize, Peering)>,
     /// The result of the previous read, and whether its map is in force.
     last: Option<(Result<Vec<u8>, String>, bool)>,
@@ -46,7 +46,7 @@ impl MapFile {
         }
     }
 
-    /// Reads the file once, and takes it or reports why not.
+    /// Reads the file once, and applies its map or reports why it is refused.
     pub(crate) fn look(&mut self) {
         let read = wal::whole_file::read(&self.region.path, MAP_BYTES_MAX as u64);
         let read = read.map_err(|error| error.to_string());

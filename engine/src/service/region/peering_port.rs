@@ -8,8 +8,8 @@
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
 //!   reached here.
 //! - A `resolve` without transactions requests the region's [report](super::bank).
-//! - On the shortcut, a region's port also sends [votes](transaction::votes), and a decision cluster's
-//!   port holds requests until those have come.
+//! - A payee's port may also send [votes](transaction::votes) straight to the decision cluster (the
+//!   *shortcut*), whose port holds requests until the votes have arrived.
 //! - Waiting requests, their rate and open reservations are limited for each region: one that has
 //!   too many gets "busy", and others are not affected.
 
@@ -55,7 +55,7 @@ use crate::service::region::peering_port::vote_senders::VoteSenders;
 
 /// The maximum number of connections, which allows a few for each node of each region.
 const CONNECTIONS_MAX: usize = 4096;
-/// The longest time for which the thread does not look for a new map.
+/// The longest interval between two checks for a new map of regions.
 const LOOK_NS: u64 = 1_000_000_000;
 /// Minimum time between two log lines about refused requests.
 const LOG_EVERY_NS: u64 = 10_000_000_000;
@@ -173,7 +173,8 @@ impl Port {
             let look = SystemClock.now().plus(LOOK_NS);
             let due = self.service.next_due().map_or(look, |due| due.min(look));
             let due = due.min(Time(self.transport.rest().unwrap_or(0)));
-            // The poll reports only changes, unless the transport is registered again.
+            // The poll is edge-triggered, so register the transport again to learn whether it is
+            // still ready.
             (self.links.registry()).reregister(
                 &mut SourceFd(&file),
                 OTHER_SOURCE,

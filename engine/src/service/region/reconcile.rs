@@ -1,7 +1,8 @@
 //! Runs a reconciliation ([`transaction::reconcile`]) against the running clusters of a map.
 //!
-//! It first checks that every node knows the map's clusters and successions. A node with an older
-//! map would still accept payments and decisions from a surviving node of a replaced cluster.
+//! It first checks that every node knows the map's clusters, and which ones they replace. A node
+//! with an older map would still accept payments and decisions from a surviving node of a replaced
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -26,7 +27,7 @@ use ledger::instruction::operation;
 /// The pause before a node that has just started is queried for its map again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The clusters of a map, each with the clusters that it succeeds.
+/// The clusters of a map, each with the clusters that it has replaced after a restore.
 pub type Lineage = BTreeMap<u64, Vec<u64>>;
 
 pub(crate) fn lineage(map: &Regions) -> Lineage {
@@ -38,8 +39,8 @@ pub(crate) fn lineage(map: &Regions) -> Lineage {
 /// The access to one running cluster of the map.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// The cluster as a client, which moves money, and as an operator, who reads the nodes' status
-    /// and dismisses reports.
+    /// The two ways to reach the cluster: as a client, to move money, and as an operator, to read
+    /// the nodes' status and dismiss reports.
     client: Discovery,
     operator: Discovery,
 }
@@ -54,21 +55,22 @@ impl Cluster {
         }
     }
 
-    /// Adds an operator's certificate, which a client's certificate needs beside it.
+    /// Adds an operator's certificate, which is needed if the first certificate is a client's.
     #[must_use]
     pub fn with_operator(mut self, tls: Tls) -> Self {
         self.operator.tls = Some(tls);
         self
     }
 
-    /// Returns the lineage in the map of the first node that reports one.
+    /// Returns the clusters and their predecessors, from the map of the first node that reports
+    /// them.
     #[must_use]
     pub fn lineage(&self, timeout: Duration) -> Option<Lineage> {
         let mut nodes = self.operator.layout().nodes.iter();
         nodes.find_map(|node| self.lineage_at(node, timeout).ok()?)
     }
 
-    /// Returns the lineage in a node's map, or `None` if the node reports none.
+    /// Returns the clusters and their predecessors in a node's map, or `None` if it reports none.
     fn lineage_at(
         &self,
         node: &NodeAddress,
@@ -86,8 +88,8 @@ impl Cluster {
         Ok(serde_json::from_value(status["beside"]["map_clusters"].clone()).ok())
     }
 
-    /// Checks that every node has a map with this lineage. If no cluster has a successor, nothing
-    /// has to be fenced off, and so a node may be down.
+    /// Checks that every node's map has these clusters and predecessors. A node may be down only if
+    /// no cluster has been replaced, because nothing has to be fenced off then.
     fn check_nodes(
         &self,
         region: &str,
@@ -150,14 +152,14 @@ pub enum ReconcileError {
         /// The reason.
         source: ConnectionError,
     },
-    /// A node's map has other clusters or successions.
+    /// A node's map has other clusters, or differs in which cluster replaces which.
     #[error("node {node} of region {region} has {}", describe(found.as_ref()))]
     OtherMap {
         /// The name of the node's region.
         region: String,
         /// The node's id.
         node: u32,
-        /// The lineage in the node's map, if it reports one.
+        /// The clusters and their predecessors in the node's map, if it reports them.
         found: Option<Lineage>,
     },
     /// A group did not answer. The repairs that were made before are valid.

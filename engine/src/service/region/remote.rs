@@ -85,8 +85,8 @@ impl RemoteRegions {
         remote
     }
 
-    /// Takes the map, the order of deciders and the routes that are in force. Returns whether any of them
-    /// has changed.
+    /// Loads the current map of regions, order of decision clusters and routes. Returns whether any
+    /// of them has changed.
     pub(crate) fn refresh(&mut self) -> bool {
         let Some(region) = self
             .region
@@ -104,7 +104,8 @@ impl RemoteRegions {
         true
     }
 
-    /// Takes a map that has the local cluster, with the order of its deciders and the routes.
+    /// Sets the map, which must have the local cluster, the order of decision clusters and the
+    /// routes.
     pub(crate) fn change(&mut self, map: Arc<Regions>, order: Option<Vec<u64>>, routes: Routes) {
         let is_new = |decider: &u64| self.routes.values().all(|known| known.decider != *decider);
         let deciders = routes.values().map(|route| route.decider);
@@ -120,7 +121,8 @@ impl RemoteRegions {
         self.follow_map(order);
     }
 
-    /// Adds the map's new ports, and takes its deciders in this order or in the map's own.
+    /// Adds the map's new ports, and ranks its decision clusters in `order`, or else in the map's
+    /// order.
     fn follow_map(&mut self, order: Option<Vec<u64>>) {
         self.ports.clear();
         for other in self

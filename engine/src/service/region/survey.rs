@@ -26,13 +26,15 @@ use crate::telemetry::trouble::Trouble;
 
 /// The number of rounds over which payments are counted.
 const TRAFFIC_ROUNDS: usize = 10;
-/// The margin by which a decider must be nearer than an earlier one to pass it, besides a tenth of its
-/// round trip. Gateways that prefer different deciders can make a repeated payment start again.
+/// A decision cluster moves ahead of another only if it is nearer by this margin plus a tenth of
+/// the round trip. The order should be stable, because a retried payment may have to start again if
+/// gateways prefer different clusters.
 const NEARER_NS: u64 = 5_000_000;
-/// The time for which maps may differ before that is a trouble, because nodes take a new one in turn.
+/// The time for which maps of regions may differ before that is reported, because nodes load a new
+/// map one after the other.
 const MAPS_DIFFER_NS: u64 = 8_000_000_000;
 
-/// The surveyor of the bank. Each node of a region has one.
+/// The collector of all regions' reports. Each node of a region has one.
 pub(crate) struct Survey {
     region: Region,
     cluster: u64,
@@ -85,7 +87,7 @@ impl Survey {
             .first()
             .filter(|_| !own.decides)
             .map(|one| one.name.clone());
-        // A region that names its deciders keeps to their order.
+        // If the map lists a region's decision clusters, they are used in that order.
         let usable = match map.placement(own).deciders {
             Some(_) => &deciders[..deciders.len().min(1)],
             None => &deciders[..],

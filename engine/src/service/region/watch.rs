@@ -1,7 +1,7 @@
 //! Watches a region's payments with other regions. It is a procedure beside the resolver.
 //!
-//! - It checks that the partners of each group still have what was posted here
-//!   ([`transaction::history_check`]), and reports `region_went_back` if one does not.
+//! - It checks that each group's partners (the remote groups in its payments) still have what was
+//!   posted here ([`transaction::history_check`]), and reports `region_went_back` if one does not.
 //! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
 //!   it.
 //! - It reads the node's own replicas, so every node reports what the groups have recorded.
@@ -60,7 +60,8 @@ pub(crate) async fn count(calls: Calls, report: Rc<dyn Fn(Finding)>) {
     }
 }
 
-/// Keeps checking the partners and the reservations. A request that fails is repeated in the next round.
+/// Keeps checking for payments that other regions have lost, and for stuck reservations. A request
+/// that fails is repeated in the next round.
 pub(crate) async fn check(calls: Calls, report: Rc<dyn Fn(Finding)>) {
     let (cluster, groups) = (calls.layout().cluster as u32, calls.layout().groups);
     let mut all = Vec::from_iter((0..groups).map(|group| Partners {
@@ -113,12 +114,12 @@ async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
 async fn stuck_deciders(calls: &Calls, map: &Regions) -> BTreeSet<u32> {
     let stuck = open_payments(calls, map.patience_ns.saturating_mul(STUCK_AFTER_PATIENCES)).await;
     let mut deciders = BTreeSet::from_iter(stuck.into_iter().map(|(decider, _)| decider));
-    // A group of this cluster that cannot decide has no leader, which is a trouble of its own.
+    // A group of this cluster that cannot decide has no leader, which is reported separately.
     deciders.remove(&(calls.layout().cluster as u32));
     deciders
 }
 
-/// The watch over the partners of one group.
+/// The check that other regions still have the payments of one group.
 struct Partners {
     group: u64,
     check: HistoryCheck,

@@ -17,13 +17,14 @@ use crate::config::clock::SystemClock;
 const USUAL_NS: u64 = 60_000_000_000;
 const SOON_NS: u64 = 3_000_000_000;
 
-/// The nanoseconds after which a check is given up, so that this node can become the maker.
+/// The nanoseconds after which a check is given up, so that this node is free to create restore
+/// points if it becomes the leader.
 const TIMEOUT_NS: u64 = 1_000_000_000;
 
-/// The number of misses in a row that count. A network file system may show a new file only after some seconds.
+/// A restore point counts as missing after this many checks in a row. A network file system may
+/// show a new file only after some seconds.
 const MISSES_MIN: u32 = 3;
 
-/// The state of the checks.
 pub(super) struct Comparison {
     due: Time,
     /// The restore point that was missed, and how often.

@@ -2,8 +2,8 @@
 //!
 //! The node's cores hand over their leaderships as usual. They refuse changes in the groups that
 //! they still lead, and keep running until the store has a restore point after all earlier changes,
-//! or until [`STOP_TIMEOUT`] has passed. The node requests that restore point with a backup
-//! barrier in group 0, because the maker may be on any node.
+//! or until [`STOP_TIMEOUT`] has passed. The node requests that restore point by writing a backup
+//! barrier into group 0's log, because another node may be the one that creates restore points.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -30,7 +30,7 @@ use crate::telemetry::notices::TARGET;
 /// The time for which a stopping node waits for the backup.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which a request to a group is not repeated, so that a node without a quorum soon
-/// judges by its own replicas.
+/// falls back to its own replicas.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first pause between two checks of the store. Each further pause grows by this amount.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -81,17 +81,18 @@ impl FinalRestorePoint {
     }
 }
 
-/// The end of the changes of one group that the backup must have.
+/// The point up to which the backup must cover one group.
 #[derive(Clone, Copy)]
 struct Need {
-    /// A time that is not before any of them.
+    /// A time at or after the group's last change.
     time: u64,
-    /// An index that is not before any of them.
+    /// A log index at or after the group's last change.
     index: u64,
 }
 
 impl Need {
-    /// Returns the need of a group, given the time that it has closed just before, if any.
+    /// Returns how far the backup must cover a group. `closed` is the timestamp that the group has
+    /// just closed, if any.
     fn of(barriers: Marks, closed: Option<u64>) -> Option<Self> {
         let (changed_at, marked_at) = (barriers.changed_at.get(), barriers.marked_at.get());
         let time = match closed {
@@ -99,7 +100,7 @@ impl Need {
             _ if changed_at < marked_at => barriers.marked_time.get(),
             closed => closed?,
         };
-        // A replica that knows no barrier does not know its last change either.
+        // A replica that knows no backup barrier does not know its last change either.
         let index = if marked_at > 0 { changed_at } else { u64::MAX };
         Some(Self { time, index })
     }
@@ -126,7 +127,8 @@ impl RestorePoints {
             if self.is_met(&needs, restore_point.as_ref()) {
                 return self.age.end_stop();
             }
-            // The restore point that answers a barrier may be too early for a group whose time is ahead.
+            // Request another restore point if the last request has been served, because that
+            // restore point may be too early for a group whose time is ahead.
             if queried_at <= self.age.newest().unwrap_or(0)
                 && let [Some(reply)] = &client.request_all(&[plain_request(0, MARK_MOMENT)])[..]
                 && let Ok(marked) = Marked::read_from_bytes(reply)
@@ -138,8 +140,8 @@ impl RestorePoints {
         }
     }
 
-    /// Returns whether the newest known restore point meets all needs. `read` is that restore point or an
-    /// earlier one.
+    /// Returns whether the newest known restore point covers the last change of every group. `read`
+    /// is that restore point or an earlier one.
     fn is_met(&self, needs: &[Option<Need>], read: Option<&StoredMoment>) -> bool {
         let newest = self.age.newest().unwrap_or(0);
         let mut barriers = read.into_iter().flat_map(StoredMoment::marks);
@@ -151,10 +153,11 @@ impl RestorePoints {
         })
     }
 
-    /// Finds the needs that are not known yet.
+    /// Finds how far the backup must cover each group for which that is not known yet.
     fn find_needs(&self, client: &mut Client, needs: &mut [Option<Need>]) {
         let open = Vec::from_iter((0..needs.len()).filter(|group| needs[*group].is_none()));
-        // This write follows all that the leader has accepted, including those not yet acknowledged.
+        // This write is ordered after all writes that the leader has accepted, even unacknowledged
+        // ones.
         let closes = Vec::from_iter(open.iter().map(|group| plain_request(*group, CLOSE_TIME)));
         let closed = Vec::from_iter(open.into_iter().zip(client.request_all(&closes)));
         let led = closed.iter().filter(|(_, time)| time.is_some());

@@ -1,4 +1,5 @@
-//! Compares a node's keys with those of its peers, by unwrapping a sample from each of them.
+//! Compares a node's keys with those of its peers, by unwrapping a *sample* from each peer, which
+//! is a data key that the peer has wrapped.
 //!
 //! The key provider may block, so it runs on a thread of its own, and core 0 only hands it work.
 
@@ -15,11 +16,11 @@ use shard::peers::encryption::{Encryption, Samples};
 use crate::config::error::EngineError;
 use crate::storage::keys::FolderKeys;
 
-/// The number of rounds, of a second each, after which a key service is called again for a sample
-/// that has failed.
+/// The number of rounds, of a second each, after which a key service is called again for a peer's
+/// sample key that it failed to unwrap.
 const RETRY_ROUNDS: u64 = 60;
 
-/// This node's sample, and the peers whose samples it cannot unwrap.
+/// This node's wrapped sample key, and the peers whose sample keys it cannot unwrap.
 type Findings = (Vec<u8>, BTreeSet<NodeId>);
 
 /// The way in which a node encrypts, from which each of its cores gets its settings.
@@ -77,7 +78,6 @@ impl NodeEncryption {
     }
 }
 
-/// The state of the comparing thread.
 struct Comparer {
     key_provider: Box<dyn KeyKeeper>,
     /// True if the keys are in a file. A file is used in every round, so that its changes show. A

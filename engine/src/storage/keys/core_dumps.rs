@@ -16,9 +16,9 @@ pub fn forbid_core_dumps() {
     keep_read_count_open();
     // Only a filter of system calls could refuse this, and the limit below then still holds.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-    // A key provider's program is dumpable again, but inherits the limit. One byte is too little
-    // for a file, and is the only limit that also stops a piped dump. The call fails if the hard
-    // limit is zero.
+    // A child process, such as a key provider's program, is dumpable again, but inherits this size
+    // limit. One byte is too little for a dump file, and is the only limit that also stops a piped
+    // dump. The call fails if the hard limit is zero.
     let mut limit = getrlimit(Resource::Core);
     limit.current = Some(1);
     let _ = setrlimit(Resource::Core, limit);

@@ -1,8 +1,8 @@
 //! Keeps the ids of accounts unique in the cluster, from level 6 on.
 //!
-//! A chain first gets its intents, and then queries all other groups for its ids. Of two chains that
-//! race for an id, at least one thus sees the other's intent or account. If each sees the other's
-//! intent, the one in the higher group gives way.
+//! A chain first reserves its accounts as intents, and then queries all other groups for its ids.
+//! Of two chains that race for an id, at least one thus sees the other's intent or account. If each
+//! sees the other's intent, the one in the higher group gives way.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,8 @@ impl CommitAttempt {
         false
     }
 
-    /// Ends the chain if only another group has its first id. No attempt can then have posted it, or ever will.
+    /// Fails the chain at once if its first account id exists in another group, but not in its own.
+    /// No attempt can then have posted the chain, or ever will.
     fn screen(&mut self, answers: &[&[u8]]) {
         let exists = |states: &&[u8]| states[0] == ID_EXISTS;
         let is_own = answers

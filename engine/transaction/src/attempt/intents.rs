@@ -17,7 +17,8 @@ const TRIPS_MAX: u32 = 64;
 /// another region. It is well above a round trip between continents.
 const BACKOFF_NS_MAX: u64 = 1_000_000_000;
 
-/// The same for a chain that has given way in a race for an account's id. It is a few commits long.
+/// The longest pause before the next attempt of a chain that has lost a race for an account's id.
+/// It is a few commits long.
 const RACE_BACKOFF_NS_MAX: u64 = 50_000_000;
 
 /// The amount by which each attempt lengthens the longest pause of a chain that is in a wait queue of
@@ -64,7 +65,8 @@ impl CommitAttempt {
         self.with_outgoing()
     }
 
-    /// Gives the home group the events that are for other regions.
+    /// Gives the chain's first local group the events for other regions, to check against its
+    /// rules.
     fn with_outgoing(mut self) -> Self {
         let remote = self
             .parts
@@ -77,7 +79,7 @@ impl CommitAttempt {
     }
 
     /// Assigns the first of `deciders` to a cross-region attempt that has not sent a request yet,
-    /// and with it the path.
+    /// and sets whether the payee votes straight to that group.
     pub(crate) fn begin(&mut self, deciders: &[u64], takes_shortcut: bool) {
         let is_new = (self.intents.as_mut())
             .is_some_and(|intents| !std::mem::replace(&mut intents.has_begun, true));
@@ -106,7 +108,8 @@ impl CommitAttempt {
                 trips,
                 is_last: intents.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
                 has_begun: false,
-                // Another coordinator may have ended the attempt before this one saw the holder.
+                // Keep the earlier conflict, because another coordinator may have ended the attempt
+                // before this one learned that the ids are still held.
                 contended: self.parts.iter().position(contended).or(intents.contended),
                 ..intents
             }),
@@ -125,8 +128,9 @@ impl CommitAttempt {
         groups
     }
 
-    /// Takes the cause of a voided payment from the home group's record. Its coordinators may have
-    /// received different answers from the other regions, but must give the same answer.
+    /// Takes the cause of a voided payment from the home group's record. Several coordinators of
+    /// one payment may have received different answers from other regions, but must report the same
+    /// cause.
     pub(super) fn adopt_cause_from_home_group(&mut self) {
         let home_part = &self.parts[self.home_part];
         let is_void = self.intents.is_some()
@@ -138,7 +142,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the nanoseconds for which the next attempt should hold nothing.
+    /// Returns the pause in nanoseconds before the next attempt, during which the chain holds
+    /// nothing.
     ///
     /// Each region reserves its own part first, so two regions can wait for each other. Both then give
     /// up at about the same time. If both are in wait queues, the older one goes first. Otherwise only
@@ -153,7 +158,7 @@ impl CommitAttempt {
         let has_raced =
             self.intents.is_some_and(|intents| intents.checks_ids) && self.held_rounds > 0;
         let longest = match is_held && !is_planted(Mutant::RegionsRestartTogether) {
-            // The chain must be back before it loses its position in the queue.
+            // The chain must retry before it loses its position in the account's wait queue.
             true if is_queued => {
                 let trips = self.intents.map_or(0, |intents| u64::from(intents.trips));
                 ((1 + trips) * IN_QUEUE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
@@ -206,8 +211,9 @@ impl CommitAttempt {
         self.intents.is_some() && self.across.is_none()
     }
 
-    /// Returns whether an attempt that is voided with this status is followed by another. An attempt
-    /// that a resolver has ended lacked nothing but time, and may be the repetition of a posted chain.
+    /// Returns whether an attempt that is voided with this status is followed by another. An
+    /// attempt that a resolver has voided is always retried, because it only timed out, and because
+    /// it may repeat a chain that was already posted.
     fn restarts_at(&self, status: u32) -> bool {
         let persists = self.persists() || self.parts[self.home_part].was_abandoned();
         status == RESTARTED || status == GIVEN_UP && persists
@@ -243,8 +249,8 @@ impl CommitAttempt {
     }
 
     /// Ends an attempt that holds intents but has no outcome yet, so that it holds nothing while an
-    /// earlier chain waits. Returns whether the attempt has anything left to release. A chain that is
-    /// decided keeps its intents until its turn.
+    /// earlier chain waits. Returns whether the attempt has anything left to release. A chain that
+    /// is decided keeps its intents until the earlier chains have ended.
     pub(crate) fn step_back(&mut self) -> bool {
         let is_at_home_group = matches!(self.step, CommitStep::Delegate | CommitStep::HomeGroup);
         let holds = is_at_home_group || self.parts.iter().any(Part::is_reserved);

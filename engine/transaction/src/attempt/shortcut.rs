@@ -1,7 +1,9 @@
-//! The steps in which an attempt on the [shortcut](crate::routes) differs from one on the long path.
+//! The steps of an attempt on the [shortcut](crate::routes), where the payee's region sends its
+//! vote straight to the deciding group.
 //!
-//! The shortcut is tried for one round. If the decider has no outcome after that, the attempt goes on
-//! along the long path, as another coordinator of the same request may be doing anyway.
+//! The shortcut is tried for one round. If the deciding group has no outcome after that, the
+//! attempt continues on the long path, where the coordinator passes on the payee's answer. Another
+//! coordinator of the same request may be doing that anyway.
 
 use ledger::transaction::CONCEALED;
 
@@ -58,18 +60,19 @@ impl CommitAttempt {
         Some(self.resolving(self.decider, &resolve))
     }
 
-    /// Returns the step that applies the decision, if the shortcut has brought one.
+    /// Returns the step that applies the decision, if the payee's direct vote has led to one.
     pub(super) fn after_vote(&mut self) -> Option<CommitStep> {
         if !std::mem::take(&mut self.takes_shortcut) {
             return None;
         }
         let step = self.outcome_at(self.decider)?;
-        // The attempt has not waited for the holder, so the next one needs no pause.
+        // This attempt has not waited for the transaction that holds its ids, so the next needs no
+        // pause.
         self.parts.iter_mut().for_each(|part| part.is_held = false);
         Some(step)
     }
 
-    /// Returns whether the decider has voided the attempt without knowing why.
+    /// Returns whether a remote deciding group has voided the attempt without being told the cause.
     pub(super) fn is_voided_by_vote(&self) -> bool {
         let decider = &self.parts[self.decider];
         let is_concealed = decider

@@ -1,4 +1,5 @@
-//! The rule by which a chain with reservations, which has no home group, comes to its decision.
+//! The rule by which a chain comes to its decision below level 5, where it has reservations instead
+//! of intents, and no home group.
 
 use ledger::transaction::State;
 
@@ -14,8 +15,8 @@ pub(crate) fn step_after_reserving(
 ) -> CommitStep {
     match decider.state() {
         Some(State::Reserved | State::Unknown) => CommitStep::Decide,
-        // A peering port may have refused because of its own map, which records nothing. The decider
-        // must still get a request to void.
+        // The remote peering port may have refused because of its own map of regions, in which case
+        // nothing was recorded. The deciding group must therefore still get a request to void.
         Some(State::Refused) if decider.is_remote => CommitStep::Decide,
         // The decider has not received a request yet. It can be skipped if a group has already ended
         // the transaction, which then can never be posted. That does not hold if a coordinator with

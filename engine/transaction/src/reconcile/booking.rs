@@ -92,8 +92,8 @@ impl Bookkeeper {
         })
     }
 
-    /// Returns whether whole regions have lost a payment, and the map does not say on which account
-    /// the others have recorded their debt with one of them.
+    /// Returns whether a whole region has lost a payment, and the map does not name the settlement
+    /// account on which the other regions have recorded their debt with it.
     fn has_unlisted_debt(&self, legs: &[Leg], payment: &Payment) -> bool {
         let groups: BTreeSet<u64> = legs.iter().map(|leg| leg.group).collect();
         let groups_in = |region: &Region| {
@@ -107,7 +107,8 @@ impl Bookkeeper {
             .filter(|region| groups_in(region) == 0)
             .map(|region| region.name.as_str())
             .collect();
-        // Otherwise the transfer on the settlement account may itself be in a lost part.
+        // Blame the map only if the remaining regions have all their parts. Otherwise the transfer
+        // on the settlement account may itself be in a lost part.
         let mut present = legs.iter().map(|leg| self.region_of(leg));
         let are_intact = gone.len() >= payment.lacking(&self.map)
             || present.all(|region| groups_in(region) == region.groups);
@@ -221,8 +222,8 @@ impl Bookkeeper {
         Ok(())
     }
 
-    /// Adds the counter-entries that earlier runs have booked to their legs, and leaves only the
-    /// sides due that they have not cleared. A second loss can add a side.
+    /// Attaches the counter-entries of earlier runs to their transfers. A debit or credit account
+    /// stays due only if those entries have not cleared it, which can happen after a second loss.
     async fn find_earlier(
         &self,
         cases: &mut [&mut Case],

@@ -25,7 +25,8 @@ pub(super) fn named_groups(part: &PaymentPart) -> impl Iterator<Item = u64> {
     both.filter(|group| ![0, address::NOWHERE].contains(group))
 }
 
-/// Returns the clusters that a part names, but that the map neither has nor succeeds.
+/// Returns the clusters that a part names, but that the map lists neither as current nor as
+/// replaced.
 pub(super) fn strangers(map: &Regions, part: &PaymentPart) -> impl Iterator<Item = u32> {
     let clusters = named_groups(part).map(address::cluster);
     clusters.filter(|cluster| map.answering_for(*cluster).is_none())
@@ -56,7 +57,8 @@ impl Payment {
         if posted().any(|(_, part)| strangers(map, part).next().is_some()) {
             return 0;
         }
-        // A group below level 5 records no count, and a coordinator with an old map states too few.
+        // Use the highest count of groups that any part records. A group below level 5 records
+        // none, and a coordinator with an old map states too few.
         let groups = posted().map(|(_, part)| part.groups.get()).max();
         (groups.unwrap_or(0) as usize).saturating_sub(posted().count())
     }

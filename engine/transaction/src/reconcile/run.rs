@@ -33,7 +33,8 @@ struct Suspect {
     was_posted: bool,
     /// The parts as they were when the payment was found abandoned.
     abandoned: Option<Payment>,
-    /// The transfers of those parts. They are read before the void, which discards an intent's.
+    /// The transfers of the abandoned parts. They are read first, because a void discards them from
+    /// an intent.
     open_legs: Option<Vec<Leg>>,
 }
 
@@ -71,8 +72,8 @@ impl ReconciliationRun {
     pub(super) async fn finish(mut self) -> Result<Report, Interrupted> {
         let bookkeeper =
             Bookkeeper::new(&self.map, &self.exchange, self.options.is_dry_run).await?;
-        // The open parts come first, so that a part that a resolver posts meanwhile is in one list
-        // or the other.
+        // List the open parts before the posted ones, so that a part that a resolver posts
+        // meanwhile appears in at least one list.
         for group in self.groups.clone() {
             self.check_open(group, &bookkeeper).await?;
         }
@@ -250,7 +251,8 @@ impl ReconciliationRun {
         Some(writes).filter(|writes| !writes.is_empty())
     }
 
-    /// Returns the case of a payment without its legs, or `None` if it needed no repair.
+    /// Returns the report entry for a payment without its transfers, or `None` if it needed no
+    /// repair.
     fn case_of(&self, number: u128, suspect: &Suspect, is_stuck: bool) -> Option<Case> {
         let payment = &suspect.payment;
         let outcome = match (payment.post(), payment.lacking(&self.map)) {
@@ -386,7 +388,7 @@ impl ReconciliationRun {
         Ok(missing)
     }
 
-    /// Ends the reports `region_went_back` if all is settled.
+    /// Dismisses the `region_went_back` reports if all payments are settled.
     async fn dismiss_reports(&mut self) -> Result<(), Interrupted> {
         let missing = self.missing_payments().await?;
         let times = missing.values().flatten().map(|one| one.timestamp.get());

@@ -5,7 +5,6 @@ use crate::regions::read::{Draft, SETTLEMENT, SUCCEEDS, Source};
 use crate::regions::{Recovery, Region, Regions};
 
 impl Source<'_> {
-    /// Checks the regions against each other and returns the map.
     pub(super) fn finish(&self, timeout_ns: u64, drafts: &[Draft]) -> Result<Regions, MapError> {
         let mut all: Vec<Region> = Vec::with_capacity(drafts.len());
         for (index, draft) in drafts.iter().enumerate() {
@@ -25,7 +24,7 @@ impl Source<'_> {
         Ok(Regions::new(timeout_ns, all, lines.collect()))
     }
 
-    /// Checks the regions' keys for recovery against the complete map, and adds them to it.
+    /// Checks the regions' recovery settings against the complete map, and adds them to it.
     pub(super) fn add_recovery(
         &self,
         map: &mut Regions,

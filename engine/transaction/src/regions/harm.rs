@@ -13,7 +13,7 @@ pub enum Harm {
     /// A region that stays in the map no longer keeps one of its ledgers, or another one does.
     #[error("it takes ledger {0} away from region {1}, but accounts cannot move")]
     LedgerMoves(u32, String),
-    /// A region has a new cluster number, and does not succeed the old one.
+    /// A region has a new cluster number, and its `succeeds` does not list the old one.
     #[error(
         "it gives region {0} another cluster than {1}, and neither `succeeds` nor `lost` names that number"
     )]

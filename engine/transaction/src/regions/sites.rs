@@ -29,7 +29,7 @@ pub struct Site {
 
 impl Eq for Site {}
 
-/// The keys of a region that concern distances.
+/// A region's sites, and the decision clusters that it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Placement {
@@ -69,7 +69,7 @@ impl Regions {
         names.filter_map(|name| self.sites.iter().find(|site| site.name == *name))
     }
 
-    /// Returns the keys of a region that concern distances.
+    /// Returns a region's sites, and the decision clusters that it uses.
     #[must_use]
     pub fn placement(&self, region: &Region) -> &Placement {
         static NONE: Placement = Placement {

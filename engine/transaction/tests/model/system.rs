@@ -415,7 +415,7 @@ impl System {
         );
     }
 
-    /// Returns the promise that this state breaks, if it breaks one.
+    /// Returns the invariant that this state violates, if any.
     pub(super) fn broken_promise(&self) -> Option<&'static str> {
         let (posted, void) = (self.parts(State::Posted), self.parts(State::Void));
         let is_split = posted > 0 && (void > 0 || self.parts(State::Unknown) > 0);

@@ -9,7 +9,7 @@ use super::cluster::{Cluster, Coordinator, chains};
 use super::events::Events;
 use super::statuses;
 
-/// A chain with the statuses that it was answered.
+/// A chain with the statuses in its reply.
 type Answered = (Vec<Transfer>, Vec<u32>);
 
 /// Returns a cluster, in which waiting events are queued for every other seed.

@@ -45,7 +45,7 @@ fn a_balancing_transfer_waits_although_its_amount_is_more_than_it_can_move() {
     let accounts = [ledger::account::Account::new(1_009, 1, 1)];
     let operation = ledger::instruction::operation::CREATE_ACCOUNTS;
     bank.send(1, operation, accounts.as_bytes());
-    // Balancing this account takes 8 from the customer.
+    // Give the account debits of 8, so that a balancing credit to it takes 8 from the customer.
     bank.create(1, &[pay(5, 1_009, 1_002, 8, F::NONE)]);
     let balancing = [pay(6, CUSTOMER, 1_009, u128::MAX, F::BALANCING_CREDIT)];
     assert!(bank.groups[1].is_held(CREATE_TRANSFERS, balancing.as_bytes()));

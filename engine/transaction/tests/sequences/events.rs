@@ -15,8 +15,8 @@ pub(crate) fn ledger_of(id: u128) -> u32 {
 pub(crate) struct Events {
     random: ChaCha8Rng,
     accounts: u64,
-    /// One of this many events is odd. Requests without such events succeed as a whole, in the combined
-    /// attempt.
+    /// One in this many events is unusual. A request without such events succeeds as a single
+    /// transaction.
     calm: u64,
     ids: u64,
     pendings: Vec<Transfer>,

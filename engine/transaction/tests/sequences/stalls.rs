@@ -32,7 +32,8 @@ fn voids_of_a_slow_request() -> usize {
     let mut expected = vec![S::Created.number(); 80];
     expected.push(S::ExceedsCredits.number());
     assert_eq!(statuses(&coordinator.finish(&mut bank)), expected);
-    // Group 0 has a record of the combined attempt and of each chain, and the last chain's spent id.
+    // Group 0 spends one id on the attempt to run all chains together, one on each chain's record,
+    // and one on the last chain's failed transfer.
     bank.groups[0].audit().ids_spent.get() as usize - 43
 }
 

@@ -60,7 +60,7 @@ impl ClientConnections {
     /// client's.
     pub(super) fn insecure(&mut self, id: ClientConnectionId, fault: Fault) {
         let stranger = self.get(id).and_then(|connection| connection.stranger);
-        // No list of users would help a client on another machine.
+        // Omit the advice about local users if the client is on another machine.
         let why = match stranger.filter(|stranger| *stranger != Stranger::Unknown) {
             Some(stranger) if matches!(fault, Fault::PlainRefused) => of_stranger(stranger),
             _ => format!("refused: {fault}"),

@@ -1,4 +1,4 @@
-//! Closes the TLS connections that are over although their sockets report no event.
+//! Closes the TLS connections that must end although their sockets report no event.
 
 use super::ClientConnections;
 use crate::service::gateway::coordinator::ClientConnectionId;

@@ -118,7 +118,7 @@ mod tests {
         let mut affinities = Affinities::default();
         affinities.was_lost(7, 0, Time(1));
         for number in 1..100 {
-            // Reads do not show which gateway was first.
+            // A read does not reveal which gateway served it first, so the affinity stays.
             assert!(affinities.comes_alone(7, number, Time(1).plus(MILLISECOND)));
         }
     }

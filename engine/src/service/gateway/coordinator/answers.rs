@@ -61,7 +61,7 @@ impl Coordinator {
             return sub_requests.routing.roster.update_members(&body);
         }
         if !is_remote && head.group == CLAIM {
-            // Nothing waits for the answer to a renewal or a release.
+            // Nothing waits for the answer to the renewal or release of a read lease.
             if !sub_requests.all.contains_key(&head.id) {
                 return;
             }
@@ -74,7 +74,7 @@ impl Coordinator {
         if !is_remote && self.reads.take_answer(head, &body, sub_requests, now) {
             return;
         }
-        // Leaders and indexes of other regions mean nothing here.
+        // Another region's leader ids and log indexes do not apply to this cluster.
         let head = &ReplyHead {
             index: if is_remote { 0 } else { head.index },
             group: Demand::decode(head.group).map_or(head.group, |(_, group)| group),
@@ -124,8 +124,8 @@ impl Coordinator {
             && let Some(request) = self.requests.all.get(&sub_request.in_flight)
             && matches!(request.phase, Phase::Founding | Phase::Cross(_))
         {
-            // Followers of older versions refuse by their own state, which may be that of an empty
-            // disk.
+            // Only the leader's refusal is final. A follower of an older version decides from its
+            // own state, which may be that of an empty disk.
             let leaders = &self.sub_requests.routing.leaders;
             let leader = leaders.get(&sub_request.group).filter(|_| head.leader != 0);
             let is_from_leader =
@@ -162,7 +162,7 @@ impl Coordinator {
             Status::TooLarge => Reason::InvalidBodySize,
             _ => Reason::InvalidOperation,
         };
-        // A node of version 1 supports neither cross-group chains nor closing time.
+        // A node of version 1 supports neither cross-group chains nor closed timestamps.
         let is_unknown = status == Status::UnknownOperation;
         let step = match &request.phase {
             Phase::Cross(crossings) if is_unknown => {
@@ -185,9 +185,9 @@ impl Coordinator {
         self.take_step(id, step, now, out);
     }
 
-    /// Handles an answer which says that a copy of a sub-request was not executed. `is_held` is true if only
-    /// some of its events have to wait. It is then [withdrawn](super::withdrawal) if it may be, and is
-    /// otherwise repeated later.
+    /// Handles an answer which says that a copy of a sub-request was not executed. `is_held` is
+    /// true if only some of its events have to wait. A held sub-request is [returned to its
+    /// client](super::withdrawal) if that is allowed. Any other is repeated later.
     fn wait_or_withdraw(&mut self, part_id: u64, is_held: bool, now: Time, out: &mut Vec<Effect>) {
         let sub_requests = &mut self.sub_requests;
         let sub_request = sub_requests.all.get_mut(&part_id).expect("it was answered");

@@ -72,7 +72,8 @@ pub(super) fn answered(
             sub_requests.retry_now(head.id, now);
         }
         Status::Ok => return sub_requests.remove(head.id).and(Some(Ok(body))),
-        // In a remote region, another port may have another map.
+        // Retry a remote region's refusal, because its other nodes may have a different map of
+        // regions.
         status if call.is_remote() || is_passing(status) => sub_requests.retry_later(head.id, now),
         status => return sub_requests.remove(head.id).and(Some(Err(status))),
     }

@@ -69,7 +69,8 @@ pub(super) struct ClientRequest {
     pub(super) origin: Origin,
     /// The format level of group 0, copied from the cached session.
     pub(super) level: Option<u32>,
-    /// True once it was examined whether the request must wait for the end of level 0.
+    /// True once the coordinator has checked whether the request must wait for a new cluster to
+    /// leave format level 0.
     pub(super) has_checked_founding: bool,
     pub(super) phase: Phase,
     pub(super) answers: Vec<Option<Bytes>>,
@@ -142,7 +143,7 @@ impl ClientRequest {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
     }
 
-    /// Returns true if this request's chains use the protocol of level 5.
+    /// Returns true if this request's cross-group chains use intents, which need format level 5.
     pub(super) fn has_intents(&self) -> bool {
         Features::of(self.level.unwrap_or(0)).intents
     }
@@ -186,8 +187,8 @@ impl ClientRequest {
         RequestStep::Enter(phase, planned)
     }
 
-    /// Checks the session's verdict in the answer to one sub-request. Returns the answer without the
-    /// verdict, or the step that ends the request.
+    /// Checks the trailer in which a group's answer says whether the session was valid. Returns the
+    /// answer without the trailer, or the step that ends the request.
     #[expect(clippy::result_large_err, reason = "a box would allocate")]
     pub(super) fn judge(
         &mut self,
@@ -197,7 +198,8 @@ impl ClientRequest {
         affinities: &mut Affinities,
     ) -> Result<Bytes, RequestStep> {
         if !self.phase.judges() {
-            // A repeated request gets the same reply from a thread that must first check the session.
+            // Ignore the index of the session check, so that a repeated request gets the same reply
+            // whether or not its session is cached.
             if !matches!(self.phase, Phase::Session) {
                 self.index = self.index.max(head.index);
             }

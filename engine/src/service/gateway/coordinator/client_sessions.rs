@@ -74,7 +74,8 @@ impl ClientSessions {
 
     /// Returns the session of a request, unless group 0 has to confirm it first.
     pub(super) fn cached(&mut self, request: &Request, groups: u64, now: Time) -> Option<Known> {
-        // Account ids must be unique as soon as the cluster has reached that level.
+        // Account ids must be unique across groups as soon as the cluster's format level supports
+        // that, so a cached lower level is not trusted.
         let needs_level = request.operation == CREATE_ACCOUNTS && groups > 1;
         let known = self.known.get_mut(&request.client).filter(|known| {
             u64::from(known.session) == request.session
@@ -114,7 +115,7 @@ impl ClientSessions {
             number: checked.request.number,
             level: number_at(12),
         };
-        // Writes rely on the cache, so a stale answer stays out of it.
+        // Writes rely on the session cache, so an answer that may be stale is not cached.
         if !checked.may_be_stale {
             self.remember(checked.request.client, known);
         }
@@ -127,8 +128,9 @@ impl ClientSessions {
         let session = u32::try_from(request.index).unwrap_or(u32::MAX);
         self.presence.given(session);
         self.presence.seen(connection, client, session.into());
-        // Requests that reach several groups need the level, and the client identity: another
-        // gateway may have registered the session first. Group 0 is queried for both.
+        // Cache the session only if no request can reach several groups. Such requests need the
+        // format level and the client identity from group 0, because another gateway may have
+        // registered the session first.
         if routing.layout.groups == 1 && routing.remote.is_none() {
             self.remember(
                 client,

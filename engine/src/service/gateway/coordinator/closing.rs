@@ -7,9 +7,10 @@
 //! are then requested to advance to the latest answer. Finally, the query is limited to the
 //! earliest closed time.
 //!
-//! A group does not advance its time for an auditor, and for a client only as far as the time on some node's
-//! clock. If a group is still a little behind, the coordinator waits until its time has passed the latest
-//! answer (commit wait), so that the query sees every write that was acknowledged before it.
+//! A request from an auditor never advances a group's time. One from a client advances it at most
+//! to the time on some node's clock. If a group is still a little behind, the coordinator waits
+//! until its time has passed the latest answer (commit wait), so that the query sees every write
+//! that was acknowledged before it.
 
 use bytes::Bytes;
 use ledger::change::ChangeEventsFilter;
@@ -23,16 +24,16 @@ use zerocopy::little_endian::U64;
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 
-/// The maximum number of rounds in which the groups are requested to close their time.
+/// The maximum number of rounds in which the groups are requested to close a timestamp.
 const ROUNDS_MAX: u32 = 5;
 /// The most nanoseconds by which a group may be behind for a query to wait for it. Beyond that, the
 /// query ends at that group's time.
 const BEHIND_NS_MAX: u64 = 2_000_000_000;
 
-/// The progress of closing the groups' time for one request.
+/// The progress of one query in obtaining a closed timestamp from every group.
 #[derive(Debug)]
 pub(super) struct Closing {
-    /// The timestamp up to which each group has closed its time, indexed by group.
+    /// For each group, the closed timestamp. The group assigns only later timestamps.
     closed: Vec<u64>,
     /// The groups that were queried in the current round.
     queried: Vec<u64>,
@@ -46,7 +47,7 @@ pub(super) struct Closing {
 
 impl Closing {
     /// Records the answers of a round. Returns the time at which the query ends, or `None` if the
-    /// groups in `asked` need another round.
+    /// groups in `queried` need another round.
     fn answered(&mut self, answers: &[Bytes]) -> Option<u64> {
         for (group, answer) in self.queried.iter().zip(answers) {
             self.closed[*group as usize] = U64::read_from_bytes(answer).map_or(0, U64::get);
@@ -62,7 +63,8 @@ impl Closing {
         }
         let behind = (0..).zip(&self.closed).filter(|(_, at)| **at < self.goal);
         self.queried = behind.map(|(group, _)| group).collect();
-        // A group's time passes a tenth slower while it is ahead of the clocks.
+        // Wait longer than the lag, because a group's time runs a tenth slower while it is ahead of
+        // the nodes' clocks.
         self.pause_ns = if self.rounds > 1 { lag + lag / 8 } else { 0 };
         None
     }
@@ -87,8 +89,8 @@ fn filters_end(operation: u8, body: &[u8]) -> usize {
     batches.expect("it was not objected to").elements().len()
 }
 
-/// Returns true if the body queries all ledgers in ascending order of time, and therefore needs
-/// closed time.
+/// Returns true if the body queries all ledgers in ascending order of time, and therefore needs a
+/// closed timestamp from every group.
 fn is_timeline(operation: u8, body: &[u8]) -> bool {
     match operation {
         GET_CHANGE_EVENTS => true,
@@ -133,8 +135,8 @@ fn close_requests(groups: &[u64], seen: u64) -> Vec<PlannedRequest> {
     groups.iter().map(plan_for).collect()
 }
 
-/// Returns the first round of sub-requests that close time, or `None` if the query does not need
-/// them.
+/// Returns the first round of sub-requests that ask the groups for a closed timestamp, or `None` if
+/// the query does not need them.
 pub(super) fn begin(
     operation: u8,
     body: &[u8],

@@ -106,7 +106,8 @@ impl ClientRequest {
         let spread = &crossings.spread;
         let chains = spread.crossings.iter().zip(&results);
         let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
-        // A group refuses flags only for reasons that hold outside of a chain too.
+        // Do not log this status as a mistake in a cross-group chain, because a group would refuse
+        // the same flags outside of a chain too.
         let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
         let statuses = spanning
             .flat_map(|(_, all)| all)

@@ -1,5 +1,5 @@
-//! Holds back the writes that a new cluster cannot execute yet. It is at level 0 until its founding nodes
-//! have met, and has no transactions until then.
+//! Holds back the writes that a new cluster cannot execute yet. The cluster is at format level 0
+//! until its founding nodes have met, and has no transactions until then.
 //!
 //! - A chain over several groups waits.
 //! - Accounts wait only if another group has one of their ids. Two clients that race for an id can
@@ -31,7 +31,8 @@ fn accounts_of_request(body: &[u8]) -> &[Account] {
 }
 
 impl ClientRequest {
-    /// Returns the step that finds out whether the request must wait for the founding, if it needs one.
+    /// Returns the step that checks whether the request must wait for a new cluster to leave format
+    /// level 0, or `None` if no check is needed.
     pub(super) fn check_founding(&mut self, routing: &Routing) -> Option<RequestStep> {
         let (operation, groups) = (self.request.operation, routing.layout.groups);
         if (self.level).is_none_or(|level| raft::levels::Features::of(level).transactions)
@@ -61,7 +62,7 @@ impl ClientRequest {
         (!ids.is_empty()).then(look_up)
     }
 
-    /// Continues with the accounts that the groups have under the ids of the request's new ones.
+    /// Handles the groups' answers about which of the request's account ids already exist.
     pub(super) fn accounts_found(&self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         let new = accounts_of_request(&self.body);
         let mut all = answers.iter().flat_map(|found| accounts(found)).chain(new);

@@ -1,7 +1,7 @@
-//! Joins the sub-requests that many requests without a session send to one group at the same time.
+//! Batches simultaneous sub-requests for one group, if their requests have no session.
 //!
-//! Each of them keeps its own retries and timeouts. They share only a message, and with that an entry
-//! of the log, in which every element gets its own answer.
+//! Each sub-request keeps its own retries and timeouts. They share only a message, and with that an
+//! entry of the log, in which every element gets its own answer.
 
 use std::collections::BTreeMap;
 
@@ -43,12 +43,13 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    /// Returns the caller of the message with this id, if it is a joined one.
+    /// Returns the caller of the message with this id, if it carries several sub-requests.
     pub(super) fn caller_of(&self, id: u64) -> Option<Option<Caller>> {
         self.sent.get(&id).map(|joined| joined.caller)
     }
 
-    /// Forgets a message that could not be sent, and returns its sub-requests if it is a joined one.
+    /// Forgets a message that could not be sent, and returns its sub-requests if it carries
+    /// several.
     pub(super) fn take(&mut self, id: u64) -> Option<Vec<u64>> {
         Some(
             self.sent
@@ -67,7 +68,8 @@ impl Joining {
         head: &ReplyHead,
         body: &Bytes,
     ) -> Option<Vec<(ReplyHead, Bytes)>> {
-        // A region could guess the id of a message for somebody else.
+        // Accept the answer only from the message's recipient, because another region could guess
+        // the id.
         self.sent
             .get(&head.id)
             .filter(|joined| joined.cluster == from)?;

@@ -5,8 +5,8 @@
 //! - A chain may have an event in a ledger that the node's map does not know. If that ledger has
 //!   the event's account here, it is a local ledger. Otherwise it may belong to a region that only
 //!   other nodes know so far, and one of them may be carrying the chain out. So the chain is
-//!   treated as a transaction with a part in an unknown region, which is refused only once that is
-//!   final.
+//!   treated as a transaction with a part in an unknown region, and is refused only once no node
+//!   can commit it any more.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -54,7 +54,8 @@ impl Lookups {
         };
         let transfer_answers = planned.len();
         if transfer_answers > 0 && ledgers.has_intents {
-            // A client that may pay but not read finds its pending transfer only among the used ids.
+            // Also search the used ids for `pending_id`, because that is the only way to find the
+            // pending transfer of a client that may write but not read.
             let ids = without_ledger(batches).flat_map(|(_, event)| [event.id, event.pending_id]);
             for ids in Vec::from_iter(ids.map(U128::get)).chunks(EVENTS_MAX) {
                 planned.extend(look_up(operation::FIND_USED_IDS, ids.to_vec()));
@@ -83,7 +84,8 @@ impl Lookups {
         let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
         let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
         let (mut pendings, mut used) = (FxHashMap::default(), FxHashMap::default());
-        // A lookup shows the transfer of the lowest group. Older gateways chose the highest.
+        // If several groups have the id, use the lowest group, as a lookup does. Below level 5, use
+        // the highest, as older gateways do.
         for answer in transfers {
             for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
                 if !ledgers.has_intents || !pendings.contains_key(&one.id.get()) {
@@ -130,8 +132,9 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
 /// Returns the index and the group of each post or void that names no ledger. `used` has the groups
 /// that have used the events' own ids, and `stored` gives the group of a pending transfer.
 ///
-/// All events with one id go to one group. The request's own ledgers count before what is stored,
-/// because a retry finds the rows of the first attempt and must still be split in the same way.
+/// All events with one id go to one group. Ledgers that the request itself names take precedence
+/// over stored rows, because a retry finds the rows of the first attempt and must still be split in
+/// the same way.
 fn assign_groups(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,

@@ -87,7 +87,8 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let (request, sub_requests) = (self.requests.get_mut(id), &mut self.sub_requests);
-        // A query must see everything up to the time that it has closed.
+        // A query must see every write up to its closed timestamp, so it cannot use a stale
+        // replica.
         request.may_be_stale &= !matches!(phase, Phase::Close(_));
         let may_be_stale = request.may_be_stale && sub_requests.routing.own.is_some();
         let target = match (&phase, self.stale_reads.bound_ms) {

@@ -28,9 +28,10 @@ pub(super) enum Phase {
     Session,
     /// Group 0 is registering a new session.
     Register,
-    /// Group 0 was at level 0, and all groups are queried for the ids of the new accounts.
+    /// Group 0 is new (format level 0), and all groups are queried for the ids of the new accounts.
     AccountIds,
-    /// Group 0 was at level 0, and has been sent a query that it answers only at a higher level.
+    /// The request waits for group 0 to leave format level 0, with a query that it answers only
+    /// then.
     Founding,
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
@@ -40,9 +41,11 @@ pub(super) enum Phase {
     Spread(Spread),
     /// The cross-group chains are being executed, after the rest of the write.
     Cross(Box<Crossings>),
-    /// The gateway has requested the read lease from the leader of group 0.
+    /// The gateway has asked the leader of group 0 for the read lease, so that no other gateway
+    /// executes the same read.
     ReadLease,
-    /// Groups advance their time before they are read.
+    /// Each group is closing a timestamp, so that no later write can add a row to the query's
+    /// result.
     Close(Closing),
     /// The groups are answering a lookup or a query.
     Read(ReadPlan),

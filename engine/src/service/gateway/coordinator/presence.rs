@@ -91,7 +91,7 @@ impl Presence {
     /// Records that group 0 has confirmed a session with this number.
     pub(super) fn given(&mut self, session: u32) {
         if self.newest == 0 {
-            // Earlier events are unknown, so all sessions are checked soon.
+            // Earlier registrations are unknown, so all sessions are checked for keep-alives soon.
             self.looked_at = session;
         }
         self.newest = self.newest.max(session);
@@ -129,7 +129,8 @@ impl Presence {
 
     /// Returns the keep-alives that are due for the clients that `is_ours` accepts.
     pub(super) fn due(&mut self, is_ours: impl Fn(u128) -> bool) -> Vec<KeepAlive> {
-        // No session is in danger before this many new ones; most calls end here.
+        // No session can be evicted before this many new ones are registered. Most calls return
+        // here.
         if self.newest < self.looked_at.saturating_add(GIVEN_MAX / 4) {
             return Vec::new();
         }

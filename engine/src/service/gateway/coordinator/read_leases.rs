@@ -38,7 +38,7 @@ const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late")
 struct ReadLease {
     /// The id of the client request.
     request: u64,
-    /// The client identity under which the read lease was taken.
+    /// The client identity under which the read lease was requested.
     origin: Origin,
     /// The connection that the reply was for, once the request has ended.
     ended_on: Option<ClientConnectionId>,
@@ -52,8 +52,8 @@ struct ReadLease {
 pub(super) struct ReadLeases(FxHashMap<u128, ReadLease>);
 
 impl ReadLeases {
-    /// Returns the step that takes the read lease for a request whose session is valid, or `None` if it needs
-    /// none.
+    /// Returns the step that acquires the read lease, so that no other gateway executes this
+    /// request, or `None` if no lease is needed. The request's session must be valid.
     pub(super) fn take(
         &mut self,
         id: u64,

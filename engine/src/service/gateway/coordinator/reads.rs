@@ -73,7 +73,7 @@ pub(super) struct Reads {
     waiting: VecDeque<u64>,
     /// The number of reads that have begun on each connection.
     running: FxHashMap<ClientConnectionId, usize>,
-    /// The sums of the windows and of the reserved bytes.
+    /// The total number of sub-requests that reads may have in flight, and their reserved bytes.
     windows: usize,
     bytes: usize,
     /// The sum of the `request_bytes` of all reads, and of each client identity's.
@@ -126,7 +126,7 @@ impl Reads {
             && request_bytes > limits::READ_SMALL_BYTES
             && sub_requests.routing.own.is_some()
         {
-            // A gateway's client repeats a request that gets no reply.
+            // The read can be dropped, because a gateway's client repeats an unanswered request.
             return false;
         }
         self.request_bytes += request_bytes;
@@ -318,7 +318,7 @@ impl Reads {
     }
 }
 
-/// Queues a request to the group `PROBE` or `CANCEL`, if the sub-request is in flight.
+/// Queues a probe or a cancellation of a sub-request in flight. `group` is `PROBE` or `CANCEL`.
 fn send_about(id: u64, group: u64, sub_requests: &mut SubRequests) {
     let Some(sub_request) = sub_requests.all.get(&id) else {
         return;

@@ -12,7 +12,7 @@ use crate::service::gateway::coordinator::{ClientConnectionId, Effect};
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     /// The cluster number as each connection sends it. It may be wider than Quorate's 64 bits, so
-    /// several numbers stand for this cluster, and each client accepts only its own.
+    /// several numbers map to this cluster, and each client accepts only its own.
     pub(super) clusters: FxHashMap<ClientConnectionId, u128>,
     /// The wall-clock time in nanoseconds since the Unix epoch. It is used for replies whose
     /// answers carry no timestamp.

@@ -49,7 +49,8 @@ impl Requests {
     /// Returns the caller whose name must accompany the sub-requests of this request.
     pub(super) fn caller_of(&self, id: u64) -> Option<Caller> {
         self.has_callers.then_some(())?;
-        // The coordinator renews the intents of all its callers in its own name.
+        // Sub-requests without a client request renew the open transactions of all callers, and are
+        // sent in the resolver's name.
         (self.all.get(&id)).map_or(Some(Caller::RESOLVER), |request| request.caller)
     }
 

@@ -25,15 +25,15 @@ use crate::service::gateway::limits;
 const LATER: usize = 1 << 20;
 /// The maximum number of replicas that TigerBeetle clients support.
 const RANKS_MAX: usize = 6;
-/// The number of attempts, about a second's worth, that skip a node whose connection was lost. A
-/// restarting node accepts connections but does not answer.
+/// A node whose connection was lost is skipped for this many attempts, which take about a second.
+/// The reason is that a restarting node accepts connections but does not answer.
 const TRIES_ELSEWHERE: u32 = 24;
 /// After this time a lost node is tried like any other: it may be the only one that a client
 /// reaches.
 const LOST_NS: u64 = 10_000_000_000;
 
-/// The number of terms in one era of a group. An accepted loss of data starts a new era, and that
-/// jump counts as one term when a view number is computed.
+/// The number of Raft terms in an era. When an operator accepts a loss of data, the term jumps to a
+/// later era. Each era counts as only one term when a TigerBeetle view number is computed.
 const TERMS_FOLDED: u64 = 1_000_000;
 
 /// A node that has joined or moved: its index, its id, and the address of its core 0.
@@ -52,7 +52,7 @@ pub(super) struct Roster {
     known: Vec<Known>,
     /// The indexes of the current members, ordered by rank. The list is never empty.
     present: Vec<usize>,
-    /// The number of leading members in `present` that remain after the membership change in
+    /// The number of members, at the front of `present`, that remain after the membership change in
     /// progress.
     wanted: usize,
     change_number: u64,

@@ -21,7 +21,8 @@ use crate::service::region::remote::RemoteRegions;
 /// The node index of a sub-request for a region that the map lacks.
 pub(super) const NO_ROUTE: usize = usize::MAX;
 
-/// The number of tries after which a call no longer relies on the local node to name the leader.
+/// The number of tries after which a background service's call stops relying on the local node to
+/// name the leader.
 const TRIES_AT_OWN_NODE: u32 = 8;
 
 /// One coordinator's picture of the cluster and of other regions.

@@ -2,9 +2,9 @@
 //!
 //! - Only the first try of a sub-request goes to the local node. Any further one goes to the
 //!   leader, whose answer satisfies every bound.
-//! - A client sees the writes that it has made through this gateway, because for the length of the bound
-//!   after each, its reads are not stale.
-//! - Such a read needs no read lease, and its session is checked at the local node too. It thus
+//! - A client sees the writes that it has made through this gateway, because after each write its
+//!   reads go to the leader until the staleness bound has passed.
+//! - A stale read needs no read lease, and its session is checked at the local node too. It thus
 //!   needs no message to another site, unless it has to close the groups' time.
 
 use raft::ids::Time;
@@ -32,7 +32,8 @@ impl StaleReads {
         self.bound_ms.is_some() && !self.writers.contains_key(&client)
     }
 
-    /// Forgets the writers whose writes every permitted read sees by now.
+    /// Forgets the clients whose last write is older than the staleness bound, since every read
+    /// sees it.
     pub(super) fn sweep(&mut self, requests: &Requests, now: Time) {
         let end = now.plus(u64::from(self.bound_ms.unwrap_or(0)) * 1_000_000);
         let is_write = |id: u64| once::once(requests.all[&id].request.operation).is_some();

@@ -350,7 +350,8 @@ impl SubRequests {
         }
     }
 
-    /// Returns the sub-requests that have timed out. `confirmed_at` gives the time at which a timeout was restarted.
+    /// Returns the sub-requests that have timed out. `confirmed_at` gives the time at which a core
+    /// last confirmed progress, which restarts the timeout.
     pub(super) fn late(&self, confirmed_at: impl Fn(u64) -> Time, now: Time) -> Vec<u64> {
         let is_late = |id: u64, sub_request: &SubRequest| match sub_request.state {
             SubRequestState::Sent(_, at) => {

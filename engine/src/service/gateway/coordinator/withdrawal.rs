@@ -1,9 +1,10 @@
-//! Returns unexecuted to a ledger client those events that would block its session.
+//! Hands events back to a ledger client, unexecuted, if they would block its session.
 //!
 //! A session has one request at a time, and a ledger client joins unrelated calls in it. So nothing in
 //! that request may wait for an open chain, for another region or for the object store.
 //!
-//! - A part that a group holds is *withdrawn*, and the client sends its calls again separately.
+//! - If a group's part of the request has to wait (is *held*), it is *withdrawn*, and the client
+//!   sends its calls again separately.
 //! - The coordinator does not start a chain over several groups. The client sends the chains of each call
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
@@ -32,8 +33,8 @@ pub(crate) const OF_LEDGER_CLIENT: u128 = 1;
 /// The value of `parent` in a request without a session, whose chains all run as transactions.
 pub(crate) const WITHOUT_SESSION: u128 = 2;
 
-/// The value of `latency` with which a ledger client's lookup requests the rows of all groups. Any
-/// other value but 0 is the only ledger whose group a read queries.
+/// The value of the header field `latency` with which a ledger client's lookup requests the rows of
+/// all groups. Any other non-zero value names a ledger, and limits the read to that ledger's group.
 pub(crate) const WITH_DUPLICATES: u32 = u32::MAX;
 
 /// The status of an event that was withdrawn and not executed. The ledger has no such status.
@@ -60,7 +61,8 @@ impl ClientRequest {
         self.request.parent == WITHOUT_SESSION
     }
 
-    /// Returns the results with which a part is handed back, or `None` in a phase without parts.
+    /// Returns the results that tell the client that a group's part was not executed, or `None` if
+    /// the current phase has no parts.
     pub(super) fn withdrawn(&self, part: usize) -> Option<Bytes> {
         let events = match &self.phase {
             Phase::Whole => &self.body,
@@ -91,8 +93,9 @@ impl ClientRequest {
         }
     }
 
-    /// Returns whether the request's parts may be handed back. They may not if the coordinator runs the
-    /// request's chains itself, because those chains must be executed after the parts.
+    /// Returns whether the request's parts may be returned to the client unexecuted. They may not
+    /// if the coordinator runs the request's chains itself, because those chains must be executed
+    /// after the parts.
     pub(super) fn may_withdraw(&self) -> bool {
         let has_chains =
             matches!(&self.phase, Phase::Spread(spread) if !spread.crossings.is_empty());

@@ -19,9 +19,9 @@ pub(super) type RoutedChain = Result<Vec<(u64, Transfer)>, Vec<u32>>;
 
 /// Pairs each event with its group, unless the chain cannot run as a transaction.
 ///
-/// Only intents in the local region allow other flags than `linked`. A chain that is not closed
-/// fails anyway, but one group would still judge its earlier events, and so does a local
-/// transaction.
+/// Flags other than `linked` are allowed only on local events, and only with `has_intents`. An
+/// unclosed chain always fails. A local one still runs as a transaction, so that its earlier events
+/// are validated as they would be in a single group.
 pub(super) fn chain(events: &[Transfer], groups: &[u64], has_intents: bool) -> RoutedChain {
     use CreateTransferStatus as S;
     let refuse = |at, status: S| Err(refused(events.len(), Some(at), status.number()));
@@ -40,7 +40,6 @@ pub(super) fn chain(events: &[Transfer], groups: &[u64], has_intents: bool) -> R
     }
 }
 
-/// Returns whether a transfer has no other flag than `linked`.
 pub(super) fn is_plain(event: &Transfer) -> bool {
     !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
 }

@@ -108,8 +108,8 @@ fn whole_timestamps(rows: &[(u64, &[u8])], limit: usize) -> usize {
     whole.map_or(limit, |last| last + 1)
 }
 
-/// Drops the rows from the answers so far that [`join_filter`] will not look at, whatever the
-/// missing answers are. It looks at one row beyond the limit.
+/// Drops the received rows that [`join_filter`] cannot need, whatever the missing answers contain.
+/// That function reads one row beyond the limit.
 pub(crate) fn trim_filter(
     filter: &Filter,
     result_bytes: usize,

@@ -32,7 +32,8 @@ pub(super) struct PeeringRequest<C> {
     pub(super) passed: Vec<u8>,
     /// True if the local cluster is a decision cluster.
     pub(super) decides: bool,
-    /// For a decision on the shortcut, the time by which its reservation is probably in the log.
+    /// For a decision that follows from the payee's direct vote, the time by which its reservation
+    /// is probably in the log.
     pub(super) not_before: Option<Time>,
 }
 
@@ -103,7 +104,7 @@ impl<C> Forwarder<C> {
         }
     }
 
-    /// Takes `events` more reservations from a remote cluster's share of a group.
+    /// Charges `events` more reservations to a remote cluster's quota in a group.
     async fn take_share(
         &self,
         key @ (group, cluster): (u64, u64),
@@ -133,7 +134,8 @@ impl<C> Forwarder<C> {
     }
 }
 
-/// Returns whether a decision on the shortcut has reached its group before its reservation.
+/// Returns whether a decision from the payee's direct vote reached its group before the
+/// reservation.
 fn has_overtaken(reply: &[u8]) -> bool {
     let answers = <[Answer]>::ref_from_bytes(reply).unwrap_or_default();
     answers

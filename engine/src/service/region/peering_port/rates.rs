@@ -67,6 +67,6 @@ fn a_large_request_delays_only_other_large_ones() {
     let mut admits = |rows: usize, second| rates.admits(key, rows * 128, 20, Time(second * SECOND));
     assert!(admits(400, 0));
     assert!((0..10).all(|second| admits(10, second) && !admits(400, second)));
-    // The small requests have prolonged the pause of 20 s by 5 s, and one second may be used ahead.
+    // The large request causes a pause of 20 s. The small ones add 5 s, and the burst saves 1 s.
     assert!(!admits(400, 23) && admits(400, 24));
 }

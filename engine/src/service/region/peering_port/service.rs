@@ -30,8 +30,8 @@ const WAITING_PER_REGION: usize = 256;
 /// one with a single group. The latter is usually a decision cluster, whose commits are slow.
 const BATCHES_PER_KIND: usize = 3;
 const BATCHES_PER_KIND_ONE_GROUP: usize = 7;
-/// The minimum delay between a reservation and its decision on the shortcut. They are in different
-/// batches, and a decision that comes first costs another commit.
+/// The minimum delay between a reservation and a decision that follows from the payee's direct
+/// vote. They are in different batches, and a decision that arrives first costs another commit.
 const HEAD_START_NS: u64 = 3_000_000;
 
 /// Something that the owner of a [`PeeringService`] must send or record.
@@ -117,7 +117,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         &self.map
     }
 
-    /// Takes a map unless it has that one already.
+    /// Switches to this map of regions, unless it is already in use.
     pub fn change_map(&mut self, map: &Arc<Regions>) {
         if !Arc::ptr_eq(map, &self.map) {
             self.map = Arc::clone(map);
@@ -148,7 +148,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         });
     }
 
-    /// Takes a request of the region with this cluster.
+    /// Handles a request from the region with this cluster number.
     pub fn receive(
         &mut self,
         connection: C,
@@ -188,7 +188,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         held.into_iter().chain(self.runner.next_due()).min()
     }
 
-    /// Goes on with all requests, and returns those for the groups.
+    /// Advances all requests, and returns those that must be sent to the groups.
     pub fn turn(&mut self, now: Time) -> Vec<Effect> {
         for (arrival, body) in self.ballots.release(now.0) {
             self.waits_no_longer(arrival.cluster);

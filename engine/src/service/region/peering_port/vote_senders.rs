@@ -2,7 +2,8 @@
 //!
 //! - A vote goes to every port of its decision cluster, because the payer may have contacted any of them.
 //! - Each port has a thread and a connection that is kept open, so that a dead port delays no other.
-//! - A vote that cannot be sent at once is dropped. Its payment then takes the long path.
+//! - A vote that cannot be sent at once is dropped. Its payment is then decided by way of the
+//!   payer's region.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};

@@ -30,7 +30,8 @@ const RECENT_NS: u64 = 2_500_000_000;
 /// The number of requests after which all ports are tried again, unless the first one answers.
 /// Gateways try that port first, so its round trip is the one that counts.
 const REQUESTS_ELSEWHERE: u64 = 40;
-/// The number of round trips of which the shortest counts, and the number that make it trustworthy.
+/// The estimate is the shortest of this many recent round trips. The next constant is the number of
+/// measurements after which it is trusted.
 const TRIPS: usize = 8;
 const TRIPS_MIN: usize = 3;
 /// The size above which a report is ignored.
@@ -184,7 +185,8 @@ impl Target {
             };
             let again = (open.take().filter(is_kept))
                 .and_then(|(position, connection)| Some((position, query_port(connection).ok()?)));
-            // A node that is cut off from its cluster calls it unavailable, so the others are queried too.
+            // A node that is cut off reports its cluster as unavailable, so query the other nodes
+            // too.
             let again =
                 again.filter(|(_, answer)| !answer.is_unavailable() || self.ports.len() == 1);
             let answers = || change(&mut |record| record.at = SystemClock.now());

@@ -9,9 +9,9 @@ use transaction::routes::{Route, Routes, Visit};
 use super::probe::ProbeResult;
 use crate::service::region::bank::{RegionReport, RouteView};
 
-/// Returns the routes from the region `own` over these deciders. Only clusters that have just sent a
-/// report take part, because a payment on the shortcut cannot leave a decider that is down, and because
-/// older versions neither report nor vote.
+/// Returns the routes from the region `own` over these decision clusters. Only clusters that have
+/// just sent a report are considered, for two reasons. A payment whose payee votes directly cannot
+/// fail over to another decision cluster, and older versions neither report nor vote.
 pub(super) fn routes(
     map: &Regions,
     own: &Region,

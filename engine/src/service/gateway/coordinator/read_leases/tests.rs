@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     fn send(&mut self, gateway: usize, origin: u32, number: u32, operation: u8, body: Vec<u8>) {
-        // With this view, no gateway leaves the request to the leader's.
+        // With this view number, no gateway ignores the request in favour of the leader's gateway.
         let envelope = Envelope {
             cluster: 1,
             view: u32::MAX,
