@@ -218,7 +218,7 @@ impl Start<'_> {
         let incarnation = SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id());
         let mut channels = Vec::new();
         let count = gateway.map_or(0, |_| usize::from(layout.cores));
-        channels.resize_with(count, || GatewayChannel::with_lanes(count));
+        channels.resize_with(count, || GatewayChannel::with_pairs(count));
         let awake_ns = polling_ns(layout.cores, options.awake_us, &writer.notices());
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
             let network = network(layout, &folder, listen, core, options, incarnation);

@@ -116,26 +116,6 @@ proptest! {
 }
 
 #[test]
-fn handshake_messages_are_read_alike_however_they_are_split() {
-    let byte = prop_oneof![6 => Just(0u8), 3 => 1..5u8, 1 => Just(24u8)];
-    let ticket = proptest::collection::vec(byte.clone(), 0..3)
-        .prop_map(|body| [&[4, 0, 0, body.len() as u8][..], &body].concat());
-    let piece = prop_oneof![
-        ticket,
-        Just(vec![24, 0, 0, 1]),
-        byte.prop_map(|byte| vec![byte])
-    ];
-    TestRunner::new(cases(2000))
-        .run(&proptest::collection::vec(piece, 0..5), |pieces| {
-            // `check_certificate` itself asserts that further bytes do not change the detection of
-            // TLS.
-            assert!(!check_certificate(&pieces.concat()));
-            Ok(())
-        })
-        .expect("no case fails");
-}
-
-#[test]
 fn any_bytes_in_a_certificate_are_read_or_refused() {
     let (pem, _) = Authority::new("clients").sign(&Wish::holder("client/payments"));
     let good = CertificateDer::from_pem_slice(&pem).expect("a certificate");

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(100);
+const TIMEOUT: Duration = Duration::from_secs(100);
 const CLUSTER: u32 = 7;
 
 /// The configuration of a cluster.
@@ -118,7 +118,7 @@ impl Cluster {
         let process = None;
         let mut cluster = Self::start_with(plan, Some(Proxy { port, process }));
         let gateways: Vec<String> = (0..cluster.plan.replicas)
-            .map(|place| cluster.gateway(place).to_string())
+            .map(|index| cluster.gateway(index).to_string())
             .collect();
         let mut command = Command::new(&cluster.plan.quorate);
         command
@@ -149,9 +149,9 @@ impl Cluster {
         if cluster.proxy.is_some() {
             cluster.certify();
         }
-        for place in 0..cluster.plan.replicas {
-            cluster.format(place);
-            cluster.start_node(place);
+        for index in 0..cluster.plan.replicas {
+            cluster.format(index);
+            cluster.start_node(index);
         }
         cluster
     }
@@ -162,7 +162,7 @@ impl Cluster {
     pub fn addresses(&self) -> String {
         let all: Vec<String> = match &self.proxy {
             Some(Proxy { port, .. }) => (0..self.gateways.len())
-                .map(|place| (usize::from(*port) + place).to_string())
+                .map(|index| (usize::from(*port) + index).to_string())
                 .collect(),
             None => self.gateways.iter().map(ToString::to_string).collect(),
         };
@@ -186,17 +186,17 @@ impl Cluster {
         self.folder().join("tls").join(holder)
     }
 
-    /// Returns the gateway address of the node with index `place`.
+    /// Returns the gateway address of the node with this index.
     #[must_use]
-    pub fn gateway(&self, place: usize) -> std::net::SocketAddr {
-        ([127, 0, 0, 1], self.gateways[place]).into()
+    pub fn gateway(&self, index: usize) -> std::net::SocketAddr {
+        ([127, 0, 0, 1], self.gateways[index]).into()
     }
 
-    fn dir(&self, place: usize) -> PathBuf {
-        self.folder.path().join(format!("node{}", place + 1))
+    fn dir(&self, index: usize) -> PathBuf {
+        self.folder.path().join(format!("node{}", index + 1))
     }
 
-    fn format(&self, place: usize) {
+    fn format(&self, index: usize) {
         let node = |(at, port): (usize, &u16)| format!("{}=127.0.0.1:{port}", at + 1);
         let nodes: Vec<String> = self.bases.iter().enumerate().map(node).collect();
         let done = Command::new(&self.plan.quorate)
@@ -207,7 +207,7 @@ impl Cluster {
             ])
             .args([
                 "--node",
-                &(place + 1).to_string(),
+                &(index + 1).to_string(),
                 "--nodes",
                 &nodes.join(","),
             ])
@@ -216,23 +216,23 @@ impl Cluster {
             .args(["--accounts-max", &self.plan.accounts_max.to_string()])
             .args(["--transfers-max", &self.plan.transfers_max.to_string()])
             .arg("--data-dir")
-            .arg(self.dir(place))
+            .arg(self.dir(index))
             .stdout(Stdio::null())
             .status();
         let done = done.expect("the binary of quorate can be run (QUORATE names it)");
         assert!(done.success(), "format failed");
     }
 
-    /// Starts the stopped node with index `place`, and waits until its gateway accepts connections.
+    /// Starts the stopped node with this index, and waits until its gateway accepts connections.
     ///
     /// # Panics
     /// If the node does not start.
-    pub fn start_node(&mut self, place: usize) {
+    pub fn start_node(&mut self, index: usize) {
         let mut command = Command::new(&self.plan.quorate);
         command
-            .args(["start", "--tigerbeetle", &self.gateway(place).to_string()])
+            .args(["start", "--tigerbeetle", &self.gateway(index).to_string()])
             .arg("--data-dir")
-            .arg(self.dir(place))
+            .arg(self.dir(index))
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         if let Some(transfers) = self.plan.reserve_transfers {
@@ -242,21 +242,21 @@ impl Cluster {
             command.args(["--io", &self.plan.io]);
         }
         if self.proxy.is_some() {
-            let own = self.certificate(&format!("node-{}", place + 1));
+            let own = self.certificate(&format!("node-{}", index + 1));
             command.arg("--tls").arg(own);
         }
-        self.nodes[place] = Some(command.spawn().expect("the node starts"));
+        self.nodes[index] = Some(command.spawn().expect("the node starts"));
         wait_for("the gateway", || {
-            std::net::TcpStream::connect(self.gateway(place)).is_ok()
+            std::net::TcpStream::connect(self.gateway(index)).is_ok()
         });
     }
 
-    /// Kills the node with index `place` by `SIGKILL`, so that it cannot shut down cleanly.
+    /// Kills the node with this index by `SIGKILL`, so that it cannot shut down cleanly.
     ///
     /// # Panics
     /// If the node is not running.
-    pub fn kill(&mut self, place: usize) {
-        let mut node = self.nodes[place].take().expect("it runs");
+    pub fn kill(&mut self, index: usize) {
+        let mut node = self.nodes[index].take().expect("it runs");
         node.kill().expect("it can be killed");
         node.wait().expect("it is a child of ours");
     }
@@ -356,7 +356,7 @@ fn new_folder(data_dir: &Path) -> TempDir {
 pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "waited too long for {what}");
+        assert!(began.elapsed() < TIMEOUT, "waited too long for {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -38,12 +38,12 @@ impl Peer {
             folder,
             ports,
         };
-        for place in 0..replicas {
-            let file = peer.folder.path().join(format!("{place}.tigerbeetle"));
+        for index in 0..replicas {
+            let file = peer.folder.path().join(format!("{index}.tigerbeetle"));
             let formatted = Command::new(binary)
                 .arg("format")
                 .arg(format!("--cluster={CLUSTER}"))
-                .arg(format!("--replica={place}"))
+                .arg(format!("--replica={index}"))
                 .arg(format!("--replica-count={replicas}"))
                 .arg(&file)
                 .stderr(Stdio::null())

@@ -14,12 +14,12 @@ const LEDGERS: u32 = 3;
 /// Builds a chain with one payment in each of two or three ledgers.
 fn chain(thread: u64, number: u64) -> Vec<tb::Transfer> {
     let ledgers = 2 + number % 2;
-    let event = |place: u64| {
-        let ledger = 1 + ((thread + number + place) % u64::from(LEDGERS)) as u32;
-        let id = u128::from(thread + 1) << 64 | u128::from(number) << 8 | u128::from(place);
+    let event = |index: u64| {
+        let ledger = 1 + ((thread + number + index) % u64::from(LEDGERS)) as u32;
+        let id = u128::from(thread + 1) << 64 | u128::from(number) << 8 | u128::from(index);
         let debit = u128::from(ledger) * 2;
         let payment = transfer(id, ledger, debit, debit + 1, 1);
-        if place + 1 < ledgers {
+        if index + 1 < ledgers {
             with(tb::TransferFlags::Linked, payment)
         } else {
             payment

@@ -87,9 +87,9 @@ impl Bank {
     }
 
     #[track_caller]
-    fn fails(&self, transfers: &[tb::Transfer], place: usize, status: T) {
+    fn fails(&self, transfers: &[tb::Transfer], index: usize, status: T) {
         let mut wanted = vec![T::LinkedEventFailed; transfers.len()];
-        wanted[place] = status;
+        wanted[index] = status;
         assert_eq!(self.chain(transfers), wanted);
     }
 

@@ -6,7 +6,7 @@
 //! - **Thinning.** If the log between them is unbroken, an older stored snapshot can replace a
 //!   newer one, and a later restore point an earlier one. Substitutes always lie in the same
 //!   direction, so two leaders cannot each remove the object on which the other relies.
-//! - **Expiry.** The *horizon* is the start of the kept period, or the newest restore point if that
+//! - **Expiry.** The *cutoff* is the start of the kept period, or the newest restore point if that
 //!   is older. Restore points before it are removed, and so are the stored snapshots and the log
 //!   before its base. That base is always a stored snapshot that thinning never removes.
 //!
@@ -50,17 +50,13 @@ pub(crate) const fn period_of(policy: Policy) -> Option<u64> {
 }
 
 /// The oldest time that must stay restorable, and the restore point that restores it.
-struct Horizon {
+struct Cutoff {
     time: u64,
     restore_point: StoredMoment,
 }
 
-/// Returns the horizon, or `None` if nothing may expire.
-async fn horizon(
-    store: &Store,
-    ages: &Ages,
-    policy: Policy,
-) -> Result<Option<Horizon>, ObjectError> {
+/// Returns the cutoff, or `None` if nothing may expire.
+async fn cutoff(store: &Store, ages: &Ages, policy: Policy) -> Result<Option<Cutoff>, ObjectError> {
     let Some((period, newest)) = period_of(policy).zip(ages.newest_restore_point) else {
         return Ok(None);
     };
@@ -71,7 +67,7 @@ async fn horizon(
     {
         match StoredMoment::get(store, found).await {
             Ok(restore_point) => {
-                return Ok(Some(Horizon {
+                return Ok(Some(Cutoff {
                     time,
                     restore_point,
                 }));

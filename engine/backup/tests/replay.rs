@@ -219,7 +219,7 @@ fn every_time_gives_the_ledger_of_that_time_and_the_same_files_from_any_base() {
     let mut cluster = Cluster::after(7);
     let (states, mut bases) = (cluster.fixture.names("v2/0000000000000000/states/"), 0);
     for (nth, (began, digest_before)) in (0_u64..).zip(cluster.batches.clone()).skip(1) {
-        // The cut ends before a batch exactly if the batch begins after the time.
+        // A restore to a time just before a batch began must leave that batch out.
         assert_eq!(cluster.fresh(began - 1).digest_at_cut, digest_before);
         let (route, disk) = (
             cluster.fixture.route(Some(began)).unwrap(),

@@ -145,7 +145,7 @@ impl Gateway {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let (mut polls, mut wakers) = (Vec::new(), Vec::new());
-        for _ in 0..channels.first().map_or(1, GatewayChannel::lanes) {
+        for _ in 0..channels.first().map_or(1, GatewayChannel::pairs) {
             let poll = Poll::new().map_err(failed)?;
             wakers.push(Arc::new(
                 Waker::new(poll.registry(), serve::WAKER).map_err(failed)?,
@@ -174,14 +174,14 @@ impl Gateway {
             counters: Arc::clone(&counters),
         };
         for (number, (poll, inlet)) in polls.into_iter().zip(inlets).enumerate() {
-            let lanes = Vec::from_iter(channels.iter().map(|channel| channel.of_thread(number)));
-            for lane in &lanes {
+            let pairs = Vec::from_iter(channels.iter().map(|channel| channel.of_thread(number)));
+            for pair in &pairs {
                 let waker = Arc::clone(&gateway.wakers[number]);
                 // An error means that the counter in the kernel is full: then the thread wakes in any
                 // case.
-                lane.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
+                pair.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
             }
-            let events = EventLoop::new(&common, poll, acceptor.take(), inlet, &lanes);
+            let events = EventLoop::new(&common, poll, acceptor.take(), inlet, &pairs);
             gateway.spawn(events, stopper.clone()).map_err(failed)?;
         }
         Ok(gateway)

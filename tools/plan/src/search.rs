@@ -68,7 +68,7 @@ struct Subsets<'a> {
 
 impl Subsets<'_> {
     /// Tries every way to complete the current choice with candidates from index `first` on.
-    /// `lowest` is each pair's lowest cost among those already chosen.
+    /// For each pair of regions, `lowest` has the cost of the cheapest candidate chosen so far.
     fn extend(&mut self, first: usize, lowest: &[u64]) {
         let Some(later) = self.count.checked_sub(self.chosen.len() + 1) else {
             return;

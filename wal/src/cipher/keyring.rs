@@ -57,7 +57,7 @@ impl std::fmt::Debug for Keyring {
     }
 }
 
-fn cipher(newest: &[u8; KEY_BYTES], (cluster, node): (u64, u32)) -> LessSafeKey {
+fn cipher(newest: &[u8; KEY_BYTES], cluster: u64, node: u32) -> LessSafeKey {
     let context: [&[u8]; 3] = [b"keyring", &cluster.to_le_bytes(), &node.to_le_bytes()];
     derive(&DataKeys::new(newest, &[]).0[0].1, &context)
 }
@@ -129,7 +129,7 @@ impl Keyring {
         let mut bytes = [header.as_bytes(), &self.wrapped].concat();
         let mut secret = [&[self.stage as u8], self.older.as_flattened()].concat();
         let nonce = Nonce::assume_unique_for_key(nonce);
-        cipher(&self.newest, owner)
+        cipher(&self.newest, owner.0, owner.1)
             .seal_in_place_append_tag(nonce, Aad::from(&bytes), &mut secret)
             .expect("a keyring is far below the cipher's bound");
         bytes.extend(secret);
@@ -180,7 +180,11 @@ impl<'a> StoredKeyring<'a> {
     pub fn open(&self, newest: [u8; KEY_BYTES], owner: (u64, u32)) -> Option<Keyring> {
         let mut secret = self.secret.to_vec();
         let nonce = Nonce::assume_unique_for_key(self.header.nonce);
-        let clear = cipher(&newest, owner).open_in_place(nonce, Aad::from(self.front), &mut secret);
+        let clear = cipher(&newest, owner.0, owner.1).open_in_place(
+            nonce,
+            Aad::from(self.front),
+            &mut secret,
+        );
         let (&stage, older) = clear.ok()?.split_first()?;
         let stages = [Stage::ClearFiles, Stage::ClearRecords, Stage::Encrypted];
         Some(Keyring {

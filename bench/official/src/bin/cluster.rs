@@ -19,16 +19,16 @@ fn main() {
     say(&cluster.addresses());
     for line in std::io::stdin().lock().lines() {
         let line = line.expect("orders are text");
-        let (order, place) = line.split_once(' ').unwrap_or((&line, "0"));
-        let place: usize = place.trim().parse().expect("a place is a number");
+        let (order, index) = line.split_once(' ').unwrap_or((&line, "0"));
+        let index: usize = index.trim().parse().expect("an index is a number");
         match order.trim() {
             "leader" => say(&cluster.leader().to_string()),
             "kill" => {
-                cluster.kill(place);
+                cluster.kill(index);
                 say("killed");
             }
             "start" => {
-                cluster.start_node(place);
+                cluster.start_node(index);
                 say("started");
             }
             other => panic!("no such order: {other}"),

@@ -223,7 +223,8 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns the spans of the group in the order of their indexes, each from its oldest base.
+    /// Returns the ranges of the group's log that a restore can replay, in order. Each begins at the
+    /// oldest valid snapshot from which the stored log continues without a gap.
     pub(super) async fn spans(&mut self, cluster: u64) -> Result<Vec<Span>, ObjectError> {
         let ranges = self.ranges().await?;
         let span = |first: u64, since| {

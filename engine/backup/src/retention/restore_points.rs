@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cold::kinds::Kind;
 use cold::offload::Policy;
 
-use super::{Ages, DAY, HOUR, MINUTE, MONTH, SECOND, horizon, read_restore_point, remove_all};
+use super::{Ages, DAY, HOUR, MINUTE, MONTH, SECOND, cutoff, read_restore_point, remove_all};
 use crate::catalog::group::GroupObjects;
 use crate::catalog::restore_points::page;
 use crate::error::ObjectError;
@@ -34,8 +34,8 @@ const fn interval(age: u64) -> u64 {
 /// Fails if the store fails. It can be repeated at any time.
 pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectError> {
     let ages = Ages::read(store).await?;
-    let (horizon, age_of) = (horizon(store, &ages, policy).await?, ages.of_times());
-    let kept_from = horizon.map_or(0, |horizon| horizon.time);
+    let (cutoff, age_of) = (cutoff(store, &ages, policy).await?, ages.of_times());
+    let kept_from = cutoff.map_or(0, |cutoff| cutoff.time);
     let mut from = match policy {
         // The restore points of the kept period are locked, and there may be millions of them.
         Policy::Lock(_) => kept_from.checked_sub(1),

@@ -7,8 +7,8 @@ use cold::kinds::copy_of;
 use cold::object::object_bytes;
 use cold::offload::{GRACE, Policy};
 
-use super::{Ages, DAY, HOUR, Horizon, MINUTE, MONTH, SECOND};
-use super::{horizon, locks, period_of, remove, remove_all};
+use super::{Ages, Cutoff, DAY, HOUR, MINUTE, MONTH, SECOND};
+use super::{cutoff, locks, period_of, remove, remove_all};
 use crate::catalog::group::GroupObjects;
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
@@ -63,14 +63,14 @@ pub async fn thin_group_with_grace(
     grace: u64,
 ) -> Result<u64, ObjectError> {
     let ages = Ages::read(store).await?;
-    let (horizon, lost) = (horizon(store, &ages, policy).await?, BTreeSet::new());
+    let (cutoff, lost) = (cutoff(store, &ages, policy).await?, BTreeSet::new());
     let mut objects = GroupObjects::new(store, &lost, group);
     let states = objects.states().await?;
     // Thinning never removes the first stored snapshot in each `longest_interval`.
     let (mut anchors, mut seen) = (states.clone(), BTreeSet::new());
     anchors.retain(|state| seen.insert(state.time / longest_interval(policy)));
-    let base = match &horizon {
-        Some(horizon) => base_of(store, &mut objects, &anchors, horizon).await?,
+    let base = match &cutoff {
+        Some(cutoff) => base_of(store, &mut objects, &anchors, cutoff).await?,
         None => None,
     };
     let expires_upto = base.map_or(0, |base| base.index);
@@ -78,7 +78,7 @@ pub async fn thin_group_with_grace(
         anchors.retain(|anchor| Some(*anchor) >= base);
         locks::extend(store, &mut objects, &anchors, expires_upto, seconds).await?;
     }
-    let thinned_after = horizon.map_or(0, |horizon| horizon.time);
+    let thinned_after = cutoff.map_or(0, |cutoff| cutoff.time);
     let (mut kept, age_of) = (Vec::<StateName>::new(), ages.of_times());
     for (nth, state) in states.iter().copied().enumerate() {
         let interval = interval(age_of(state.time), policy);
@@ -107,12 +107,12 @@ async fn base_of(
     store: &Store,
     objects: &mut GroupObjects<'_>,
     states: &[StateName],
-    horizon: &Horizon,
+    cutoff: &Cutoff,
 ) -> Result<Option<StateName>, ObjectError> {
-    let barriers = Vec::from_iter(horizon.restore_point.marks());
+    let barriers = Vec::from_iter(cutoff.restore_point.marks());
     for state in states.iter().rev().copied() {
         let barrier = barriers.get(state.group as usize);
-        if state.time <= horizon.time
+        if state.time <= cutoff.time
             && barrier.is_some_and(|barrier| state.index <= barrier.index)
             && objects.is_whole(state).await?
             && has_old_history(store, objects, state).await?

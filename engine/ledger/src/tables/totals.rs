@@ -51,7 +51,7 @@ impl Row {
     }
 }
 
-/// The totals in which a transfer counts.
+/// Identifies the running totals of the rules' limits to which a transfer was added.
 #[derive(
     Clone,
     Copy,

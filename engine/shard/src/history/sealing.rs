@@ -10,7 +10,7 @@
 //! - Only entries that are applied and durable are sealed, because those cannot be superseded.
 //! - After a crash, every entry is in the log, in a complete sealed segment, or in both.
 //! - An entry that can be neither read nor repaired is counted and requested from peers
-//!   ([`crate::options::backfill`]).
+//!   ([`crate::history::backfill`]).
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,7 @@
 //! An in-process channel between the gateway and a core of the same node.
 //!
-//! - The channel has a *lane*, which is a pair of queues, for each thread of the gateway, so these
-//!   threads share no queue. To the core, each lane looks like a client connection that opens once
+//! - The channel has a pair of queues for each thread of the gateway, so these
+//!   threads share no queue. To the core, each queue pair looks like a client connection that opens once
 //!   and never closes.
 //! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
 //!   detects corruption in memory.
@@ -20,12 +20,12 @@ use raft::ids::Time;
 
 use crate::runtime::driver::wake::Wake;
 
-/// The connection id under which the core sees the first gateway thread's lane. The ids of the
-/// other lanes count down from it. Socket ids count up from 1, and never get that far.
+/// The connection id under which the core sees the first gateway thread's queue pair. The ids of the
+/// other queue pairs count down from it. Socket ids count up from 1, and never get that far.
 const CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
-const fn connection_of(lane: usize) -> ConnectionId {
-    ConnectionId(CONNECTION.0 - lane as u64)
+const fn connection_of(pair: usize) -> ConnectionId {
+    ConnectionId(CONNECTION.0 - pair as u64)
 }
 
 /// The number of request bytes after which one poll stops taking requests from a gateway thread.
@@ -37,21 +37,21 @@ const POLL_REQUESTS_MAX: usize = 1024;
 /// clones the handle.
 #[derive(Clone, Debug)]
 pub struct GatewayChannel {
-    lanes: Arc<[Lane]>,
+    pairs: Arc<[QueuePair]>,
     /// The index of the gateway thread that uses this handle, which selects its pair of queues.
     own: usize,
 }
 
 impl Default for GatewayChannel {
     fn default() -> Self {
-        Self::with_lanes(1)
+        Self::with_pairs(1)
     }
 }
 
-/// The queues between a core and one thread of the gateway. No two lanes share a cache line.
+/// The queues between a core and one thread of the gateway. No two queue pairs share a cache line.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Lane {
+struct QueuePair {
     requests: Direction<Frame>,
     answers: Direction<Outgoing>,
 }
@@ -133,13 +133,13 @@ impl<T> Direction<T> {
 /// The gateway's end.
 impl GatewayChannel {
     /// Creates the channel to a gateway with this many threads.
-    pub(crate) fn with_lanes(count: usize) -> Self {
-        let lanes = (0..count).map(|_| Lane::default()).collect();
-        Self { lanes, own: 0 }
+    pub(crate) fn with_pairs(count: usize) -> Self {
+        let pairs = (0..count).map(|_| QueuePair::default()).collect();
+        Self { pairs, own: 0 }
     }
 
-    pub(crate) fn lanes(&self) -> usize {
-        self.lanes.len()
+    pub(crate) fn pairs(&self) -> usize {
+        self.pairs.len()
     }
 
     /// Returns the handle for the gateway's thread with this number.
@@ -150,40 +150,40 @@ impl GatewayChannel {
         }
     }
 
-    fn lane(&self) -> &Lane {
-        &self.lanes[self.own]
+    fn pair(&self) -> &QueuePair {
+        &self.pairs[self.own]
     }
 
     /// Registers the handle that wakes the gateway when answers arrive.
     pub(crate) fn wakes_gateway(&self, wake: Wake) {
-        // Each thread has a lane of its own, so this is set once.
-        let _ = self.lane().answers.wake.set(wake);
+        // Each thread has a queue pair of its own, so this is set once.
+        let _ = self.pair().answers.wake.set(wake);
     }
 
     /// Queues requests for the core.
     pub(crate) fn send_requests(&self, requests: impl Iterator<Item = Frame>) {
-        self.lane().requests.put(requests);
+        self.pair().requests.put(requests);
     }
 
     /// Passes all queued answers to `to`.
     pub(crate) fn hear(&self, to: impl FnMut(Outgoing)) {
-        self.lane().answers.take(|_| true, to);
+        self.pair().answers.take(|_| true, to);
     }
 
     /// Returns true if no answer is queued. The next answer then wakes the gateway.
     pub(crate) fn gateway_may_sleep(&self) -> bool {
-        self.lane().answers.may_sleep()
+        self.pair().answers.may_sleep()
     }
 }
 
 /// The core's end of the channel, as connections of its transport.
 #[derive(Debug)]
 pub(crate) struct CoreEnd {
-    lanes: Arc<[Lane]>,
+    pairs: Arc<[QueuePair]>,
     is_open: bool,
-    /// For each lane, the answers to hand to the gateway at the next flush.
+    /// For each queue pair, the answers to hand to the gateway at the next flush.
     answers: Vec<Vec<Outgoing>>,
-    /// The indexes of the lanes that have answers to flush.
+    /// The indexes of the queue pairs that have answers to flush.
     answered: Vec<usize>,
     /// The `Event::Sent` of flushed answers, which the next poll reports.
     left: Vec<Event>,
@@ -191,34 +191,34 @@ pub(crate) struct CoreEnd {
 
 impl CoreEnd {
     /// Creates the core's end of a channel. `wake` is used to wake the core when requests arrive.
-    pub(crate) fn of(GatewayChannel { lanes, .. }: GatewayChannel, wake: Wake) -> Self {
-        for lane in lanes.iter() {
-            let _ = lane.requests.wake.set(wake.clone());
+    pub(crate) fn of(GatewayChannel { pairs, .. }: GatewayChannel, wake: Wake) -> Self {
+        for pair in pairs.iter() {
+            let _ = pair.requests.wake.set(wake.clone());
         }
         Self {
-            answers: lanes.iter().map(|_| Vec::new()).collect(),
-            lanes,
+            answers: pairs.iter().map(|_| Vec::new()).collect(),
+            pairs,
             is_open: false,
             answered: Vec::new(),
             left: Vec::new(),
         }
     }
 
-    /// Returns the gateway thread's lane that has this connection id, or `None` for a socket.
-    pub(crate) fn lane_of(&self, connection: ConnectionId) -> Option<usize> {
-        let lane = usize::try_from(CONNECTION.0 - connection.0).ok();
-        lane.filter(|lane| *lane < self.lanes.len())
+    /// Returns the gateway thread's queue pair that has this connection id, or `None` for a socket.
+    pub(crate) fn pair_of(&self, connection: ConnectionId) -> Option<usize> {
+        let pair = usize::try_from(CONNECTION.0 - connection.0).ok();
+        pair.filter(|pair| *pair < self.pairs.len())
     }
 
-    /// Appends a bounded number of each lane's queued requests to `events`.
+    /// Appends a bounded number of each queue pair's queued requests to `events`.
     pub(crate) fn poll(&mut self, events: &mut Vec<Event>) {
         if !self.is_open {
             self.is_open = true;
-            let opened = |lane| Event::Opened(connection_of(lane), Remote::Client);
-            events.extend((0..self.lanes.len()).map(opened));
+            let opened = |pair| Event::Opened(connection_of(pair), Remote::Client);
+            events.extend((0..self.pairs.len()).map(opened));
         }
         events.append(&mut self.left);
-        for (number, lane) in self.lanes.iter().enumerate() {
+        for (number, pair) in self.pairs.iter().enumerate() {
             let (mut bytes, mut count) = (0, 0);
             let wants = |frame: &Frame| {
                 let fits = bytes < LOOK_BYTES && count < POLL_REQUESTS_MAX;
@@ -227,16 +227,16 @@ impl CoreEnd {
                 fits
             };
             let received = |frame| events.push(Event::Received(connection_of(number), frame));
-            lane.requests.take(wants, received);
+            pair.requests.take(wants, received);
         }
     }
 
     /// Queues an answer for one gateway thread. The next flush delivers it.
-    pub(crate) fn send(&mut self, lane: usize, frame: Outgoing) {
-        if self.answers[lane].is_empty() {
-            self.answered.push(lane);
+    pub(crate) fn send(&mut self, pair: usize, frame: Outgoing) {
+        if self.answers[pair].is_empty() {
+            self.answered.push(pair);
         }
-        self.answers[lane].push(frame);
+        self.answers[pair].push(frame);
     }
 
     /// Hands the queued answers to the gateway.
@@ -245,19 +245,19 @@ impl CoreEnd {
             return;
         }
         let at = now();
-        for lane in self.answered.drain(..) {
-            let answers = &mut self.answers[lane];
+        for pair in self.answered.drain(..) {
+            let answers = &mut self.answers[pair];
             let tokens = answers.iter().map(|frame| frame.token);
-            let sent = |token| Event::Sent(connection_of(lane), token, at.0);
+            let sent = |token| Event::Sent(connection_of(pair), token, at.0);
             self.left
                 .extend(tokens.filter(|&token| token != 0).map(sent));
-            self.lanes[lane].answers.put(answers.drain(..));
+            self.pairs[pair].answers.put(answers.drain(..));
         }
     }
 
     /// Returns true if no request is queued. The next request then wakes the core.
     pub(crate) fn may_sleep(&self) -> bool {
-        self.lanes.iter().all(|lane| lane.requests.may_sleep())
+        self.pairs.iter().all(|pair| pair.requests.may_sleep())
     }
 }
 
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn each_thread_of_the_gateway_hears_only_its_own_answers() {
-        let channel = GatewayChannel::with_lanes(3);
+        let channel = GatewayChannel::with_pairs(3);
         let mut core_end = CoreEnd::of(channel.clone(), counting().0);
         channel
             .of_thread(2)
@@ -332,8 +332,8 @@ mod tests {
             panic!("{events:?}");
         };
         assert_eq!(opened, from);
-        assert_eq!(core_end.lane_of(net::transport::ConnectionId(1)), None);
-        core_end.send(core_end.lane_of(from).unwrap(), Outgoing::default());
+        assert_eq!(core_end.pair_of(net::transport::ConnectionId(1)), None);
+        core_end.send(core_end.pair_of(from).unwrap(), Outgoing::default());
         core_end.flush(|| Time(1));
         let has_answer = |thread| !channel.of_thread(thread).gateway_may_sleep();
         assert_eq!([0, 1, 2].map(has_answer), [false, false, true]);

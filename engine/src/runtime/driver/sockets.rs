@@ -73,9 +73,9 @@ impl Sockets {
         self.core_end = core_end.map(|core_end| Rc::new(RefCell::new(core_end)));
     }
 
-    /// Returns the lane of the gateway's channel that has this connection id, if any has.
-    fn lane_of(&self, connection: ConnectionId) -> Option<usize> {
-        self.core_end.as_ref()?.borrow().lane_of(connection)
+    /// Returns the queue pair of the gateway's channel that has this connection id, if any has.
+    fn pair_of(&self, connection: ConnectionId) -> Option<usize> {
+        self.core_end.as_ref()?.borrow().pair_of(connection)
     }
 
     /// Returns true if no request from the gateway is queued. The next request then wakes the core.
@@ -134,9 +134,9 @@ impl Transport for Sockets {
     }
 
     fn offer(&mut self, to: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError> {
-        match self.core_end.as_ref().zip(self.lane_of(to)) {
-            Some((core_end, lane)) => {
-                core_end.borrow_mut().send(lane, std::mem::take(frame));
+        match self.core_end.as_ref().zip(self.pair_of(to)) {
+            Some((core_end, pair)) => {
+                core_end.borrow_mut().send(pair, std::mem::take(frame));
                 Ok(())
             }
             None => self.tcp.borrow_mut().offer(to, frame),
@@ -156,7 +156,7 @@ impl Transport for Sockets {
     }
 
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {
-        match self.lane_of(connection) {
+        match self.pair_of(connection) {
             Some(_) => Some(Holder::Node(self.node)),
             None => self.tcp.borrow().holder(connection),
         }

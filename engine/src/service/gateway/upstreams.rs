@@ -541,7 +541,7 @@ impl Upstream {
             return;
         };
         let mut bytes: usize = self.behind.values().sum();
-        let (mut count, most) = (0, limits::CHANNEL_BYTES_MAX / channel.lanes());
+        let (mut count, most) = (0, limits::CHANNEL_BYTES_MAX / channel.pairs());
         for (Question { head, body, .. }, _) in &self.waiting {
             let is_full = bytes > 0 && bytes + body.len() > most;
             if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {

@@ -2,17 +2,17 @@
 //! reads no clock, so the simulator runs it too.
 //!
 //! ```text
-//!  call --> queue --> a lane's request --> result
+//!  call --> queue --> a session's request --> result
 //!             ^           |         |
 //!             +-- held <--+         +--> a request without a session --> result
 //! ```
 //!
-//! - A session has one request in flight, so there are several sessions, called lanes here. Consecutive
+//! - A session has one request in flight, so there are several sessions. Consecutive
 //!   calls of the same operation and caller share a request.
-//! - No write waits in a lane, because the coordinator *withdraws* events that would wait: it
+//! - No write waits in a session, because the coordinator *withdraws* events that would wait: it
 //!   returns them unexecuted. Their calls are sent again, half as many per request, until the call
 //!   that waits is alone. That one is *held*, and is tried again from time to time.
-//! - A slow read leaves its lane as soon as it holds up another call. Each of its calls begins again in a
+//! - A slow read leaves its session as soon as it holds up another call. Each of its calls begins again in a
 //!   request without a session.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
@@ -36,7 +36,7 @@ use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
 
 /// The number of sessions.
-pub(super) const LANES: usize = 4;
+pub(super) const SESSIONS: usize = 4;
 
 /// The age at which a read counts as slow. Reads that need no object store rarely take as long.
 const SLOW_READ_NS: u64 = 250_000_000;
@@ -62,16 +62,16 @@ pub struct Outgoing {
     /// The request's body.
     pub body: Vec<u8>,
     pub(super) caller: Option<Caller>,
-    /// The index of the request's session, or [`LANES`] if it has none.
-    pub(super) lane: usize,
+    /// The index of the request's session, or [`SESSIONS`] if it has none.
+    pub(super) session: usize,
 }
 
 /// One session, with the calls of its request in flight.
 #[derive(Debug, Default)]
-struct Lane {
+struct Session {
     client: u128,
-    session: u64,
-    number: u32,
+    number: u64,
+    last_request: u32,
     calls: Vec<QueuedCall>,
     /// The time at which the request in flight was sent, if there is one.
     sent_at: Option<Time>,
@@ -87,7 +87,7 @@ pub struct Dispatcher {
     /// The calls that came back unexecuted even when sent alone, in the order of their next
     /// attempts.
     held: VecDeque<QueuedCall>,
-    lanes: Vec<Lane>,
+    sessions: Vec<Session>,
     sessionless: Sessionless,
     /// The fingerprint and the caller of each call that waits, and its repetitions.
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
@@ -106,13 +106,13 @@ impl Dispatcher {
             queued: Arc::default(),
             queue: VecDeque::new(),
             held: VecDeque::new(),
-            lanes: Vec::new(),
+            sessions: Vec::new(),
             sessionless: Sessionless::default(),
             originals: BTreeMap::new(),
             reads_need_session: false,
             identity,
         };
-        dispatcher.lanes = (0..LANES).map(|_| dispatcher.new_lane()).collect();
+        dispatcher.sessions = (0..SESSIONS).map(|_| dispatcher.new_session()).collect();
         dispatcher
     }
 
@@ -125,10 +125,10 @@ impl Dispatcher {
         self.identity
     }
 
-    fn new_lane(&mut self) -> Lane {
-        Lane {
+    fn new_session(&mut self) -> Session {
+        Session {
             client: self.new_client(),
-            ..Lane::default()
+            ..Session::default()
         }
     }
 
@@ -182,24 +182,31 @@ impl Dispatcher {
 
     /// Returns true if no request is in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.sessionless.is_empty() && self.lanes.iter().all(|lane| lane.sent_at.is_none())
+        self.sessionless.is_empty()
+            && self
+                .sessions
+                .iter()
+                .all(|session| session.sent_at.is_none())
     }
 
     /// Returns the time at which the oldest request in flight was sent.
     pub(super) fn oldest_sent_at(&self) -> Option<Time> {
-        let lanes = self.lanes.iter().filter_map(|lane| lane.sent_at);
-        lanes.chain(self.sessionless.oldest_sent_at()).min()
+        let sessions = self.sessions.iter().filter_map(|session| session.sent_at);
+        sessions.chain(self.sessionless.oldest_sent_at()).min()
     }
 
     /// Returns the time at which [`Self::next_request`] has a request, unless a reply comes earlier.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
-        let has_lane = self.lanes.iter().any(|lane| lane.sent_at.is_none());
+        let has_idle_session = self
+            .sessions
+            .iter()
+            .any(|session| session.sent_at.is_none());
         let queued = (!self.queue.is_empty())
             .then_some(Time(0))
             .or_else(|| self.next_held_until());
         queued
-            .filter(|_| has_lane)
+            .filter(|_| has_idle_session)
             .into_iter()
             .chain(self.sessionless.next_due())
             .min()
@@ -209,7 +216,10 @@ impl Dispatcher {
     /// being retried, so that these calls occupy at most one session.
     fn next_held_until(&self) -> Option<Time> {
         let until = self.held.front()?.held_until;
-        let mut sent = self.lanes.iter().filter_map(|lane| lane.calls.first());
+        let mut sent = self
+            .sessions
+            .iter()
+            .filter_map(|session| session.calls.first());
         until.filter(|_| !sent.any(|call| call.held_until.is_some()))
     }
 
@@ -219,11 +229,14 @@ impl Dispatcher {
             let client = self.new_client();
             return Some(self.sessionless.send(client, now));
         }
-        let at = self.lanes.iter().position(|lane| lane.sent_at.is_none())?;
+        let at = self
+            .sessions
+            .iter()
+            .position(|session| session.sent_at.is_none())?;
         let has_held = self.next_held_until().is_some_and(|until| until <= now);
         if self.queue.is_empty() && !has_held {
             return None;
-        } else if self.way != Way::OnlyReads && self.lanes[at].session == 0 {
+        } else if self.way != Way::OnlyReads && self.sessions[at].number == 0 {
             return Some(self.send(at, REGISTER, vec![0; REGISTER_BYTES], now));
         }
         let mut calls = match has_held {
@@ -232,30 +245,30 @@ impl Dispatcher {
         };
         calls.iter_mut().for_each(|call| call.charge = None);
         let (operation, body) = (calls[0].operation, body_of(&calls));
-        self.lanes[at].calls = calls;
+        self.sessions[at].calls = calls;
         Some(self.send(at, operation, body, now))
     }
 
     fn send(&mut self, at: usize, operation: u8, body: Vec<u8>, now: Time) -> Outgoing {
-        let (lane, has_session) = (&mut self.lanes[at], operation != REGISTER);
-        lane.sent_at = Some(now);
-        lane.number += u32::from(has_session);
+        let (session, has_session) = (&mut self.sessions[at], operation != REGISTER);
+        session.sent_at = Some(now);
+        session.last_request += u32::from(has_session);
         let request = Request {
             parent: if has_session { OF_LEDGER_CLIENT } else { 0 },
-            client: lane.client,
-            session: lane.session,
+            client: session.client,
+            session: session.number,
             timestamp: 0,
-            number: lane.number,
+            number: session.last_request,
             operation,
-            latency: lane.calls.first().map_or(0, |call| call.read_option),
+            latency: session.calls.first().map_or(0, |call| call.read_option),
             checksum: 0,
         };
-        let caller = lane.calls.first().and_then(|call| call.caller);
+        let caller = session.calls.first().and_then(|call| call.caller);
         Outgoing {
             request,
             body,
             caller,
-            lane: at,
+            session: at,
         }
     }
 
@@ -305,17 +318,20 @@ impl Dispatcher {
             Message::Eviction(eviction) => eviction.client,
             Message::Ping(_) | Message::Pong(_) | Message::Request(_) => return,
         };
-        let lane = self.lanes.iter().position(|lane| lane.client == client);
-        let calls = match lane.map(|at| &mut self.lanes[at]) {
-            Some(lane) => {
-                lane.sent_at = None;
-                std::mem::take(&mut lane.calls)
+        let session = self
+            .sessions
+            .iter()
+            .position(|session| session.client == client);
+        let calls = match session.map(|at| &mut self.sessions[at]) {
+            Some(session) => {
+                session.sent_at = None;
+                std::mem::take(&mut session.calls)
             }
             None => Vec::from_iter(self.sessionless.take(client)),
         };
-        match (message, lane) {
+        match (message, session) {
             (Message::Reply(reply), Some(at)) if reply.operation == REGISTER => {
-                self.lanes[at].session = reply.commit
+                self.sessions[at].number = reply.commit
             }
             (Message::Eviction(eviction), None)
                 if eviction.reason == Reason::NoSession
@@ -326,10 +342,10 @@ impl Dispatcher {
             }
             (Message::Eviction(eviction), _) => {
                 // An evicted client id cannot be used again.
-                if let Some(at) = lane {
-                    self.lanes[at] = self.new_lane();
+                if let Some(at) = session {
+                    self.sessions[at] = self.new_session();
                 }
-                match calls.is_empty() && lane.is_some() {
+                match calls.is_empty() && session.is_some() {
                     true => self.fail_queued(|| LedgerClientError::Refused(eviction.reason)),
                     false => self.evicted(calls, eviction.reason, is_untouched),
                 }
@@ -422,9 +438,9 @@ impl Dispatcher {
     /// Fails all calls. The caller must drop their requests.
     pub(super) fn fail_all(&mut self, error: impl Fn() -> LedgerClientError) {
         let mut calls = self.sessionless.take_all();
-        for lane in &mut self.lanes {
-            lane.sent_at = None;
-            calls.append(&mut lane.calls);
+        for session in &mut self.sessions {
+            session.sent_at = None;
+            calls.append(&mut session.calls);
         }
         self.fail(calls, &error);
         self.fail_queued(error);
@@ -440,20 +456,27 @@ impl Dispatcher {
         }
         let mut cancelled = self.sessionless.drop_if(is_needless);
         let is_wanted = !self.queue.is_empty() || !self.held.is_empty();
-        for at in 0..LANES {
-            let is_short = is_wanted && self.lanes.iter().all(|lane| lane.sent_at.is_some());
-            let lane = &mut self.lanes[at];
-            let is_slow = lane.calls.first().is_some_and(|call| !call.writes())
-                && lane.sent_at.is_some_and(|at| now.since(at) >= SLOW_READ_NS);
-            let leaves = is_slow && !self.reads_need_session && (is_short || lane.calls.len() > 1);
+        for at in 0..SESSIONS {
+            let is_short = is_wanted
+                && self
+                    .sessions
+                    .iter()
+                    .all(|session| session.sent_at.is_some());
+            let session = &mut self.sessions[at];
+            let is_slow = session.calls.first().is_some_and(|call| !call.writes())
+                && session
+                    .sent_at
+                    .is_some_and(|at| now.since(at) >= SLOW_READ_NS);
+            let leaves =
+                is_slow && !self.reads_need_session && (is_short || session.calls.len() > 1);
             // A gateway's protocol cannot cancel a request.
             let is_dropped = self.way != Way::Gateway
-                && !lane.calls.is_empty()
-                && lane.calls.iter().all(is_needless);
+                && !session.calls.is_empty()
+                && session.calls.iter().all(is_needless);
             if leaves || is_dropped {
-                lane.sent_at = None;
-                cancelled.push(lane.client);
-                for call in std::mem::take(&mut lane.calls)
+                session.sent_at = None;
+                cancelled.push(session.client);
+                for call in std::mem::take(&mut session.calls)
                     .into_iter()
                     .filter(|call| !is_needless(call))
                 {

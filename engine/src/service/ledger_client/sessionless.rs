@@ -13,11 +13,11 @@ use raft::ids::Time;
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
 use crate::service::ledger_client::call::QueuedCall;
-use crate::service::ledger_client::dispatcher::{LANES, Outgoing, body_of};
+use crate::service::ledger_client::dispatcher::{Outgoing, SESSIONS, body_of};
 
 /// The age up to which a request counts against the window, and the bytes of that window.
 const YOUNG_NS: u64 = 250_000_000;
-const WINDOW_BYTES: usize = LANES * MESSAGE_BYTES_MAX;
+const WINDOW_BYTES: usize = SESSIONS * MESSAGE_BYTES_MAX;
 
 /// The bytes that a request counts beyond its events.
 const OVERHEAD_BYTES: usize = 1_024;
@@ -98,7 +98,7 @@ impl Sessionless {
             request,
             body,
             caller,
-            lane: LANES,
+            session: SESSIONS,
         }
     }
 

@@ -27,7 +27,7 @@ use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::ledger_client::call::{Charge, QueuedCall};
 use crate::service::ledger_client::demands::Demands;
-use crate::service::ledger_client::dispatcher::{Dispatcher, LANES, Outgoing, Way};
+use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, SESSIONS, Way};
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX};
 
@@ -158,9 +158,9 @@ fn identity() -> io::Result<u128> {
 }
 
 /// Returns the connection under which the coordinator knows one of the client's sessions.
-const fn connection(lane: usize) -> ClientConnectionId {
+const fn connection(session: usize) -> ClientConnectionId {
     ClientConnectionId {
-        place: lane as u32,
+        place: session as u32,
         turn: 0,
         origin: 0,
     }
@@ -335,7 +335,7 @@ impl Work {
             }
         }
         if let Some(refusal) = self.upstreams.take_refusal() {
-            (0..=LANES).for_each(|lane| self.coordinator.gone(connection(lane)));
+            (0..=SESSIONS).for_each(|session| self.coordinator.gone(connection(session)));
             self.dispatcher.fail_all(|| no_node(refusal));
         }
     }
@@ -345,11 +345,11 @@ impl Work {
             request,
             body,
             caller,
-            lane,
+            session,
         } = outgoing;
         match &mut self.route {
             Route::Gateways(gateways) => return gateways.request(request, caller, &body, now),
-            Route::Demanding(demands) if demands.only_reads() && lane < LANES => {
+            Route::Demanding(demands) if demands.only_reads() && session < SESSIONS => {
                 self.coordinator.admit_reader(request.client, now)
             }
             _ => {}
@@ -360,7 +360,7 @@ impl Work {
             release: Release::MAX,
             replica: 0,
         };
-        let (id, body) = (connection(lane), body.into());
+        let (id, body) = (connection(session), body.into());
         self.coordinator.act_for(caller);
         self.coordinator
             .request(id, envelope, request, body, now, &mut self.effects);

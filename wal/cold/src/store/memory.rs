@@ -172,7 +172,10 @@ impl Memory {
     }
 
     fn listing(&self) -> Vec<Listed> {
-        self.objects.iter().map(listed).collect()
+        self.objects
+            .iter()
+            .map(|(name, object)| listed(name, object))
+            .collect()
     }
 
     fn put(&mut self, name: String, bytes: Bytes, written: u64) {
@@ -339,7 +342,7 @@ impl Memory {
             let objects = objects.take_while(|(name, _)| name.starts_with(prefix));
             objects
                 .take(list_max(prefix, after) + 1)
-                .map(listed)
+                .map(|(name, object)| listed(name, object))
                 .collect()
         };
         let more = found.len() > list_max(prefix, after);
@@ -360,9 +363,9 @@ impl Memory {
     }
 }
 
-fn listed((name, object): (&String, &Object)) -> Listed {
+fn listed(name: &str, object: &Object) -> Listed {
     Listed {
-        name: name.clone(),
+        name: name.to_owned(),
         bytes: object.bytes.len() as u64,
         written: object.written,
     }

@@ -11,9 +11,9 @@ const SLOW: Time = Time(SLOW_READ_NS);
 fn with_sessions() -> Dispatcher {
     let mut dispatcher = Dispatcher::new(1, Way::Gateway);
     dispatcher
-        .lanes
+        .sessions
         .iter_mut()
-        .for_each(|lane| lane.session = 1);
+        .for_each(|session| session.number = 1);
     dispatcher
 }
 
@@ -28,9 +28,9 @@ fn sent(dispatcher: &mut Dispatcher, now: Time) -> Vec<(u8, bool)> {
 }
 
 #[test]
-fn a_write_gets_a_lane_although_slow_reads_had_them_all() {
+fn a_write_gets_a_session_although_slow_reads_had_them_all() {
     let (mut dispatcher, mut reads) = (with_sessions(), Vec::new());
-    for id in 0..LANES as u128 {
+    for id in 0..SESSIONS as u128 {
         reads.push(look_up(&mut dispatcher, id));
         assert_eq!(sent(&mut dispatcher, Time(0)), [(LOOKUP_TRANSFERS, true)]);
     }
