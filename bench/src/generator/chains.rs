@@ -20,8 +20,8 @@ use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use transaction::ChainCoordinator;
-use transaction::carrier::{Carrier, Chain};
-use transaction::sequence::Sequence;
+use transaction::carrier::{Chain, ReservationCoordinator};
+use transaction::sequence::IntentCoordinator;
 
 /// The reply to a sub-request, or the status with which its group rejected it.
 type Reply = Result<Vec<u8>, Status>;
@@ -197,12 +197,14 @@ impl Chains {
             across: None,
         };
         match self.has_intents {
-            true => ChainCoordinator::Intents(Box::new(Sequence::new(
+            true => ChainCoordinator::Intents(Box::new(IntentCoordinator::new(
                 vec![chain.into()],
                 self.after,
                 &[],
             ))),
-            false => ChainCoordinator::Reservations(Carrier::new(vec![chain], self.after)),
+            false => {
+                ChainCoordinator::Reservations(ReservationCoordinator::new(vec![chain], self.after))
+            }
         }
     }
 

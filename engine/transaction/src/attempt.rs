@@ -125,7 +125,7 @@ pub(crate) struct CommitAttempt {
     abort_reason: Option<Reason>,
     busy: u32,
     held_rounds: u32,
-    /// The state of a chain that runs in a [`crate::sequence::Sequence`]. Without it, the chain has
+    /// The state of a chain that runs in a [`crate::sequence::IntentCoordinator`]. Without it, the chain has
     /// reservations instead of intents, and a single attempt.
     intents: Option<IntentState>,
 }

@@ -2,7 +2,7 @@
 
 use ledger::transfer::Transfer;
 
-pub use crate::legacy::carrier::Carrier;
+pub use crate::legacy::carrier::{ReservationCoordinator, ReservationCoordinator as Carrier};
 
 /// A linked chain of transfers that spans several groups.
 #[derive(Clone, Debug)]

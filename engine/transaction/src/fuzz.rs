@@ -7,7 +7,7 @@ use ledger::transfer::Transfer;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::border::{Border, passed, reply};
-use crate::carrier::{Across, Carrier, Chain};
+use crate::carrier::{Across, Chain, ReservationCoordinator};
 use crate::regions::Regions;
 use crate::resolver::{Home, Resolver};
 use crate::votes::{self, BallotBox};
@@ -89,7 +89,7 @@ fn carry(bytes: &[u8]) {
             events: vec![event(1), event(2)],
             across: Some(Across { home: 1, decider }),
         };
-        let (mut carrier, mut rest) = (Carrier::new(vec![chain], 0), bytes);
+        let (mut carrier, mut rest) = (ReservationCoordinator::new(vec![chain], 0), bytes);
         loop {
             let requests = carrier.asks();
             if requests.is_empty() {

@@ -7,15 +7,15 @@ pub mod waves;
 
 use ledger::status::CreateResult;
 
-use self::carrier::Carrier;
-use crate::sequence::Sequence;
+use self::carrier::ReservationCoordinator;
+use crate::sequence::IntentCoordinator;
 use crate::{Ask, Garbled};
 
 /// The coordinator that a cluster's level calls for.
 #[doc(hidden)]
 pub enum ChainCoordinator {
-    Intents(Box<Sequence>),
-    Reservations(Carrier),
+    Intents(Box<IntentCoordinator>),
+    Reservations(ReservationCoordinator),
 }
 
 impl ChainCoordinator {

@@ -28,6 +28,8 @@ use crate::round::{Round, overflows, put};
 use crate::routes::Routes;
 use crate::{Ask, Garbled, address, numbers};
 
+pub use self::IntentCoordinator as Sequence;
+
 /// The smallest number of chains for which it pays to first try them all as one transaction.
 const COMBINED_CHAINS_MIN: usize = 8;
 /// The smallest number of chains that are sent after some had to wait.
@@ -112,7 +114,7 @@ fn combined_attempt(members: &[Member]) -> Option<CommitAttempt> {
 
 /// The two-phase commit coordinator for the chains of one request, from level 5 on. It does no I/O:
 /// the caller sends the requests from `asks` and passes the replies to `answered`.
-pub struct Sequence {
+pub struct IntentCoordinator {
     members: Vec<Member>,
     /// Either one attempt that combines all chains, or one attempt for each chain.
     chains: Vec<CommitAttempt>,
@@ -151,7 +153,7 @@ pub struct Sequence {
     news: Vec<Ask>,
 }
 
-impl Sequence {
+impl IntentCoordinator {
     /// Creates a coordinator for these chains, which have no more events than a request may have.
     /// `after` is the latest timestamp that the client has seen, or 0. If a decision cluster does
     /// not respond, a chain fails over to the next one in `deciders`.

@@ -9,8 +9,8 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
 use ledger::transfer::Transfer;
 use raft::state_machine::StateMachine;
-use transaction::carrier::{Across, Carrier, Chain};
-use transaction::sequence::Sequence;
+use transaction::carrier::{Across, Chain, ReservationCoordinator};
+use transaction::sequence::IntentCoordinator;
 use transaction::{Ask, ChainCoordinator, address, numbers};
 
 use crate::judges::{check_results, judge};
@@ -24,12 +24,16 @@ type Events = Vec<(u64, Transfer)>;
 /// Returns the coordinator that the world's level calls for.
 fn coordinator(chain: Chain, world: &World) -> ChainCoordinator {
     if !world.has_intents() {
-        return ChainCoordinator::Reservations(Carrier::new(vec![chain], 0));
+        return ChainCoordinator::Reservations(ReservationCoordinator::new(vec![chain], 0));
     }
     let own = chain.across.and_then(|across| across.decider);
     let others = world.deciders().into_iter().filter(|_| own.is_some());
     let deciders = Vec::from_iter(own.into_iter().chain(others));
-    ChainCoordinator::Intents(Box::new(Sequence::new(vec![chain.into()], 0, &deciders)))
+    ChainCoordinator::Intents(Box::new(IntentCoordinator::new(
+        vec![chain.into()],
+        0,
+        &deciders,
+    )))
 }
 
 /// A simulated process that coordinates one chain.

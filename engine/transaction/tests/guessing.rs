@@ -4,7 +4,7 @@
 
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{Reserve, Resolve, number};
-use transaction::carrier::{Across, Carrier, Chain};
+use transaction::carrier::{Across, Chain, ReservationCoordinator};
 use transaction::mutants::{Mutant, plant};
 use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
 use transaction::{Ask, address};
@@ -16,7 +16,7 @@ const PAYER: u64 = address::of(1, 0);
 const PAYEE: u64 = address::of(2, 0);
 const DECIDER: u64 = address::of(8, 0);
 
-fn begin() -> (World, Carrier) {
+fn begin() -> (World, ReservationCoordinator) {
     let has = |world: &World, group| world.sites.iter().any(|site| site.address == group);
     let fits = |world: &World| has(world, DECIDER) && has(world, address::of(3, 0));
     let world = (0..100)
@@ -34,7 +34,7 @@ fn begin() -> (World, Carrier) {
             decider: Some(DECIDER),
         }),
     };
-    (world, Carrier::new(vec![chain], 0))
+    (world, ReservationCoordinator::new(vec![chain], 0))
 }
 
 /// Runs the payment, calling `meanwhile` before each of its requests. Returns whether the payer and

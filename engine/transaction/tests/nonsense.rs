@@ -5,7 +5,7 @@ use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Answer, OpenTransaction, Resolve, State, number};
 use ledger::transfer::Transfer;
 use transaction::address;
-use transaction::carrier::{Across, Carrier, Chain};
+use transaction::carrier::{Across, Chain, ReservationCoordinator};
 use transaction::resolver::{Home, Resolver};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
@@ -31,7 +31,7 @@ fn a_chain_is_cancelled_and_its_own_transfer_only_fails_with_it() {
                 decider: None,
             }),
         };
-        let mut carrier = Carrier::new(vec![chain], 0);
+        let mut carrier = ReservationCoordinator::new(vec![chain], 0);
         let mut reply = own(State::Reserved);
         for step in 0..3 {
             let requests = carrier.asks();

@@ -9,7 +9,7 @@ use rand_core::{RngCore, SeedableRng};
 use transaction::mutants::{Mutant, plant};
 use transaction::reconcile::{Obstacle, Options, Outcome, Reconciler, Report, Step};
 use transaction::regions::Regions;
-use transaction::sequence::Sequence;
+use transaction::sequence::IntentCoordinator;
 use transaction::{Ask, address};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -28,7 +28,7 @@ struct Traffic {
     random: ChaCha8Rng,
     bank: Bank,
     payments: Vec<(u128, Payment)>,
-    in_flight: Vec<(usize, Sequence)>,
+    in_flight: Vec<(usize, IntentCoordinator)>,
 }
 
 impl Traffic {

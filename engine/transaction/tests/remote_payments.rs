@@ -3,7 +3,7 @@
 use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags as F};
 use transaction::carrier::{Across, Chain};
-use transaction::sequence::{Member, Sequence};
+use transaction::sequence::{IntentCoordinator, Member};
 use transaction::{Ask, address, numbers};
 
 use crate::carriers::{Mutant, plant};
@@ -22,7 +22,7 @@ fn event(region: u32, id: u128, accounts: (u128, u128), amount: u128, flags: F) 
 /// A request of a region's client, with the time of its next round.
 struct Request {
     local_cluster: u32,
-    sequence: Sequence,
+    sequence: IntentCoordinator,
     due: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ impl Request {
         let members = (0..).zip(chains).map(member).collect();
         Self {
             local_cluster,
-            sequence: Sequence::new(members, 0, &world.deciders()),
+            sequence: IntentCoordinator::new(members, 0, &world.deciders()),
             due: Some(0),
         }
     }

@@ -15,7 +15,7 @@ use transaction::history_check::HistoryCheck;
 use transaction::reconcile::{Interrupted, Options, Reconciler, Report};
 use transaction::regions::{Region, Regions};
 use transaction::resolver::{Home, Resolver};
-use transaction::sequence::Sequence;
+use transaction::sequence::IntentCoordinator;
 use transaction::{Ask, address, decisions, numbers};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
@@ -239,7 +239,7 @@ impl Bank {
     }
 
     /// Returns the transaction number and the coordinator of a client's payment.
-    pub(crate) fn coordinator(&self, client: u128, payment: &Payment) -> (u128, Sequence) {
+    pub(crate) fn coordinator(&self, client: u128, payment: &Payment) -> (u128, IntentCoordinator) {
         let local_cluster = self.map.all[payment[0].0.0].cluster;
         let number = numbers::first(
             local_cluster,
@@ -262,13 +262,13 @@ impl Bank {
         };
         (
             number,
-            Sequence::new(vec![chain.into()], 0, decider.as_slice()),
+            IntentCoordinator::new(vec![chain.into()], 0, decider.as_slice()),
         )
     }
 
     /// Runs one round of a coordinator, or sends its notifications if it has ended. Returns true after
     /// the notifications.
-    pub(crate) fn advance(&mut self, local_region: usize, carrier: &mut Sequence) -> bool {
+    pub(crate) fn advance(&mut self, local_region: usize, carrier: &mut IntentCoordinator) -> bool {
         let requests = carrier.asks();
         if requests.is_empty() {
             carrier

@@ -7,9 +7,9 @@ use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transaction::number;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
-use transaction::carrier::{Across, Carrier, Chain};
+use transaction::carrier::{Across, Chain, ReservationCoordinator};
 use transaction::history_check::HistoryCheck;
-use transaction::sequence::Sequence;
+use transaction::sequence::IntentCoordinator;
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -57,9 +57,9 @@ fn chain(world: &World, number: u128, events: &[(u64, Transfer)]) -> Chain {
     }
 }
 
-fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> Sequence {
+fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> IntentCoordinator {
     let number = numbers::first(1, client, 1, 0, events.iter().map(|one| &one.1));
-    Sequence::new(
+    IntentCoordinator::new(
         vec![chain(world, number, events).into()],
         0,
         &world.deciders(),
@@ -70,7 +70,7 @@ fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> Seque
 /// respond. Returns the statuses if the chain has ended.
 fn run(
     world: &mut World,
-    carrier: &mut Sequence,
+    carrier: &mut IntentCoordinator,
     rounds: usize,
     silent: Option<u64>,
 ) -> Option<Vec<S>> {
@@ -109,7 +109,7 @@ fn two_requests_that_each_hold_one_group_end_as_created_and_exists() {
     let mut world = World::found(0).with_intents();
     let events = payment(&world, [0, 1], 50);
     let mut both = [1, 2].map(|client| coordinator(&world, client, &events));
-    let requests = both.each_mut().map(Sequence::asks);
+    let requests = both.each_mut().map(IntentCoordinator::asks);
     let mut answers = [[vec![], vec![]], [vec![], vec![]]];
     for (request, group) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
         answers[request][group] = world.execute(&requests[request][group]);
@@ -177,7 +177,8 @@ fn a_record_answers_only_for_the_events_that_it_was_made_for() {
     // A gateway of an older version takes its numbers from the session counter.
     let mut pay_under_one_number = |id| {
         let events = payment(&world, [PAYER, PAYEE], id);
-        let mut carrier = Carrier::new(vec![chain(&world, number(1, 1, 1, 0), &events)], 0);
+        let mut carrier =
+            ReservationCoordinator::new(vec![chain(&world, number(1, 1, 1, 0), &events)], 0);
         while let requests @ [_, ..] = &carrier.asks()[..] {
             let answers = Vec::from_iter(
                 requests
@@ -209,7 +210,7 @@ fn a_chain_whose_number_is_taken_goes_on_under_the_next() {
         for id in [50, 60] {
             let events = payment(&world, [PAYER, PAYEE], id);
             let members = vec![chain(&world, taken, &events).into()];
-            let mut carrier = Sequence::new(members, 0, &world.deciders());
+            let mut carrier = IntentCoordinator::new(members, 0, &world.deciders());
             assert_eq!(
                 run(&mut world, &mut carrier, 30, None),
                 Some(CREATED.into())

@@ -1,4 +1,4 @@
-//! Tests that a [`transaction::sequence::Sequence`] gives several groups the answers of one.
+//! Tests that a [`transaction::sequence::IntentCoordinator`] gives several groups the answers of one.
 
 mod cluster;
 mod concurrent;

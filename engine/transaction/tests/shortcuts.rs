@@ -6,7 +6,7 @@ use ledger::transaction::{Resolve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use transaction::carrier::{Across, Chain};
 use transaction::routes::{Route, Routes};
-use transaction::sequence::{Member, Sequence};
+use transaction::sequence::{IntentCoordinator, Member};
 use transaction::votes::{self, BallotBox};
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
@@ -71,7 +71,7 @@ impl Bank {
     }
 
     /// Runs one round of a coordinator, and returns false if it has ended.
-    fn round(&mut self, sequence: &mut Sequence) -> bool {
+    fn round(&mut self, sequence: &mut IntentCoordinator) -> bool {
         let requests = sequence.asks();
         sequence
             .take_news()
@@ -112,7 +112,7 @@ fn payment(id: u128, amount: u128) -> Vec<(u64, Transfer)> {
     ]
 }
 
-fn coordinator(payments: &[Vec<(u64, Transfer)>], is_shortcut: bool) -> Sequence {
+fn coordinator(payments: &[Vec<(u64, Transfer)>], is_shortcut: bool) -> IntentCoordinator {
     let member = |(at, events): (u16, &Vec<(u64, Transfer)>)| {
         Member::from(Chain {
             number: numbers::first(1, 7, 1, at, events.iter().map(|one| &one.1)),
@@ -124,10 +124,11 @@ fn coordinator(payments: &[Vec<(u64, Transfer)>], is_shortcut: bool) -> Sequence
         })
     };
     let routes = Routes::from([(2, Route::new(DECIDER, is_shortcut))]);
-    Sequence::new((0..).zip(payments).map(member).collect(), 0, &[DECIDER]).by_routes(&routes)
+    IntentCoordinator::new((0..).zip(payments).map(member).collect(), 0, &[DECIDER])
+        .by_routes(&routes)
 }
 
-fn statuses(sequence: &Sequence) -> Vec<Vec<S>> {
+fn statuses(sequence: &IntentCoordinator) -> Vec<Vec<S>> {
     Vec::from_iter(sequence.results().iter().map(|one| transfer_statuses(one)))
 }
 

@@ -14,7 +14,7 @@ use net::client::{ClientConnection, ClientOptions};
 use net::request::{ReplyHead, RequestHead, Status};
 use transaction::carrier::{Across, Chain};
 use transaction::routes::{Route, Routes};
-use transaction::sequence::Sequence;
+use transaction::sequence::IntentCoordinator;
 use transaction::{Ask, address, numbers};
 
 use crate::processes::{TIMEOUT, until};
@@ -79,7 +79,7 @@ impl Coordinator {
         };
         let routes = Routes::from([(1, Route::new(NORTH, true))]);
         let (mut sequence, mut trips) = (
-            Sequence::new(vec![chain.into()], 0, &[NORTH]).by_routes(&routes),
+            IntentCoordinator::new(vec![chain.into()], 0, &[NORTH]).by_routes(&routes),
             0,
         );
         loop {

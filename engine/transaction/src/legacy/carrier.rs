@@ -17,13 +17,13 @@ use crate::{Ask, Garbled};
 
 /// The two-phase commit coordinator for the chains of one request. It does no I/O: the caller sends
 /// the requests from `asks` and passes the replies to `answered`.
-pub struct Carrier {
+pub struct ReservationCoordinator {
     chains: Vec<CommitAttempt>,
     waves: Vec<u32>,
     round: Round,
 }
 
-impl Carrier {
+impl ReservationCoordinator {
     /// Creates a coordinator for these chains. `after` is the latest timestamp that the client has
     /// seen, or 0 if it is unknown.
     #[must_use]

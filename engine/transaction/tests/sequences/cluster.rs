@@ -11,7 +11,7 @@ use raft::levels::ORIGINS_LEVEL;
 use raft::state_machine::{Command, HeldCommands, StateMachine};
 use transaction::carrier::Chain;
 use transaction::resolver::{PATIENCE_NS, Resolver};
-use transaction::sequence::{Member, Sequence};
+use transaction::sequence::{IntentCoordinator, Member};
 use transaction::{Ask, numbers};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
@@ -121,7 +121,7 @@ pub(crate) fn chains(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
 
 /// A coordinator with the requests of its current round.
 pub(crate) struct Coordinator {
-    sequence: Sequence,
+    sequence: IntentCoordinator,
     requests: Vec<Ask>,
     answers: Vec<Vec<u8>>,
     pub(crate) rounds: u32,
@@ -129,7 +129,7 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) fn new(members: Vec<Member>) -> Self {
-        let mut sequence = Sequence::new(members, 0, &[]);
+        let mut sequence = IntentCoordinator::new(members, 0, &[]);
         Self {
             requests: sequence.asks(),
             sequence,

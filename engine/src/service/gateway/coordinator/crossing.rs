@@ -11,8 +11,8 @@ use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use shard::sessions;
-use transaction::carrier::{Carrier, Chain};
-use transaction::sequence::{Member, Sequence};
+use transaction::carrier::{Chain, ReservationCoordinator};
+use transaction::sequence::{IntentCoordinator, Member};
 use transaction::{ChainCoordinator, address, numbers};
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
@@ -190,7 +190,10 @@ fn coordinator_of(
     };
     let chains = spread.crossings.iter().map(chain);
     if !in_flight.has_intents() {
-        return ChainCoordinator::Reservations(Carrier::new(chains.collect(), in_flight.time));
+        return ChainCoordinator::Reservations(ReservationCoordinator::new(
+            chains.collect(),
+            in_flight.time,
+        ));
     }
     let member = |(chain, imports): (Chain, &bool)| {
         let mut member = Member::from(chain);
@@ -201,7 +204,7 @@ fn coordinator_of(
     let members = chains.zip(&spread.imports).map(member).collect();
     let deciders = remote.map(RemoteRegions::deciders).unwrap_or_default();
     let routes = remote.map(RemoteRegions::routes).unwrap_or_default();
-    let sequence = Sequence::new(members, in_flight.time, &deciders).by_routes(&routes);
+    let sequence = IntentCoordinator::new(members, in_flight.time, &deciders).by_routes(&routes);
     ChainCoordinator::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
         true => sequence.unique_among(layout.groups, routing.own.is_none()),
         false => sequence,

@@ -65,7 +65,7 @@ impl<C> Forwarder<C> {
     pub(super) async fn forward(&self, operation: u8, mut together: Vec<PeeringRequest<C>>) {
         let head = together[0].head;
         for (cluster, events) in reservations(&together) {
-            if let Err(status) = self.take_share((head.group, cluster), events).await {
+            if let Err(status) = self.take_share(head.group, cluster, events).await {
                 let refused = together.extract_if(.., |request| request.cluster == cluster);
                 self.done
                     .borrow_mut()
@@ -105,11 +105,8 @@ impl<C> Forwarder<C> {
     }
 
     /// Charges `events` more reservations to a remote cluster's quota in a group.
-    async fn take_share(
-        &self,
-        key @ (group, cluster): (u64, u64),
-        events: u64,
-    ) -> Result<(), Status> {
+    async fn take_share(&self, group: u64, cluster: u64, events: u64) -> Result<(), Status> {
+        let key = (group, cluster);
         if self.shares.take(key, events) {
             return Ok(());
         }
