@@ -20,35 +20,40 @@ pub enum Mutant {
 
 #[cfg(feature = "mutants")]
 mod planted {
-    use std::cell::{Cell, RefCell};
+    use std::cell::RefCell;
 
     use super::Mutant;
     use crate::key::{DataKey, WrappedKey};
 
+    #[allow(unreachable_pub, reason = "callers plant through the function below")]
+    mod switch {
+        use super::Mutant;
+        foundation::mutant_switch!(pub(super));
+    }
+
     thread_local! {
-        static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
         static FIRST: RefCell<Option<(DataKey, WrappedKey)>> = const { RefCell::new(None) };
     }
 
     /// Plants this fault into the uploads of this thread; `None` removes it.
     pub fn plant(mutant: Option<Mutant>) {
-        PLANTED.set(mutant);
+        switch::plant(mutant);
         FIRST.set(None);
     }
 
     /// Returns an object's key, or the first object's one if the fault is planted.
     pub(crate) fn of_object(key: DataKey, wrapped: WrappedKey) -> (DataKey, WrappedKey) {
-        match PLANTED.get() {
-            Some(Mutant::NonceOfIndexAlone) => FIRST.with_borrow_mut(|first| {
+        match switch::is_planted(Mutant::NonceOfIndexAlone) {
+            true => FIRST.with_borrow_mut(|first| {
                 let (key, wrapped) = first.get_or_insert((key, wrapped));
                 (key.clone(), wrapped.clone())
             }),
-            _ => (key, wrapped),
+            false => (key, wrapped),
         }
     }
 
     pub(crate) fn skips_volumes() -> bool {
-        PLANTED.get() == Some(Mutant::RotationSkipsVolumes)
+        switch::is_planted(Mutant::RotationSkipsVolumes)
     }
 }
 
