@@ -24,7 +24,7 @@ const COMMANDS: [(&str, &str); 14] = [
 ];
 
 /// The renamed flags: the last word of their command, their former name and their present name.
-const FLAGS: [(&str, &str, &str); 21] = [
+const FLAGS: [(&str, &str, &str); 22] = [
     ("balance", "from", "since"),
     ("statement", "from", "since"),
     ("changes", "from", "first"),
@@ -44,6 +44,7 @@ const FLAGS: [(&str, &str, &str); 21] = [
     ("new", "nodes", "node-count"),
     ("doctor", "watch", "duration"),
     ("profile", "slow-requests", "slowest"),
+    ("drill", "moments", "restores"),
     ("bench", "tls", "with-tls"),
     ("bench", "rules", "with-rules"),
 ];
@@ -182,7 +183,7 @@ bench --rate 9 --world w --regions a,b --replicas 1 -> bench world --world w --r
 bench --world=w --io threads --data-dir d --duration 1s -> bench world --world w --io threads --data-dir d --duration 1s
 bench --scrape 1s --roll --from p --cores 2 --groups 9 -> bench roll --older p --cores 2 --groups 9
 bench --batch 1 --reads 9 --keys k --warmup 0s -> bench reads --transfers 9 --batch 1 --keys k --warmup 0s
-bench --cold --drill --moments 2 -> bench drill --cold --moments 2 --groups 4 --across 250 --batch 200 --clients 32
+bench --cold --drill --moments 2 -> bench drill --cold --restores 2 --groups 4 --across 250 --batch 200 --clients 32
 bench --exchanges --threads 2 --seed 1 -> bench exchanges --threads 2 --seed 1 --replicas 1 --groups 2
 bench --output json --sites --start-flag=--io=threads -> bench sites --start-flag=--io=threads --output json";
 

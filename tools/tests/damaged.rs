@@ -64,7 +64,7 @@ fn archived(dir: &Path, kind: FileKind) -> Vec<Name> {
 
 /// Runs a node until its folder has files of every kind, kills the node, and returns the folder.
 fn written(base: &Path) -> PathBuf {
-    let flags = "--keep-history 1GiB --snapshot-after 2MiB --log-keep 4MiB --log-max 64MiB";
+    let flags = "--log-archive-max 1GiB --snapshot-after 2MiB --log-keep 4MiB --log-max 64MiB";
     let mut cluster = start(CLUSTER, flags);
     let dir = cluster.folder_of(0);
     let mut client = cluster.client(1);

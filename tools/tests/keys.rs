@@ -129,7 +129,7 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
     bank.unpack("folder-3cd7a42");
     let digest = String::from_utf8(bank.read("digest")).expect("text");
     for keys in [None, Some("file:k"), Some("file:k")] {
-        let _node = bank.start_with(keys, "--keep-history 1GiB");
+        let _node = bank.start_with(keys, "--log-archive-max 1GiB");
         let entries = bank
             .client()
             .history(GroupId(0), 1)

@@ -100,3 +100,19 @@ fn old_variables_are_read() {
         }
     }
 }
+
+#[test]
+fn a_renamed_setting_keeps_its_key_and_its_variable() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let variable = ("QUORATE_KEEP_HISTORY", "3GiB");
+    for (line, variable) in [("keep_history = '3GiB'", None), ("", Some(variable))] {
+        let file = folder.path().join("node.toml");
+        std::fs::write(&file, format!("data_dir = 'd'\n{line}")).expect("a file");
+        let mut show = quorate("config show --config");
+        let report = bench::testbed::report_of(show.arg(file).envs(variable)).expect("it is valid");
+        let rows = report["settings"].as_array().expect("a list").iter();
+        let rows = rows.filter(|row| row["value"] == "3GiB");
+        let keys = Vec::from_iter(rows.map(|row| &row["key"]));
+        assert_eq!(keys, ["log_archive_max", "keep_history"]);
+    }
+}

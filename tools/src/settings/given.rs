@@ -4,7 +4,6 @@
 //! Values from the file and the environment are appended to the command line as flags. Defaults and
 //! dependencies between flags are therefore defined only once, for clap.
 
-use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -98,8 +97,8 @@ impl Settings {
             ..Self::default()
         };
         for definition in &table {
-            if let (None, Some(name)) = (settings.get(&definition.key), definition.variable())
-                && let Some(value) = env::var_os(&name)
+            if settings.get(&definition.key).is_none()
+                && let Some((name, value)) = definition.in_environment()
             {
                 let setting =
                     Setting::checked(definition, value, format!("{name} in the environment"));

@@ -80,7 +80,19 @@ impl Definition {
     pub(crate) fn variable(&self) -> Option<String> {
         let has_one = self.is_in_file() && !WITHOUT_VARIABLE.contains(&&*self.key);
         let own = self.flag.get_env().map(|name| name.display().to_string());
-        own.or_else(|| has_one.then(|| format!("QUORATE_{}", self.key.to_uppercase())))
+        own.or_else(|| has_one.then(|| variable_of(&self.key)))
+    }
+
+    /// Returns the key under which earlier releases had this setting, if it was renamed since.
+    pub(crate) fn former_key(&self) -> Option<&'static str> {
+        (self.key == "log_archive_max").then_some("keep_history")
+    }
+
+    /// Returns the name and the value of the variable that gives this setting, if one is set.
+    pub(crate) fn in_environment(&self) -> Option<(String, OsString)> {
+        let former = self.former_key().map(variable_of);
+        let mut names = self.variable().into_iter().chain(former);
+        names.find_map(|name| std::env::var_os(&name).map(|value| (name, value)))
     }
 
     pub(crate) fn is_reloaded(&self) -> bool {
@@ -151,6 +163,10 @@ impl Definition {
             None => format!("expected {}", choices.join(" or ")),
         })
     }
+}
+
+fn variable_of(key: &str) -> String {
+    format!("QUORATE_{}", key.to_uppercase())
 }
 
 #[test]

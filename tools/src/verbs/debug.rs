@@ -4,7 +4,7 @@ mod bundle;
 
 use clap::{Args, Subcommand};
 
-use super::{history, inspect, profile};
+use super::{inspect, log_entries, profile};
 use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -31,7 +31,7 @@ enum Action {
     /// Examine the data folder of a stopped node
     Inspect(inspect::Arguments),
     /// Read the log entries of a group, including archived ones
-    Log(history::Arguments),
+    Log(log_entries::Arguments),
     /// Take a flame graph or the slowest requests from a running node
     Profile(profile::Arguments),
 }
@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     match &arguments.action {
         Action::Bundle(arguments) => bundle::run(arguments, output),
         Action::Inspect(arguments) => inspect::run(arguments, output),
-        Action::Log(arguments) => history::run(arguments, output),
+        Action::Log(arguments) => log_entries::run(arguments, output),
         Action::Profile(arguments) => profile::run(arguments, output),
     }
 }

@@ -138,8 +138,8 @@ pub(crate) struct Arguments {
     /// Archive the entries that are truncated from the log in sealed segments, using up to this
     /// much disk space per core; beyond that, the oldest segments are removed [default: off, or
     /// 16GiB with --cold]
-    #[arg(long, value_name = "SIZE")]
-    pub(crate) keep_history: Option<ByteSize>,
+    #[arg(long, alias = "keep-history", value_name = "SIZE")]
+    pub(crate) log_archive_max: Option<ByteSize>,
 
     /// Upload sealed segments to this object store, given as file:///folder,
     /// s3://bucket/prefix?endpoint=URL&region=NAME, gs://bucket/prefix or

@@ -26,7 +26,7 @@ fetch_rate 1MiB 2MiB
 scrub_rate 1MiB 2MiB
 awake_us 0 1
 election_timeout 2s 3s
-keep_history 1GiB 2GiB
+log_archive_max 1GiB 2GiB
 cold file://BASE/cold file://BASE/other
 cold_keys cold.keys ./cold.keys
 cold_compression lz4 zstd

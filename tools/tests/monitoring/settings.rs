@@ -50,7 +50,7 @@ const BAD: [(&str, &str); 43] = [
     ("accept_loss = 'all'", "for one start"),
     ("cold_grace = '1h'", "needs cold, which is not set"),
     ("plain_too = true", "needs tls, which is not set"),
-    ("keep_history = '1GiB'\nsnapshot_after = 0", "snapshot_after is 0"),
+    ("log_archive_max = '1GiB'\nsnapshot_after = 0", "snapshot_after is 0"),
     ("cluster = 99", "E3006"),
     ("tls = 'none'", "E4010"),
     ("tigerbeetle = '0.0.0.0:3000'", "E1006"),

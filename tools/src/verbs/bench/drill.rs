@@ -15,7 +15,7 @@ use crate::quantity::parse_duration;
 const EXAMPLES: &str = "\
 Examples:
   quorate bench drill
-  quorate bench drill --cold s3://ledger/drills --moments 20";
+  quorate bench drill --cold s3://ledger/drills --restores 20";
 
 /// Flags of `quorate bench drill`.
 #[derive(Clone, Debug, Args)]
@@ -42,7 +42,7 @@ pub(super) struct Drill {
     /// Instead of erasing the cluster, kill leaders and take the store away during the load, and
     /// then restore this many random times
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000), conflicts_with_all = ["loss_max", "recovery_max"])]
-    moments: Option<u32>,
+    restores: Option<u32>,
 
     #[command(flatten)]
     shared: Taken<Drill>,
@@ -57,7 +57,7 @@ pub(super) fn run(drill: &Drill, output: Output) -> Result<Answer, Failure> {
     let (options, stopped) = (drill.shared.options()?, stopped_by_signals()?);
     let store = store(drill.cold.clone().flatten())?;
     let targets = Targets::new(drill.loss_max, drill.recovery_max);
-    let report = match drill.moments {
+    let report = match drill.restores {
         None => bench::drill::erase(&options, store.as_ref(), targets, &stopped),
         Some(restore_points) => {
             bench::drill::travel(&options, store.as_ref(), restore_points, &stopped)
