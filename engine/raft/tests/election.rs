@@ -61,6 +61,21 @@ fn the_next_rank_follows_a_silent_leader() {
 }
 
 #[test]
+fn connections_that_keep_reopening_to_a_silent_leader_do_not_postpone_the_election() {
+    let mut cluster = Cluster::of(3);
+    let leader = cluster.elect();
+    cluster.pass(3 * TIMEOUT);
+    cluster.crash(leader);
+    for _ in 0..8 {
+        for id in cluster.alive() {
+            cluster.mutate(id, |raft, now, _| raft.peer_reset(leader, now));
+        }
+        cluster.pass(TIMEOUT / 2);
+    }
+    assert!(cluster.leader().is_some(), "{}", cluster.describe());
+}
+
+#[test]
 fn a_leader_without_a_quorum_steps_down() {
     let mut cluster = Cluster::of(3);
     let leader = cluster.elect();

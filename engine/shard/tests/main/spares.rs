@@ -1,6 +1,7 @@
 //! Tests that a spare node takes part only once a configuration contains it, and that removed nodes
 //! do no harm.
 
+use net::transport::{Event, Remote, Transport};
 use raft::change::Change;
 use raft::effects::Role;
 use raft::ids::NodeId;
@@ -10,6 +11,7 @@ use shard::setup::RetentionOptions;
 use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
+use crate::disks;
 use crate::snapshots::{SMALL, numbers, payload};
 use crate::tally::{ADD, SITES};
 use crate::world::{ELECTION_NS, SECOND, World, WorldOptions};
@@ -150,6 +152,99 @@ fn a_group_moves_to_nodes_that_never_had_it() {
     assert!(!old.iter().any(leads));
     add(&mut world, &new, 140..150);
     settled(&mut world, &new, 150);
+}
+
+/// Returns three founders and this many spare nodes, none of which takes snapshots.
+fn with_spares(spares: usize) -> World {
+    let terms = WorldOptions {
+        spares,
+        ..WorldOptions::default()
+    };
+    World::with(3 + spares as u32, 1, terms)
+}
+
+fn address(node: u32) -> (NodeId, String) {
+    (NodeId(node), format!("db{node}.invalid:4000"))
+}
+
+/// Orders the founders' leader to make these nodes the voters, and tells it their addresses.
+fn order_voters(world: &mut World, voters: &[u32]) {
+    let target = Target {
+        number: 1,
+        level: 2,
+        voters: voters.iter().copied().map(NodeId).collect(),
+        addresses: voters.iter().copied().map(address).collect(),
+        ..Target::default()
+    };
+    let node = leader(world, &[1, 2, 3]);
+    world.request(node, CORE, ORDER, &order_body(1, &target), false);
+}
+
+/// The founders are gone, so the new voters can fetch their lost entries only from each other.
+#[test]
+fn new_voters_know_each_others_addresses_although_they_lost_an_earlier_entry() {
+    let (mut world, new) = (with_spares(3), [4, 5, 6]);
+    world.run_for(3 * SECOND);
+    for number in 0..3 {
+        let node = leader(&mut world, &[1, 2, 3]);
+        let id = world.request(node, 0, ADD, &disks::payload(number), false);
+        world.await_reply(SECOND, id);
+    }
+    order_voters(&mut world, &new);
+    leader(&mut world, &new);
+    world.run_for(SECOND);
+    world.kill_all(Crash::Everything);
+    for (node, number) in new.into_iter().zip(0..) {
+        let (slot, at) = disks::locate(&world, node, number);
+        world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
+        // Each node runs alone, so it can learn the addresses only from its own log.
+        world.start(node);
+        world.run_for(ELECTION_NS);
+        let target = raft(&world, node).membership().target();
+        assert_eq!(target, None, "the configuration is after the loss");
+        let known = world.shard_mut(node).take_nodes().unwrap_or_default();
+        let knows_all = new.iter().all(|other| known.contains(&address(*other)));
+        assert!(knows_all, "node {node} knows {known:?}");
+        world.kill(node, Crash::Everything);
+    }
+}
+
+/// A voter that loses power before it has made that record may count as having lost its disk.
+#[test]
+fn a_joining_node_becomes_a_voter_only_after_it_has_recorded_that_its_log_is_complete() {
+    let mut world = with_spares(1);
+    world.kill(4, Crash::Everything);
+    world.replace_disk(4);
+    world.run_for(3 * SECOND);
+    order_voters(&mut world, &[1, 2, 3, 4]);
+    world.run_for(SECOND);
+    // The log is short, so the node catches up long before it has made the record.
+    world.start(4);
+    world.run_until(10 * SECOND, "node 4 is a voter", |world| {
+        (1..=3).any(|node| raft(world, node).membership().is_voter(NodeId(4)))
+    });
+    assert!(world.shard(4).remembers_all());
+}
+
+/// A node with a new disk does not know the voters that joined later. On a long link, their first
+/// heartbeat arrives several heartbeat intervals after the connection has opened.
+#[test]
+fn an_unknown_node_has_an_election_timeout_to_send_its_first_heartbeat() {
+    let mut world = World::new(3, 1);
+    world.elect();
+    let [stranger, called] = [9, 3].map(|node| {
+        let incarnation = 1;
+        (node, Remote::Peer { node, incarnation })
+    });
+    world.wire.connect(stranger, called);
+    let mut is_closed_after = |nanos| {
+        world.run_for(nanos);
+        let mut events = Vec::new();
+        world.wire.end(9).poll(&mut events);
+        events.iter().any(|event| matches!(event, Event::Closed(_)))
+    };
+    assert!(!is_closed_after(ELECTION_NS * 5 / 6), "it may be far away");
+    assert!(is_closed_after(ELECTION_NS), "it has stayed silent");
 }
 
 /// Returns five nodes with automatic quorums, of which the last three are this far from the leader, node 1.
