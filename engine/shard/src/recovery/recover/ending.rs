@@ -104,6 +104,7 @@ impl<M: StateMachine> Recovering<M> {
         self.shown_end = first.shown_end.filter(|_| !first.is_adrift);
         self.recorded_end = first.recorded_end;
         self.shown_terms = first.shown_terms.clone();
+        self.behind_loss = first.behind_loss.clone();
     }
 
     /// Returns whether the hard state must be rewritten, because the former end of the log that it
