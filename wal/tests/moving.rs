@@ -92,6 +92,20 @@ fn a_full_log_goes_on_when_what_holds_it_is_appended_again() {
     }
 }
 
+/// Every start writes a block, so enough starts use up the files that a full log keeps in reserve.
+#[test]
+fn a_full_log_opens_even_if_its_reserve_is_used_up() {
+    let (disk, opened, _) = full(SIZES[0], 0);
+    let segments_max = opened.wal.segments().1;
+    drop(opened);
+    let exceeds_the_limit = |_| {
+        let opened = open(&disk);
+        assert_eq!(known(&opened), held(SIZES[0]));
+        disk.image().len() > segments_max
+    };
+    assert!((0..1_000).any(exceeds_the_limit));
+}
+
 #[test]
 fn a_crash_leaves_the_old_entries_or_the_new_ones() {
     for size in SIZES {

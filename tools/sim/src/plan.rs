@@ -179,6 +179,11 @@ impl Plan {
         self.has_stack() && !self.has_stack_seed() && self.seed.is_multiple_of(2)
     }
 
+    /// Returns whether each node also has a resolver that does not wait for its timeout.
+    pub(crate) fn has_early_resolvers(&self) -> bool {
+        !self.has_stack_seed() && !self.asked.faults.is_empty() && self.seed % 4 < 2
+    }
+
     /// Returns whether the clusters make backups, from which the operator restores them.
     pub(crate) fn has_backup(&self) -> bool {
         has_backup(self.seed, &self.asked)

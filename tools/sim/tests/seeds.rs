@@ -210,14 +210,11 @@ fn seeds_that_failed_once_keep_all_promises() {
     for seed in [8_000_443, 8_001_258] {
         check(seed, campaign.of(seed));
     }
-    // All voters were new nodes, and each had lost an entry before the configuration that names the
-    // others.
+    // These worlds have cross-group chains while nodes join and leave.
     let moving = campaign.doing(Workload::Chains).always_moving();
-    check(1148, moving.of(1148));
-    // A joining node voted before it had recorded that its log was complete.
-    check(4_000_456, moving.of(4_000_456));
-    // A leader that could reach only one of its two peers trusted its own wrong clock.
-    check(4_001_149, moving.of(4_001_149));
+    for seed in [1148, 4_000_456, 4_001_149] {
+        check(seed, moving.of(seed));
+    }
 }
 
 /// Returns a world of three single-core nodes with short, frequent power losses and stalled disks.

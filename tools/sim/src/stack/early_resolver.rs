@@ -32,8 +32,8 @@ pub(super) struct EarlyResolver {
 impl EarlyResolver {
     /// Returns the early resolver of a node's process, if its world has them.
     pub(super) fn of(world: &World, node: usize, seed: u64) -> Option<Self> {
-        let (plan, own) = (&world.plan, &world.nodes[node]);
-        (!plan.has_stack_seed() && !plan.asked.faults.is_empty()).then(|| Self {
+        let own = &world.nodes[node];
+        world.plan.has_early_resolvers().then(|| Self {
             caller: Caller::new(world, node, own.cluster),
             chance: Chance::named(seed, "early resolver"),
             cluster: own.cluster_number as u32,

@@ -115,8 +115,8 @@ impl Requests {
         let has_jumps = [Kind::ClockStep, Kind::Strobe, Kind::Freeze]
             .iter()
             .any(|kind| world.faults.contains_key(kind.name()));
-        request.is_undisturbed =
-            world.now - request.sent_at < UNDISTURBED_NS && !has_jumps && !may_reconcile;
+        let may_end_early = has_jumps || may_reconcile || world.plan.has_early_resolvers();
+        request.is_undisturbed = world.now - request.sent_at < UNDISTURBED_NS && !may_end_early;
     }
 
     /// Forgets the history of a cluster that was restored.
