@@ -160,6 +160,7 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
     *recovered_ns = recover(world, healed_at)?;
     world.run_until(world.now().max(healed_at + CALM_NS))?;
     world.judge_stack()?;
+    world.stop_services();
     rest(
         world,
         if world.plan.has_stack() {

@@ -128,6 +128,8 @@ pub(crate) struct Stack {
     payments: Payments,
     backups: Backups,
     chance: Chance,
+    /// True once the gateways and services get no more turns.
+    is_stopped: bool,
 }
 
 impl World {
@@ -166,6 +168,7 @@ impl World {
             payers,
             ledger_clients: BTreeMap::new(),
             chance,
+            is_stopped: false,
         }));
         self.schedule_stack();
     }
@@ -176,6 +179,14 @@ impl World {
             stack.start_process(self, node);
             self.stack = Some(stack);
             self.schedule_stack();
+        }
+    }
+
+    /// Stops the gateways and services, unless the world is one of the stack's own small ones. The
+    /// checks between regions are log entries, so the logs of many regions never rest at once.
+    pub(crate) fn stop_services(&mut self) {
+        if let Some(stack) = &mut self.stack {
+            stack.is_stopped = !self.plan.has_stack_seed();
         }
     }
 
@@ -233,6 +244,7 @@ impl Stack {
                 self.pay_through_client(world, self.payers[payer as usize].cluster)
             }
             Actor::Payer(payer) => self.pay(world, payer as usize),
+            Actor::Process(_) if self.is_stopped => Ok(()),
             Actor::Process(node) => {
                 self.run_process(world, node as usize);
                 Ok(())
