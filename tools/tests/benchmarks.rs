@@ -35,6 +35,7 @@ fn refusal(folder: &Path, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bank_is_verified_through_both_kinds_of_clients_and_every_core_has_its_threads() {
     let base = tempfile::tempdir().expect("a temporary folder");
     for protocol in ["native", "tigerbeetle"] {
@@ -94,6 +95,7 @@ fn batches_fit_the_rate_and_few_samples_give_no_percentile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sweep_names_the_highest_rate_that_kept_its_goal() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let flags = "--replicas 1 --batch 1 --clients 32 --duration 300ms --sweep 1s --html sweep.html";

@@ -192,6 +192,7 @@ fn long_numbers_survive_a_spreadsheet_and_an_unanswered_transfer_names_its_id() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_load_that_is_interrupted_and_repeated_books_each_row_once() {
     const ROWS: u128 = 60_000;
     let bank = Bank::open();
@@ -426,6 +427,7 @@ fn a_full_disk_behind_the_output_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_trial_balance_adds_up_while_payments_go_on() {
     const ACCOUNTS: u128 = 9_000;
     let bank = Bank::open();

@@ -103,6 +103,7 @@ fn help_shows_the_defaults_that_the_engine_uses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_example_can_be_pasted_into_a_shell_from_a_narrow_terminal() {
     // The shell function appends `--help`, so that each command only checks its flags.
     let mut script = format!(

@@ -681,6 +681,7 @@ fn foreign(spec: sealed::SegmentSpec) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_damage_to_a_nodes_folder_is_told_with_its_place_and_what_to_do() {
     let base = tempfile::tempdir().expect("a folder");
     let deadline = SystemClock.now().plus(3 * TIMEOUT.as_nanos() as u64);

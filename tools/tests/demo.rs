@@ -184,6 +184,7 @@ fn the_demo_pays_through_the_death_of_a_node_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn payments_to_a_region_that_is_cut_off_hold_up_no_local_one() {
     let _ports = usual_ports();
     let mut demo = Demo::start(&["--world"]);

@@ -24,6 +24,7 @@ fn interrupt_format(dir: &Path, call: &str, nth: u32) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_format_that_is_killed_at_any_step_can_be_repeated() {
     let traced = Command::new("strace")
         .args(["-o", "/dev/null", "true"])

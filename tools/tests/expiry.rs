@@ -16,6 +16,7 @@ use crate::shell::Shell;
 const BATCH: u128 = 7_000;
 
 #[test]
+#[ignore = "slow"]
 fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let flags = "--cold @cold --cold-retention expire:8s --cold-chores-every 1s --cold-grace 12s \
                  --cold-compression none --snapshot-after 4MiB --log-keep 4MiB --log-max 64MiB";

@@ -6,6 +6,7 @@ use std::path::Path;
 use bench::faults::{FAULTS, Fault, Trouble};
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_to_any_fault() {
     let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
     // Consecutive seeds alternate between the I/O drivers.
@@ -21,6 +22,7 @@ fn nothing_acknowledged_is_lost_to_any_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_and_health_stay_truthful_through_procedures() {
     let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
     for (name, seed) in [

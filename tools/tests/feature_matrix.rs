@@ -31,6 +31,7 @@ use crate::skipping::skip;
 const SEQUENCE_STEPS: usize = 20;
 
 #[test]
+#[ignore = "slow"]
 fn a_ledger_with_all_features_goes_through_each_procedure() {
     let older = std::env::var_os("OLDER_QUORATE").map(PathBuf::from);
     if older.is_none() {

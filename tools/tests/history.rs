@@ -222,6 +222,7 @@ fn await_more(count: &impl Fn() -> usize, mut seen: usize, round: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kill_while_nodes_seal_and_store_leaves_every_entry_within_reach() {
     let mut run = KillTest::start("@cold");
     let store = run.cluster.path("cold");

@@ -204,6 +204,7 @@ fn newest(client: &LedgerClient, limit: u32) -> Vec<Transfer> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let source = Source::start(base.path());

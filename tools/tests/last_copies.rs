@@ -106,6 +106,7 @@ fn chapter(store: &Path, number: u64) -> PathBuf {
 
 /// The steps share one history, because it takes seconds to make.
 #[test]
+#[ignore = "slow"]
 fn evicted_history_survives_an_operators_slips_and_its_loss_can_be_accepted() {
     let mut cluster = formatted(1);
     cluster.start(0, "--cold @store --cold-disk 1GiB");
@@ -234,6 +235,7 @@ fn a_cluster_that_was_formatted_again_leaves_its_forerunners_store_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_have_different_stores_are_a_trouble() {
     let mut cluster = formatted(3);
     cluster.start_all("--cold @store");

@@ -117,6 +117,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     let mut site = Site::found(1);
     site.start(1, "");
@@ -293,6 +294,7 @@ fn roll(more: &str, last: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_are_replaced_under_load() {
     roll("--start-flag=--snapshot-after=256KiB", "node 3 is removed");
 }

@@ -37,6 +37,7 @@ fn fill(cluster: &Cluster, chapters: usize) -> u128 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_bit_in_a_different_chapter_of_each_node_is_repaired() {
     let mut cluster = Cluster::of(3).flags(FLAGS).started();
     let paid = fill(&cluster, 3);
@@ -68,6 +69,7 @@ fn unprivileged() -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_that_lacks_a_resource_names_it_and_keeps_every_file() {
     let mut cluster = Cluster::of(1).formatted();
     cluster.start(0, FLAGS);

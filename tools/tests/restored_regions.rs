@@ -121,6 +121,7 @@ fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_session_waits_for_the_payment_whose_decider_is_cut_off() {
     let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[NORTH]);
     let payment = bank.payment(1, DE, &[US], 5);

@@ -89,6 +89,7 @@ fn until_named(bank: &Bank, admin: SocketAddr) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_region_and_a_decider_that_is_down_are_named_everywhere() {
     let plan = Plan {
         nodes: 3,

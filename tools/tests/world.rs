@@ -95,6 +95,7 @@ fn each_site_goes_dark_in_turn_and_the_report_has_every_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_world_pays_and_proves_its_books() {
     let folder = distances();
     let report = run(

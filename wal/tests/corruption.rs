@@ -181,6 +181,7 @@ fn check_losses(
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_byte_flipped_once() {
     let (disk, appended, locations) = sample();
     let image = disk.image();

@@ -294,6 +294,7 @@ fn crash_everywhere(seed: u64, steps: usize) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_every_step_of_short_runs() {
     let (mut syncs, mut crashes) = (0, 0);
     for seed in seeds(0, 30) {

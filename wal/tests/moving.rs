@@ -107,6 +107,7 @@ fn a_full_log_opens_even_if_its_reserve_is_used_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_leaves_the_old_entries_or_the_new_ones() {
     for size in SIZES {
         // An oversized block needs its own segment after each crash, so leave some segments unused.

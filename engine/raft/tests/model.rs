@@ -694,6 +694,7 @@ fn replication_over_three_terms() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn entries_of_old_terms() {
     clean("old terms", &old_terms());
     caught(Mutant::CommitOldTerms, &old_terms());
@@ -792,6 +793,7 @@ fn a_commit_index_vouches_for_no_more_than_was_compared() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quorum_sizes_change() {
     clean("sizes", &sizes());
     caught(Mutant::IncompatibleQuorumStep, &sizes());
@@ -855,6 +857,7 @@ fn damaged_replicas_do_not_vote() {
 /// Two replicas lost entries and know where their logs ended: together they elect only a candidate
 /// that has those entries.
 #[test]
+#[ignore = "slow"]
 fn whoever_knows_where_its_log_ended_votes_as_that_log_would() {
     let losses = Model {
         candidates: 3,

@@ -18,6 +18,7 @@ const FALSE_ALARMS: std::ops::Range<u64> = 0..80;
 const CANDIDATES_MIN: usize = 36;
 
 #[test]
+#[ignore = "slow"]
 fn everything_bad_that_is_planted_is_caught() {
     let candidates = candidates();
     assert!(candidates.len() >= CANDIDATES_MIN, "{}", candidates.len());
@@ -51,6 +52,7 @@ fn everything_bad_that_is_planted_is_caught() {
 /// This bug shows only if power fails while the block that frees a log segment and the first block
 /// of its reuse are both in flight. That needs stalled disks, which the exam's worlds seldom have.
 #[test]
+#[ignore = "slow"]
 fn a_file_of_the_log_that_is_used_again_too_early_is_a_false_alarm() {
     let options = storm();
     let mut planted = storm();

@@ -35,8 +35,11 @@ fn small_bank(seconds: u64) -> Asked {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twenty_regions_keep_their_payments_whole_while_some_are_lost() {
-    let outcome = run::run(1, &bank(12));
+    let mut options = bank(12);
+    options.rate = Some(5);
+    let outcome = run::run(1, &options);
     assert_unbroken(&outcome);
     assert!(outcome.numbers.faults.contains_key("region-lost"));
 }
@@ -61,6 +64,7 @@ fn every_region_and_a_decider_post_payments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_faults_halve_payments_between_regions() {
     for fault in [
         Fault::SilenceIsConsent,

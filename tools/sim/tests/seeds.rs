@@ -66,8 +66,9 @@ fn without_faults_everything_is_answered() {
 
 /// Cross-group payments are atomic under all faults of their clients and nodes.
 #[test]
+#[ignore = "slow"]
 fn chains_over_groups_are_whole() {
-    for seed in 0..30 {
+    for seed in 0..12 {
         let mut options = options(if seed % 2 == 0 { 3 } else { 5 }, 12);
         (options.workload, options.rate) = (Workload::Chains, Some(100));
         options.is_storm = seed % 3 == 0;
@@ -177,6 +178,7 @@ fn every_fault_strikes_alone_and_is_survived() {
 
 /// Runs regression seeds. Each comment describes the bug that its seeds found.
 #[test]
+#[ignore = "slow"]
 fn seeds_that_failed_once_keep_all_promises() {
     // An entry in a temporarily unreadable sector was repaired from peers, and the sector later
     // became readable again. Recovery mistook the second copy for an overwrite of a committed

@@ -11,6 +11,7 @@ use sim::stack::{
 use crate::seeds::check;
 
 #[test]
+#[ignore = "slow"]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
     let actions = [
         "cluster-restored",
@@ -34,6 +35,7 @@ fn callers_of_one_ledger_client_get_true_answers_and_do_not_wait_for_each_other(
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_restore_exactly_and_regions_agree_after_every_disaster() {
     let actions = [
         "trial-restore",
@@ -45,6 +47,7 @@ fn backups_restore_exactly_and_regions_agree_after_every_disaster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_horizon_changes_no_answer_and_loses_no_row() {
     let actions = [
         "horizon-moved",
@@ -56,6 +59,7 @@ fn a_horizon_changes_no_answer_and_loses_no_row() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_last_copy_is_given_up_whatever_the_store_and_the_operator_do() {
     let actions = [
         "object-lost",

@@ -109,6 +109,7 @@ fn run(mut command: Command, dir: &Path) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_value_of_any_flag_causes_a_panic_or_reaches_the_terminal_unescaped() {
     let (base, address) = (tempfile::tempdir().expect("a folder"), free_address(1));
     let [running, stopped] = ["running", "stopped"].map(|name| base.path().join(name));

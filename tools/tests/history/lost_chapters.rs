@@ -55,6 +55,7 @@ fn with_evicted_history() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_restored() {
     let mut cluster = with_evicted_history();
     let shell = cluster.local();

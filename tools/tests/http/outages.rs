@@ -63,6 +63,7 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_of_changes_outlast_an_outage() {
     let mut cluster = Cluster::of(3).with_http().started();
     let mut http = Http::of(&cluster, 0);

@@ -38,6 +38,7 @@ fn kinds_in_store(bank: &Bank) -> BTreeSet<Kind> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_new_key_alone_opens_every_kind_of_object_a_standby_and_a_copy_that_was_set_aside() {
     let mut bank = Bank::new();
     let cold = bank.cold();

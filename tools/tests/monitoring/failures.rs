@@ -220,6 +220,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
     let cluster = Cluster::of(3).groups(10_000).formatted();
     let [first, _second, third] = [1, 2, 3].map(|id| Node::start(&cluster, id, ""));

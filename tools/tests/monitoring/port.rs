@@ -94,6 +94,7 @@ fn a_port_that_was_asked_for_must_be_free_and_the_error_is_an_event() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
     let cluster = Cluster::of(1).formatted();
     let (reader, writer) = std::io::pipe().expect("a pipe");

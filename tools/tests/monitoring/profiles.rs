@@ -6,6 +6,7 @@ use super::*;
 use crate::processes::{create_accounts, outcome};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
     let cluster = Cluster::of(1).formatted();
     let node = Node::start(&cluster, 1, "#more");

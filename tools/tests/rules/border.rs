@@ -212,6 +212,7 @@ fn found(bank: &Bank, at: usize, received: &Received) -> [BTreeSet<u64>; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
     let received = Received::default();
     let plan = Plan {

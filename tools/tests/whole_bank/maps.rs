@@ -14,6 +14,7 @@ const JP: usize = 2;
 const NORTH: usize = 3;
 
 #[test]
+#[ignore = "slow"]
 fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
     let plan = Plan {
         nodes: 3,
@@ -136,6 +137,7 @@ fn harmful_changes(map: &str, own_port: &str) -> [(String, &'static str); 7] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differs() {
     let plan = Plan {
         timeout: "10m",

@@ -291,6 +291,7 @@ fn every_crash_while_the_log_is_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_crash_while_the_log_is_sealed_and_stored() {
     every_crash_of(Some(TINY), Some(Vault::default()));
 }

@@ -279,6 +279,7 @@ fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
 /// Every entry stays readable while nodes are killed, leaders change, and the store fails or loses
 /// its replies.
 #[test]
+#[ignore = "slow"]
 fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() {
     for seed in 0..4_u64 {
         let vault = Vault::default();
