@@ -116,7 +116,8 @@ impl Operator {
         Self {
             outdated: outdated.map(|node| node.number).collect(),
             actions,
-            odds: chance.pick(&[30, 80]),
+            // In a large bank, more regions must fail for an outage to meet a payment.
+            odds: chance.pick(&[30_u64, 80]).max(5 * clusters as u64),
             backups: BTreeMap::new(),
             restoring: BTreeSet::new(),
             dead_decider: (is_faultless && clusters >= ledger_clusters + 2)
