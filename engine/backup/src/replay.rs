@@ -38,7 +38,8 @@ use shard::turn::apply::raise;
 use wal::archive::{Archive, ArchiveError};
 
 #[doc(hidden)]
-pub use self::files::{Files, Finding, remove_all_but};
+pub use self::files::Finding;
+pub use self::files::{Files, remove_all_but};
 #[doc(hidden)]
 pub use self::rebuilding::{Rebuilder, store_chapter};
 use crate::catalog::{GroupRoute, Route};
