@@ -190,7 +190,15 @@ impl Stack {
     /// Takes one of the allowed actions on a random cluster.
     fn take_action(&mut self, world: &mut World) -> Result<(), Broken> {
         let cluster = self.chance.place(world.plan.asked.topology.clusters.len());
-        match self.chance.pick(&self.operator.actions) {
+        let actions = &mut self.operator.actions;
+        // A short run has few outages, so their kinds take turns.
+        let action = if actions.contains(&Action::LoseRegion) {
+            actions.rotate_right(1);
+            actions[0]
+        } else {
+            self.chance.pick(actions)
+        };
+        match action {
             Action::Restore => self.restore(world, cluster),
             Action::FoundAgain if self.chance.permille(400) => self.found_again(world, cluster),
             Action::FoundAgain => {}
