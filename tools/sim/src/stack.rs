@@ -182,8 +182,8 @@ impl World {
         }
     }
 
-    /// Stops the gateways and services, unless the world is one of the stack's own small ones. The
-    /// checks between regions are log entries, so the logs of many regions never rest at once.
+    /// Stops the gateways and services if the seed is below [`FIRST_SEED`]. Regions check each
+    /// other through log entries, so a large bank would never be idle for the final comparison.
     pub(crate) fn stop_services(&mut self) {
         if let Some(stack) = &mut self.stack {
             stack.is_stopped = !self.plan.has_stack_seed();

@@ -38,8 +38,8 @@ impl<M: Machine> Replay<M> {
         Ok(())
     }
 
-    /// Makes volume maintenance find out anew which index volumes exist when it restarts. It would
-    /// otherwise wait for volumes that belong to a later state.
+    /// Deletes the progress file of the task that builds the index volumes. The file may count
+    /// volumes that the restored state does not have, and the task would wait for them.
     pub(super) fn forget_volumes(&self, files: &mut Files<'_>) {
         let progress = chapter_name(self.group, PROGRESS_FILE);
         files.archive.evict(files.store.now(), progress);

@@ -44,7 +44,7 @@ pub(crate) enum Survey {
     Passed,
 }
 
-/// What a leader knows about its group's files in the object store. It is valid for one term.
+/// A leader tracks its group's files in the object store here, and starts over in each Raft term.
 pub(crate) struct LedGroup {
     pub(crate) term: Term,
     pub(crate) survey: Survey,

@@ -15,7 +15,7 @@ use crate::world::World;
 
 /// The longest pause between two rounds.
 const PAUSE_NS_MAX: u64 = 200 * MILLISECOND;
-/// The longest pause in a region, whose payments take so long that few would survive the other one.
+/// The longest pause in a world of regions. A shorter one would void most of their slow payments.
 const REGION_PAUSE_NS_MAX: u64 = 6 * SECOND;
 
 pub(super) struct EarlyResolver {
