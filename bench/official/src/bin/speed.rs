@@ -94,13 +94,15 @@ enum Kind {
     Looks,
 }
 
+/// Makes a case from its numbers of replicas, clients and transfers per batch, and of accounts and transfers.
 const fn case(
     name: &'static str,
-    (replicas, clients, batch): (usize, u64, u64),
-    (accounts, transfers): (u64, u64),
+    load: (usize, u64, u64),
+    sizes: (u64, u64),
     kind: Kind,
     theirs: (f64, f64),
 ) -> Case {
+    let ((replicas, clients, batch), (accounts, transfers)) = (load, sizes);
     Case {
         name,
         replicas,
@@ -278,11 +280,11 @@ fn measure(case: &Case, options: &Options) {
             peer.end();
         }
     }
-    let theirs = match options.peer {
-        Some(_) => print(&format!("{}, theirs", case.name), peers, (0.0, 0.0)),
+    let (theirs, theirs_bytes) = match options.peer {
+        Some(_) => print(&format!("{}, theirs", case.name), peers, 0.0, 0.0),
         None => case.theirs,
     };
-    print(case.name, ours, theirs);
+    print(case.name, ours, theirs, theirs_bytes);
 }
 
 /// Runs the load against the servers at `addresses`, and then verifies the balances.
@@ -340,7 +342,7 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
 
 /// Prints the table row of the median run, and returns its thousands of transfers per second and
 /// its bytes written per transfer. The last argument holds the same two figures for TigerBeetle.
-fn print(name: &str, mut runs: Vec<Run>, (theirs, theirs_bytes): (f64, f64)) -> (f64, f64) {
+fn print(name: &str, mut runs: Vec<Run>, theirs: f64, theirs_bytes: f64) -> (f64, f64) {
     runs.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
     let (run, worst) = (&runs[(runs.len() - 1) / 2], runs[0].thousands());
     let (moved, times) = (run.moved, &run.times);

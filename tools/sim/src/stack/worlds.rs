@@ -272,7 +272,8 @@ pub(super) fn has_imports(_planted: &Planted) -> bool {
     false
 }
 
-fn world((regions, groups, deciders, faults): World) -> Asked {
+fn world(world: World) -> Asked {
+    let (regions, groups, deciders, faults) = world;
     let is_storm = matches!(faults, Faults::Storm);
     Asked {
         topology: topology(regions, groups, deciders),
