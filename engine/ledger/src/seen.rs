@@ -58,7 +58,8 @@ pub(crate) fn would_lose_order(
 }
 
 /// Returns the body with its timestamps limited to what the sender can have seen, or `None` if the
-/// request has no such timestamps or is not for this sender.
+/// request has no such timestamps or is not for this sender. A request to reserve is large, so it is
+/// returned only if it changes.
 pub(crate) fn confine(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> Option<Vec<u8>> {
     let latest = sender.latest_time.saturating_add(lane.lead());
     let mut confined = Vec::new();
@@ -69,7 +70,8 @@ pub(crate) fn confine(sender: Sender, lane: Lane, operation: u8, body: &[u8]) ->
             confined.extend(seen.to_le_bytes());
         }
         RESERVE if !sender.only_reads => {
-            for (head, events) in Reserves::parse(body)? {
+            let is_ahead = |all: &Reserves| all.iter().any(|(head, _)| head.after > latest);
+            for (head, events) in Reserves::parse(body).filter(is_ahead)? {
                 let after = head.after.get().min(latest).into();
                 confined.extend_from_slice(Reserve { after, ..*head }.as_bytes());
                 confined.extend_from_slice(events.as_bytes());
@@ -128,7 +130,8 @@ fn only_timestamps_that_no_clock_has_reached_are_changed() {
         bodies(after).map(|(operation, body)| confine(sender, Lane::ALL, operation, &body))
     };
     for (claimed, allowed) in [(0, 0), (499, 499), (501, 500), (u64::MAX, 500)] {
-        let expected = bodies(allowed).map(|(_, body)| Some(body));
+        let mut expected = bodies(allowed).map(|(_, body)| Some(body));
+        expected[1].take_if(|_| claimed == allowed);
         assert_eq!(confined(false, claimed), expected);
         assert_eq!(confined(true, claimed), [Some(vec![0; 8]), None, None]);
     }

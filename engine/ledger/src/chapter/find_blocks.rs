@@ -7,7 +7,8 @@
 //! is in row order.
 //!
 //! A search checks every block in its time range, and reads two or three cache lines for a block
-//! without a match. The newest rows, which do not fill a block yet, are scanned.
+//! without a match. The entries of the newest rows, which do not fill a block yet, are kept unsorted
+//! and scanned.
 //!
 //! - A block's index never changes. Blocks are added only after a command, so a rollback never
 //!   affects one.
@@ -16,7 +17,7 @@
 //! - Hashes can collide, so the caller compares the row.
 //! - The index takes about 20 bytes for a transfer that has all three user-data fields.
 
-use core::cell::OnceCell;
+use core::cell::{OnceCell, RefCell};
 use core::ops::{ControlFlow, Range};
 
 use crate::chapter::event_row::{EventRow, RowKind, RowRef};
@@ -110,9 +111,10 @@ struct Block {
 }
 
 impl Block {
-    /// Sorts entries into their groups with a stable counting sort. `counts` has the number of
-    /// entries in each group.
-    fn deal(entries: &[u32], counts: &[u16; GROUPS]) -> Self {
+    /// Sorts entries into their groups with a stable counting sort.
+    fn deal(entries: &[u32]) -> Self {
+        let mut counts = [0_u16; GROUPS];
+        entries.iter().for_each(|entry| counts[group(*entry)] += 1);
         let mut next = [0_u16; GROUPS];
         let mut sum = 0;
         for (start, count) in next.iter_mut().zip(counts) {
@@ -139,11 +141,39 @@ impl Block {
             .starts
             .get(group + 1)
             .map_or(self.entries.len(), |end| usize::from(*end));
-        let entries = &self.entries[usize::from(self.starts[group])..end];
-        entries
-            .iter()
-            .filter(move |entry| **entry >> POSITION_BITS == key.short())
-            .map(|entry| (entry & ((1 << POSITION_BITS) - 1)) as usize)
+        positions(&self.entries[usize::from(self.starts[group])..end], key)
+    }
+}
+
+/// Returns the row positions of the entries that have this key's hash.
+fn positions(entries: &[u32], key: Key) -> impl DoubleEndedIterator<Item = usize> {
+    entries
+        .iter()
+        .filter(move |entry| **entry >> POSITION_BITS == key.short())
+        .map(|entry| (entry & ((1 << POSITION_BITS) - 1)) as usize)
+}
+
+/// The entries of consecutive rows of one block, in row order.
+#[derive(Default)]
+struct Unsorted {
+    rows: Range<usize>,
+    entries: Vec<u32>,
+}
+
+impl Unsorted {
+    /// Returns the entries of at least these rows of one block, and reads only those that it lacks.
+    fn of<'a>(&mut self, rows: Range<usize>, row: &impl Fn(usize) -> RowRef<'a>) -> &[u32] {
+        let is_same_block = self.rows.start / BLOCK == rows.start / BLOCK;
+        if !(is_same_block && (self.rows.start..=self.rows.end).contains(&rows.start)) {
+            self.rows = rows.start..rows.start;
+            self.entries.clear();
+        }
+        for number in self.rows.end..rows.end {
+            let position = (number % BLOCK) as u32;
+            keys(&row(number), |key| self.entries.push(key.entry(position)));
+        }
+        self.rows.end = self.rows.end.max(rows.end);
+        &self.entries
     }
 }
 
@@ -153,6 +183,8 @@ pub(crate) struct FindBlocks {
     blocks: Vec<OnceCell<Block>>,
     /// The number of blocks that have been freed at the front.
     given_up: usize,
+    /// The entries of the newest rows that a search has seen.
+    newest: RefCell<Unsorted>,
 }
 
 impl FindBlocks {
@@ -174,23 +206,20 @@ impl FindBlocks {
 
     fn built<'a>(&self, block: usize, row: &impl Fn(usize) -> RowRef<'a>) -> &Block {
         self.blocks[block - self.given_up].get_or_init(|| {
-            let (mut entries, mut counts) = (Vec::with_capacity(3 * BLOCK), [0; GROUPS]);
-            for position in 0..BLOCK {
-                gather(
-                    &row(block * BLOCK + position),
-                    position,
-                    &mut entries,
-                    &mut counts,
-                );
+            let (mut newest, rows) = (self.newest.borrow_mut(), block * BLOCK..(block + 1) * BLOCK);
+            match newest.rows.start == rows.start {
+                true => Block::deal(newest.of(rows, row)),
+                false => Block::deal(Unsorted::default().of(rows, row)),
             }
-            Block::deal(&entries, &counts)
         })
     }
 
     /// Discards all blocks and restarts at the block that contains `row`.
     pub(crate) fn start_at(&mut self, row: usize) {
-        self.blocks.clear();
-        self.given_up = row / BLOCK;
+        *self = Self {
+            given_up: row / BLOCK,
+            ..Self::default()
+        };
     }
 
     /// Frees the blocks that lie entirely before `row`.
@@ -217,7 +246,16 @@ impl FindBlocks {
         let end = self.given_up + self.blocks.len();
         let blocks_end = (end * BLOCK).clamp(range.start, range.end);
         let blocks = range.start / BLOCK..blocks_end.div_ceil(BLOCK).min(end);
-        let newest = blocks_end..range.end;
+        let (mut newest, first) = (Vec::new(), end * BLOCK);
+        // Rows lie beyond the first incomplete block only while a snapshot is being restored.
+        let newest_end = (first + BLOCK).clamp(blocks_end, range.end);
+        if blocks_end < newest_end {
+            let mut unsorted = self.newest.borrow_mut();
+            let entries = unsorted.of(blocks_end..newest_end, &row);
+            let rows = positions(entries, key).map(|position| first + position);
+            newest.extend(rows.filter(|row| range.contains(row)));
+        }
+        newest.extend(newest_end..range.end);
         let in_blocks = blocks.flat_map(|block| {
             let rows = self
                 .built(block, &row)
@@ -233,7 +271,8 @@ impl FindBlocks {
             .iter()
             .filter_map(OnceCell::get)
             .map(|block| block.entries.len() * 4 + block.starts.len() * 2)
-            .sum()
+            .sum::<usize>()
+            + self.newest.borrow().entries.capacity() * 4
     }
 }
 
@@ -271,17 +310,6 @@ pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
     }
 }
 
-/// Appends the index entries of one row, and counts them per group.
-#[inline]
-fn gather(row: &EventRow, position: usize, entries: &mut Vec<u32>, counts: &mut [u16; GROUPS]) {
-    let position = u32::try_from(position).expect("a place has 12 bits");
-    keys(row, |key| {
-        let entry = key.entry(position);
-        entries.push(entry);
-        counts[group(entry)] += 1;
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use core::ops::ControlFlow;
@@ -308,8 +336,14 @@ mod tests {
         let events: Vec<EventRow> = rows.iter().map(EventRow::of).collect();
         let event = |row: usize| RowRef::InMemory(&events[row]);
         let mut blocks = FindBlocks::default();
-        for transfers in [1_000, 4_095, 4_096, 13_000, 20_000] {
+        for transfers in [1_000, 4_095, 4_096, 13_000, 17_000, 20_000] {
             blocks.extend(transfers, transfers < 5_000, event);
+            // Later searches and blocks build on the entries of these newest rows.
+            let (key, newest) = (
+                Key::new(Field::Account, 3),
+                transfers / 4_096 * 4_096..transfers,
+            );
+            _ = blocks.visit(newest, key, false, event, |_| ControlFlow::Continue(()));
         }
         let by_account =
             |id: u128| move |t: &Transfer| t.debit_account_id == id || t.credit_account_id == id;

@@ -14,6 +14,7 @@
 //! - After many out-of-order ids, a short run is moved into the hash index, so that its slot can be
 //!   reused. No new run starts while the ids look random, because it would span nearly all ids and
 //!   every lookup would search it.
+//! - A long run is never dissolved, so it avoids ids far beyond its range, for the same reason.
 //! - No result depends on where an id is recorded.
 //! - A search starts where the previous search in that run ended. When one client lags behind
 //!   another, its next id usually falls into the same gap of the other's run, or into the following
@@ -33,6 +34,9 @@ const SAMPLED: usize = 16;
 /// The number of consecutive out-of-order ids after which short runs are dissolved. It is also the
 /// maximum length of a run that counts as short.
 const STRAYS_MAX: usize = 4_096;
+
+/// An id is far beyond a long run if it would widen the run's range by more than this factor.
+const WIDENING_MAX: u128 = 1 << 16;
 
 /// The number of row numbers in one chunk of a run, which takes 128 KiB.
 const CHUNK: usize = 1 << 14;
@@ -83,6 +87,19 @@ impl IdRun {
 
     fn len(&self) -> usize {
         self.rows.len() - self.live
+    }
+
+    fn is_long(&self) -> bool {
+        self.len() > STRAYS_MAX
+    }
+
+    /// Returns the largest id that is not far beyond the run.
+    fn reach(&self) -> u128 {
+        let range = (self.last - self.first).saturating_mul(WIDENING_MAX);
+        match self.is_long() {
+            true => self.last.saturating_add(range),
+            false => u128::MAX,
+        }
     }
 
     #[inline]
@@ -219,7 +236,7 @@ pub(crate) struct IdRuns {
     last_stray: u128,
     is_scattered: bool,
     /// The run that accepted the last id. It remains the best run for larger ids up to
-    /// `nearest_until`.
+    /// `nearest_until`, unless they are far beyond it.
     current: usize,
     nearest_until: u128,
 }
@@ -267,7 +284,7 @@ impl IdRuns {
     pub(crate) fn record(&mut self, id: u128, row: u64) -> Recorded {
         self.highest = self.highest.max(id);
         let run = &mut self.runs[self.current % RUNS];
-        if run.last < id && id <= self.nearest_until {
+        if run.last < id && id <= self.nearest_until && id <= run.reach() {
             run.push(id, row);
             self.strays = 0;
             return Recorded::InRun;
@@ -286,7 +303,7 @@ impl IdRuns {
     ) -> bool {
         let (run, last) = (&mut self.runs[self.current % RUNS], id(count - 1));
         let entries = run.rows.len();
-        if entries == 0 || id(0) <= run.last || last > self.nearest_until {
+        if entries == 0 || id(0) <= run.last || last > self.nearest_until.min(run.reach()) {
             return false;
         }
         for index in (entries.next_multiple_of(SAMPLED) - entries..count).step_by(SAMPLED) {
@@ -299,9 +316,12 @@ impl IdRuns {
 
     fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
         let mut nearest: Option<usize> = None;
+        // Rising ids that jump must still find a run if none can be freed for them.
+        let may_be_far = !self.is_scattered && self.runs.iter().all(IdRun::is_long);
         for (index, run) in self.runs.iter().enumerate() {
             let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);
-            if run.last < id && nearer && !(self.is_scattered && run.len() == 0) {
+            let is_barred = self.is_scattered && run.len() == 0;
+            if !is_barred && run.last < id && nearer && (may_be_far || id <= run.reach()) {
                 nearest = Some(index);
             }
         }
@@ -340,7 +360,7 @@ impl IdRuns {
         self.runs.sort_unstable_by_key(IdRun::len);
         let count = if self.is_scattered { RUNS } else { 1 };
         for run in &mut self.runs[..count] {
-            if run.len() <= STRAYS_MAX {
+            if !run.is_long() {
                 rows.extend((run.live..run.rows.len()).map(|index| *run.rows.get(index)));
                 *run = IdRun::new();
             }

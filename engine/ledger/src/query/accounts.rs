@@ -16,8 +16,7 @@ use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice, Table, View};
 
-/// The number of ids that one step of a lookup searches for. Their pages are requested from spill
-/// files together.
+/// The number of ids that one step of a lookup searches for. Their rows are prefetched together.
 const STEP_IDS: usize = 32;
 
 /// Begins `lookup_accounts`, which skips unknown ids.
@@ -61,7 +60,7 @@ impl Cursor for Lookup {
             }
         };
         for step in ids[self.rows.len()..].chunks(STEP_IDS) {
-            step.iter().for_each(|id| accounts.fetch_to_read(id.get()));
+            accounts.prefetch_to_read(step);
             for row in step.iter().map(|id| accounts.find(id.get())) {
                 append(row, slice.reply);
                 self.rows.push(row);

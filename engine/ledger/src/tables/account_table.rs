@@ -11,12 +11,14 @@
 use core::ops::Range;
 
 use raft::state_machine::RestoreError;
+use zerocopy::little_endian::U128;
 
 use crate::memory::account_blocks::AccountBlocks;
 use crate::memory::account_state::AccountState;
 use crate::memory::freezing::Freezing;
 use crate::memory::id_index::{IdHasher, IdIndex};
 use crate::memory::pages::{ChunkSource, Pages};
+use crate::memory::prefetch::prefetch;
 use crate::memory::touched::Touched;
 use crate::records::account::Account;
 use crate::records::filter::Period;
@@ -96,16 +98,18 @@ impl AccountTable {
         row.map(AccountRow)
     }
 
-    /// Asks the operating system to page in the row that probably holds this id. This variant is
-    /// for queries, and does not mark the page as used.
-    pub(crate) fn fetch_to_read(&self, id: u128) {
-        let Some(touched) = &self.touched else {
-            return;
-        };
-        if let Some(AccountRow(row)) = self.likely(id)
-            && !touched.has(row as usize)
-        {
-            self.rows.fetch(row as usize..row as usize + 1);
+    /// Prefetches the rows that probably hold these ids, for a query. Rows in spill files are paged
+    /// in, but their pages are not marked as used.
+    pub(crate) fn prefetch_to_read(&self, ids: &[U128]) {
+        for id in ids {
+            self.index.prefetch(self.hasher.hash(id.get()));
+        }
+        for AccountRow(row) in ids.iter().filter_map(|id| self.likely(id.get())) {
+            let row = row as usize;
+            match self.touched.as_ref().is_some_and(|pages| !pages.has(row)) {
+                true => self.rows.fetch(row..row + 1),
+                false => prefetch(self.rows.get(row)),
+            }
         }
     }
 

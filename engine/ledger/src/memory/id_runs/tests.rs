@@ -126,18 +126,35 @@ fn scattered_ids_are_soon_searched_in_no_run_and_rising_ones_get_one_again() {
 }
 
 #[test]
-fn a_long_run_that_took_a_scattered_id_ends_with_its_last_row() {
+fn scattered_ids_after_a_long_run_are_not_searched_in_it() {
+    let (mut runs, ids) = (IdRuns::new(), random(100_000));
+    live(&mut runs, (1..10_000).chain(ids.iter().copied()), 0);
+    for id in ids {
+        assert_eq!(runs.find(id, |_| panic!("a row is read")), None);
+    }
+}
+
+#[test]
+fn rising_ids_that_jump_more_often_than_there_are_runs_are_no_strays() {
+    let ids = (1..=10).flat_map(|jump| (0..5_000).map(move |n| (jump << 80) + n));
+    let ids = Vec::from_iter(ids);
+    assert_eq!(strays_of(&ids), 0);
+    check(&ids);
+}
+
+#[test]
+fn a_run_that_took_a_scattered_id_ends_with_its_last_row() {
     let mut runs = IdRuns::new();
-    live(&mut runs, (1..10_000).chain([1 << 100]), 0);
+    live(&mut runs, (1..1_000).chain([1 << 100]), 0);
     let id_of = |row| {
-        if row == 9_999 {
+        if row == 999 {
             1 << 100
         } else {
             u128::from(row) + 1
         }
     };
-    runs.release_before(9_999, id_of);
-    assert_eq!(runs.find(1 << 100, id_of), Some(9_999));
-    runs.release_before(10_000, id_of);
+    runs.release_before(999, id_of);
+    assert_eq!(runs.find(1 << 100, id_of), Some(999));
+    runs.release_before(1_000, id_of);
     assert_eq!(runs.find(1 << 90, |_| panic!("a row is read")), None);
 }
