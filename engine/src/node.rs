@@ -70,6 +70,7 @@ impl Node {
             old_history: Default::default(),
             location: String::new(),
             stale_reads_ms: None,
+            front_ends: Default::default(),
         }
     }
 

@@ -24,6 +24,7 @@ use crate::runtime::core::Stopper;
 pub use crate::server::builder::ServerBuilder;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError};
 use crate::service::restore_points::FinalRestorePoint;
+use crate::telemetry::front_ends::FrontEnds;
 
 /// A running ledger server. Dropping it stops it.
 ///
@@ -49,6 +50,7 @@ pub struct Server {
     layout: Layout,
     gateway: Option<SocketAddr>,
     tls: Option<Tls>,
+    front_ends: FrontEnds,
     stopper: ServerStopper,
     thread: Option<JoinHandle<Result<(), EngineError>>>,
 }
@@ -69,6 +71,13 @@ impl Server {
     #[must_use]
     pub fn gateway_address(&self) -> Option<SocketAddr> {
         self.gateway
+    }
+
+    /// Returns the recorder to which the HTTP API adds the times of its requests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn front_ends(&self) -> FrontEnds {
+        self.front_ends.clone()
     }
 
     /// Returns a new typed client of this server's cluster. With TLS it uses the node's certificate.

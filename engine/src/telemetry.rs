@@ -1,5 +1,6 @@
-//! Reports what a node does: its log lines, and the problems that it shows in its status.
+//! Reports what a node does: its log lines, the times of its requests, and the problems that it shows in its status.
 
 pub(crate) mod backup;
+pub mod front_ends;
 pub mod notices;
 pub(crate) mod trouble;

@@ -32,8 +32,8 @@ impl OutFile {
         Ok(file)
     }
 
-    pub(crate) fn write(self, text: &str) -> Result<(), Failure> {
-        fs::write(&self.path, text).map_err(|error| self.failure(&error))
+    pub(crate) fn write(self, content: impl AsRef<[u8]>) -> Result<(), Failure> {
+        fs::write(&self.path, content).map_err(|error| self.failure(&error))
     }
 
     fn failure(&self, error: &io::Error) -> Failure {

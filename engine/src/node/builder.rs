@@ -23,6 +23,7 @@ use crate::storage::folder::Folder;
 use crate::storage::keys::{NodeEncryption, forbid_core_dumps, read_cold_keys};
 use crate::storage::offload_thread::OffloadThread;
 use crate::telemetry::backup::BackupAge;
+use crate::telemetry::front_ends::FrontEnds;
 use crate::telemetry::notices::NoticeWriter;
 
 /// The settings with which a [`Node`] is started. [`Node::builder`] creates it.
@@ -42,6 +43,8 @@ pub struct NodeBuilder {
     pub(crate) old_history: OldHistoryOptions,
     pub(super) location: String,
     pub(crate) stale_reads_ms: Option<u32>,
+    /// The times of the front ends, which outlast a restart of the node as the HTTP API does.
+    pub(crate) front_ends: FrontEnds,
 }
 
 impl NodeBuilder {
@@ -126,7 +129,8 @@ impl NodeBuilder {
             OffloadThread::start_all(archive, previous, own, cold_keys, dir, &layout, &notices)
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
-        let (counters, newest_time) = (Arc::<Counters>::default(), Arc::default());
+        let (counters, newest_time) = (Counters::timed_by(&all.front_ends), Arc::default());
+        monitor.inspect(|monitor| monitor.shows(&all.front_ends));
         let start = Start {
             dir,
             options,

@@ -30,6 +30,9 @@ use crate::network::addresses::place::Place;
 use crate::node::security::SecurityReport;
 use crate::service::region::bank::{Bank, NodeReport};
 use crate::storage::folder::Folder;
+#[doc(hidden)]
+pub use crate::telemetry::front_ends;
+use crate::telemetry::front_ends::FrontEnds;
 use crate::telemetry::notices::event::Event;
 
 /// A read-only view of a running node. Each start needs a new monitor, and clones share it.
@@ -48,6 +51,7 @@ struct Inner {
     /// The number of reloads so far, and the options of the latest one.
     retention: Mutex<(u64, RetentionOptions)>,
     slow_requests_max: AtomicUsize,
+    front_ends: Mutex<FrontEnds>,
 }
 
 #[derive(Debug)]
@@ -83,6 +87,7 @@ impl Monitor {
             published: Mutex::default(),
             retention: Mutex::default(),
             slow_requests_max: AtomicUsize::new(0),
+            front_ends: Mutex::default(),
         });
         (Self(Arc::clone(&inner)), Reloader(inner))
     }
@@ -122,6 +127,20 @@ impl Monitor {
         }
         all.sort_by_key(|(_, one)| std::cmp::Reverse(one.ended.since(one.began)));
         all
+    }
+
+    /// Returns the times of the requests at the gateway and at the HTTP API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn front_ends(&self) -> FrontEnds {
+        lock(&self.0.front_ends).clone()
+    }
+
+    /// Makes these the times that [`Self::front_ends`] returns.
+    pub(crate) fn shows(&self, front_ends: &FrontEnds) {
+        let mut shown = lock(&self.0.front_ends);
+        front_ends.list(self.0.slow_requests_max.load(Ordering::Relaxed));
+        *shown = front_ends.clone();
     }
 
     /// Returns the gateway's counters, the certificates and the related troubles, as the status of
@@ -218,6 +237,7 @@ impl Reloader {
     /// heartbeat on. With 0, which is the default, the cores record nothing.
     pub fn keep_slow_requests(&self, most: usize) {
         self.0.slow_requests_max.store(most, Ordering::Relaxed);
+        lock(&self.0.front_ends).list(most);
     }
 }
 

@@ -206,7 +206,7 @@ impl ServerBuilder {
     /// the peering port cannot be opened.
     pub fn start(self) -> Result<Server, EngineError> {
         let (stopper, tls) = (self.stopper(), self.node.security.tls().cloned());
-        let (started, first_start) = mpsc::channel();
+        let (front_ends, (started, first_start)) = (self.node.front_ends.clone(), mpsc::channel());
         let thread = thread::Builder::new()
             .name("server".to_owned())
             .spawn(move || {
@@ -224,6 +224,7 @@ impl ServerBuilder {
             layout,
             gateway,
             tls,
+            front_ends,
             stopper,
             thread: Some(thread),
         })

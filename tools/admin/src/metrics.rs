@@ -1,12 +1,13 @@
 //! Renders the node's metrics in the Prometheus text format, version 0.0.4, from one table.
 //!
-//! No label names a group, an account or a client. A node therefore has at most 1,400 series, even
+//! No label names a group, an account or a client. A node therefore has at most 1,500 series, even
 //! with 256 cores in a cluster of 128 nodes, and three more for each other cluster in its map.
 
 use std::fmt::{Display, Write};
 use std::fs;
 
-use engine::monitor::{BUCKET_BOUNDS_NS, STAGES};
+use engine::monitor::front_ends::RequestKind;
+use engine::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage};
 use engine::region::bank::{Bank, RegionView};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
@@ -45,7 +46,7 @@ const METRICS: &[Metric] = &[
     // The sample is omitted during startup, when the count rises from 0 to all past transfers.
     ("quorate_transfers_total", "", "Transfers in the ledger; every node reports the total of the cluster", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
     ("quorate_ledger_ahead_seconds", "", "Time by which the ledger's latest timestamp is ahead of the clocks", |w, s| s.one(seconds(w.reading.counters.ledger_ahead_ns))),
-    (HISTOGRAM, "stage,le", "Latency histogram of each stage; server_e2e covers a whole write", stages),
+    (HISTOGRAM, "stage,le", "Latency histogram of each stage; server_e2e covers a write in a core, and gateway_* and http_* cover whole requests", stages),
     ("quorate_core_busy_seconds_total", "core", "Time that each core has spent working", |w, s| s.cores(w, |core| core.busy_ns)),
     ("quorate_report_age_seconds", "core", "Time since each core last reported; it grows while the core is stuck", |w, s| s.cores(w, |core| core.silent_ns)),
     ("quorate_table_rows", "table", "Rows in each table, summed over all groups", |w, s| s.tables(w, |table| table.rows as f64)),
@@ -261,8 +262,13 @@ fn requests(watch: &Watch, samples: &mut Samples<'_>) {
 
 fn stages(watch: &Watch, samples: &mut Samples<'_>) {
     let bounds = BUCKET_BOUNDS_NS.map(|bound| seconds(bound).to_string());
-    for (stage, buckets) in STAGES.iter().zip(&watch.reading.stages) {
-        let (stage, mut total) = (stage.name().replace('.', "_"), 0_u64);
+    let of_cores = STAGES
+        .map(Stage::name)
+        .into_iter()
+        .zip(&watch.reading.stages);
+    let of_front_ends = RequestKind::ALL.map(RequestKind::name).into_iter();
+    for (stage, buckets) in of_cores.chain(of_front_ends.zip(&watch.reading.front_ends)) {
+        let (stage, mut total) = (stage.replace('.', "_"), 0_u64);
         for (count, bound) in buckets
             .counts
             .iter()

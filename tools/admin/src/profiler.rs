@@ -12,6 +12,7 @@
 //! - Between two profiles no timer exists, so the profiler then costs nothing.
 
 mod flame_graph;
+mod pprof;
 mod sampling;
 mod symbols;
 
@@ -23,6 +24,8 @@ use std::time::Duration;
 use std::{fs, io};
 
 pub use self::flame_graph::flame_graph;
+#[doc(hidden)]
+pub use self::pprof::pprof;
 use self::sampling::Sampling;
 use self::symbols::Symbols;
 
@@ -75,6 +78,15 @@ fn fold(sampling: Sampling, threads: &[(i32, String)]) -> String {
         writeln!(folded, "{stack} {samples}").expect("writing to a string");
     }
     folded
+}
+
+/// Parses folded stacks into the stack and the number of samples of each line.
+fn stacks(folded: &str) -> Option<Vec<(&str, u64)>> {
+    let lines = folded.lines().map(|line| {
+        let (stack, samples) = line.rsplit_once(' ')?;
+        Some((stack, samples.parse().ok()?))
+    });
+    lines.collect()
 }
 
 /// Returns the id and the name of each thread of this process.

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use engine::addresses::place::Place;
-use engine::monitor::{CoreReport, GroupReport, Identity, Monitor, Stage};
+use engine::monitor::front_ends::RequestKind;
+use engine::monitor::{Buckets, CoreReport, GroupReport, Identity, Monitor, Stage};
 use engine::region::bank::Bank;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub(crate) struct NodeReading {
     pub(crate) backup: Option<Backup>,
     #[serde(skip)]
     pub(crate) stages: Stages,
+    /// The histogram of each of [`RequestKind::ALL`].
+    #[serde(skip)]
+    pub(crate) front_ends: [Buckets; RequestKind::ALL.len()],
     /// The troubles that the engine has reported.
     #[serde(skip)]
     pub(crate) troubles: Vec<Trouble>,
@@ -191,6 +195,7 @@ impl NodeReading {
         let of_backup = reading.backup.as_ref().and_then(|it| it.trouble.clone());
         reading.troubles.extend(of_backup);
         reading.bank = monitor.bank();
+        reading.front_ends = monitor.front_ends().buckets();
         reading.gateway = network["tigerbeetle"].clone();
         reading.mappings_max = std::fs::read_to_string("/proc/sys/vm/max_map_count")
             .ok()

@@ -3,6 +3,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use engine::clock::SystemClock;
+use engine::monitor::Monitor;
+use engine::monitor::front_ends::trace_id;
 use serde::Serialize;
 use serde_json::json;
 
@@ -97,16 +100,37 @@ pub(crate) fn shows_peers(request: &Request<'_>) -> bool {
     console::PAGES.iter().any(|page| page.0 == request.path)
 }
 
+/// Exports the slowest requests. With a `traceparent`, it exports the HTTP requests of that trace and the
+/// cores' slow requests at the same time.
+fn trace(request: &Request<'_>, monitor: &Monitor) -> Response {
+    let Ok(trace) = (request.parameter("traceparent"))
+        .map(|header| trace_id(header).ok_or(()))
+        .transpose()
+    else {
+        let why = "traceparent must be a header as in W3C Trace Context, with 55 characters";
+        return Response::plain("400 Bad Request", why);
+    };
+    let whole = monitor.front_ends().slowest(trace, SystemClock.now());
+    let mut of_cores = monitor.slow_requests();
+    if trace.is_some() {
+        if whole.is_empty() {
+            let why = "no slow request of the last ten minutes at this node has this trace id";
+            return Response::plain("404 Not Found", why);
+        }
+        of_cores.retain(|(_, part)| {
+            (whole.iter()).any(|one| part.began < one.ended && one.began() < part.ended)
+        });
+    }
+    Response::ok("application/json", slow_requests::trace(&of_cores, &whole))
+}
+
 pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
     let monitor = lock(&state.monitor).clone();
     let watch = lock(&state.watch);
     match request.path {
         "/metrics" => Response::ok("text/plain; version=0.0.4", metrics::render(&watch)),
         "/status" => Response::ok("application/json", status(&watch)),
-        "/trace" => Response::ok(
-            "application/json",
-            slow_requests::trace(&monitor.slow_requests()),
-        ),
+        "/trace" => trace(request, &monitor),
         "/status/bank" => match &watch.reading.bank {
             Some(bank) => Response::ok("application/json", json::write(&**bank)),
             None => Response::plain(

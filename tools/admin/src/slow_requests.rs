@@ -1,21 +1,21 @@
 //! Names a node's slowest requests, and exports them in Chrome's Trace Event Format, which Perfetto and
 //! `chrome://tracing` read.
 //!
-//! Each request appears as a process with two tracks: its stages, and what its core did meanwhile. All
-//! begin at the time 0, so that they can be compared.
+//! Each request appears as a process. One of a front end has a track with its stages, and one of a core
+//! has a second track with what that core did meanwhile. All begin at the time 0, so that they can be compared.
 
 use engine::access::{NAMED, core_operations};
 use engine::clock::SystemClock;
 use engine::gateway::once::LEDGER_ONCE;
 use engine::ledger::operations::Operation;
+use engine::monitor::front_ends::TimedRequest;
 use engine::monitor::slow::{ACTIVITIES, SlowRequest};
 use serde_json::{Map, Value, json};
 
 use crate::words::{display_nanos, timestamp};
 
 /// Returns the name of a request's operation, or its number if neither the ledger nor the core knows it.
-pub(crate) fn operation(request: &SlowRequest) -> String {
-    let number = request.operation;
+pub(crate) fn operation(number: u8) -> String {
     operation_name(number).unwrap_or_else(|| format!("operation {number}"))
 }
 
@@ -44,13 +44,9 @@ pub(crate) fn group(request: &SlowRequest) -> Option<u64> {
     Some(request.group).filter(|group| *group != net::request::CORE)
 }
 
-/// Returns the wall-clock time at which a request began.
-pub(crate) fn began(request: &SlowRequest) -> String {
-    timestamp(
-        SystemClock
-            .wall()
-            .saturating_sub(SystemClock.now().since(request.began)),
-    )
+/// Returns the wall-clock time of an instant that lies this many nanoseconds in the past.
+pub(crate) fn ago(nanos: u64) -> String {
+    timestamp(SystemClock.wall().saturating_sub(nanos))
 }
 
 /// Returns the nanoseconds for which the core did each thing during a request, the longest first.
@@ -65,47 +61,101 @@ pub(crate) fn meanwhile(request: &SlowRequest) -> Vec<(&'static str, u64)> {
     all
 }
 
-pub(crate) fn trace(requests: &[(u16, SlowRequest)]) -> String {
-    let mut events = Vec::new();
-    for (process, (core, request)) in (1..).zip(requests) {
-        let (operation, took) = (
-            operation(request),
-            display_nanos(request.ended.since(request.began)),
+/// The events of one request in a trace.
+struct Process {
+    number: usize,
+    /// The start of the request on the monotonic clock.
+    began: u64,
+    events: Vec<Value>,
+}
+
+fn micros(nanos: u64) -> f64 {
+    nanos as f64 / 1e3
+}
+
+impl Process {
+    /// Begins a request with the track 1, in which one span with these arguments covers all of it.
+    fn new(number: usize, what: &str, location: &str, times: [u64; 2], arguments: Value) -> Self {
+        let [began, ended] = times;
+        let mut process = Self {
+            number,
+            began,
+            events: Vec::new(),
+        };
+        let (took, at) = (
+            display_nanos(ended.saturating_sub(began)),
+            ago(SystemClock.now().0.saturating_sub(began)),
         );
+        process.name(
+            "process_name",
+            0,
+            &format!("{took}: {what}{location} at {at}"),
+        );
+        process.name("thread_name", 1, "request");
+        process.span(1, what, began, ended)["args"] = arguments;
+        process
+    }
+
+    fn name(&mut self, kind: &str, track: u32, name: &str) {
+        self.events.push(
+            json!({ "ph": "M", "name": kind, "pid": self.number, "tid": track, "args": { "name": name } }),
+        );
+    }
+
+    fn span(&mut self, track: u32, name: &str, from: u64, to: u64) -> &mut Value {
+        let (start, length) = (from.saturating_sub(self.began), to.saturating_sub(from));
+        self.events.push_mut(
+            json!({ "ph": "X", "name": name, "pid": self.number, "tid": track, "ts": micros(start), "dur": micros(length) }),
+        )
+    }
+
+    fn of_core(number: usize, core: u16, request: &SlowRequest) -> Self {
         let location =
             group(request).map_or_else(String::new, |group| format!(" in group {group}"));
-        let title = format!("{took}: {operation}{location} at {}", began(request));
-        for (kind, track, name) in [
-            ("process_name", 0, title),
-            ("thread_name", 1, "request".to_owned()),
-            ("thread_name", 2, format!("core {core}")),
-        ] {
-            events.push(json!({ "ph": "M", "name": kind, "pid": process, "tid": track, "args": { "name": name } }));
-        }
-        let micros = |nanos: u64| nanos as f64 / 1e3;
-        let span = |track: u32, name: &str, from: u64, to: u64| {
-            let (start, length) = (
-                from.saturating_sub(request.began.0),
-                to.saturating_sub(from),
-            );
-            json!({ "ph": "X", "name": name, "pid": process, "tid": track, "ts": micros(start), "dur": micros(length) })
-        };
         let total = |(name, nanos)| (format!("core {name}, us"), Value::from(micros(nanos)));
-        let mut whole = span(1, &operation, request.began.0, request.ended.0);
-        whole["args"] = Map::from_iter(meanwhile(request).into_iter().map(total)).into();
-        events.push(whole);
-        events.extend(
-            request
-                .stages
-                .iter()
-                .map(|(stage, from, to)| span(1, stage.name(), from.0, to.0)),
+        let totals = Map::from_iter(meanwhile(request).into_iter().map(total));
+        let (what, times) = (
+            operation(request.operation),
+            [request.began.0, request.ended.0],
         );
-        events.extend(
-            request
-                .activities
-                .iter()
-                .map(|(what, from, to)| span(2, what.name(), from.0, to.0)),
+        let mut process = Self::new(number, &what, &location, times, totals.into());
+        process.name("thread_name", 2, &format!("core {core}"));
+        for (stage, from, to) in &request.stages {
+            process.span(1, stage.name(), from.0, to.0);
+        }
+        for (activity, from, to) in &request.activities {
+            process.span(2, activity.name(), from.0, to.0);
+        }
+        process
+    }
+
+    fn of_front_end(number: usize, request: &TimedRequest) -> Self {
+        let location = format!(" as {}", request.kind.name());
+        let (what, times) = (
+            operation(request.operation),
+            [request.began().0, request.ended.0],
         );
+        let trace = json!({ "trace id": trace_id(request) });
+        let mut process = Self::new(number, &what, &location, times, trace);
+        for (stage, from, to) in request.stages() {
+            process.span(1, stage, from.0, to.0);
+        }
+        process
+    }
+}
+
+/// Returns the caller's trace id as it stands in a `traceparent`.
+pub(crate) fn trace_id(request: &TimedRequest) -> Option<String> {
+    request.trace.map(|trace| format!("{trace:032x}"))
+}
+
+pub(crate) fn trace(of_cores: &[(u16, SlowRequest)], whole: &[TimedRequest]) -> String {
+    let mut events = Vec::new();
+    for (number, (core, request)) in (1..).zip(of_cores) {
+        events.extend(Process::of_core(number, *core, request).events);
+    }
+    for (number, request) in (1 + of_cores.len()..).zip(whole) {
+        events.extend(Process::of_front_end(number, request).events);
     }
     json!({ "traceEvents": events, "displayTimeUnit": "ms" }).to_string()
 }

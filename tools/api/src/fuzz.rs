@@ -36,6 +36,9 @@ pub fn check(bytes: &[u8]) {
             assert_eq!(decode::list(record, 4, &json).ok(), Some(records));
         }
     }
+    if let Some(trace) = engine::monitor::front_ends::trace_id(&text) {
+        assert_eq!(format!("{trace:032x}"), text[3..35]);
+    }
     if let Ok(position) = text.parse::<Position>() {
         assert_eq!(position.to_string().parse(), Ok(position));
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::monitor::front_ends::FrontEnds;
 use engine::{Durability, GroupId, LedgerClient, LedgerClientError};
 use futures_lite::FutureExt;
 use http_body_util::BodyExt;
@@ -31,6 +32,7 @@ use crate::records::{FROM_LEADERS, Options, Record};
 use crate::response::{self, Body, JSON, Response};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 use crate::stopping::{REQUEST_GRACE, Stop};
+use crate::timing::Timing;
 use crate::{encode, openapi, plausible, rules};
 
 const DESCRIPTION_PATH: &str = "/openapi.json";
@@ -39,6 +41,7 @@ const DESCRIPTION_PATH: &str = "/openapi.json";
 pub(crate) struct Handler {
     pub(crate) clients: Clients,
     pub(crate) stop: Stop,
+    front_ends: FrontEnds,
     description: Bytes,
     reads: Arc<Budget>,
     writes: Arc<Budget>,
@@ -60,11 +63,12 @@ pub(crate) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
 }
 
 impl Handler {
-    pub(crate) fn new(clients: Clients, stop: Stop) -> Self {
+    pub(crate) fn new(clients: Clients, front_ends: FrontEnds, stop: Stop) -> Self {
         let memory = |refusal| Budget::new(WRITE_MEMORY_BYTES_MAX, refusal);
         Self {
             clients,
             stop,
+            front_ends,
             description: format!("{:#}\n", openapi::description()).into(),
             reads: Budget::new(
                 MEMORY_BYTES_MAX,
@@ -86,7 +90,10 @@ impl Handler {
             stop.clone().after(REQUEST_GRACE).await;
             Err(stopped(&request))
         };
-        let served = self.serve(&caller, &request, &mut body).or(given_up).await;
+        let mut timing = Timing::begin();
+        let served = Arc::clone(&self).serve(&caller, &request, &mut body, &mut timing);
+        let served = served.or(given_up).await;
+        timing.end(&request, &self.front_ends);
         let mut response = match served {
             Ok(response) => response,
             Err(problem) => refuse(problem, &request, &mut body).await,
@@ -102,6 +109,7 @@ impl Handler {
         caller: &Caller,
         request: &Parts,
         body: &mut Incoming,
+        timing: &mut Timing,
     ) -> Result<Response, Problem> {
         let holder = caller.holder()?;
         refuse_web_pages(request, holder.is_some())?;
@@ -115,26 +123,40 @@ impl Handler {
         check_rights(holder, route)?;
         let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
         let request_timeout = timeout_of(&parameters.options);
-        let mut admitted = Admitted {
+        let admitted = Admitted {
             route,
             parameters,
             holder,
             deadline: Instant::now() + request_timeout,
         };
+        timing.route = Some(route);
+        let list = match &route.form {
+            Form::Write(event, _) => admitted.receive(&self.writes, event, request, body).await?,
+            Form::Lookup(key, _) => admitted.receive(&self.reads, key, request, body).await?,
+            _ => Vec::new(),
+        };
+        timing.has_body();
+        self.execute(caller, request, admitted, list).await
+    }
+
+    /// Answers an admitted request, whose body had this list of events or keys.
+    async fn execute(
+        self: Arc<Self>,
+        caller: &Caller,
+        request: &Parts,
+        mut admitted: Admitted,
+        list: Vec<u8>,
+    ) -> Result<Response, Problem> {
+        let (route, holder) = (admitted.route, admitted.holder);
+        let request_timeout = timeout_of(&admitted.parameters.options);
         match &route.form {
-            Form::Write(event, statuses) => {
-                let events = admitted.receive(&self.writes, event, request, body).await?;
-                match route.operation {
-                    AMEND_ACCOUNTS => {
-                        blocking(move || self.amend(&admitted, event, statuses, &events)).await
-                    }
-                    _ => self.write(&admitted, event, statuses, events).await,
-                }
+            Form::Write(event, statuses) if route.operation == AMEND_ACCOUNTS => {
+                blocking(move || self.amend(&admitted, event, statuses, &list)).await
             }
+            Form::Write(event, statuses) => self.write(&admitted, event, statuses, list).await,
             Form::Lookup(key, row) => {
-                let keys = admitted.receive(&self.reads, key, request, body).await?;
-                let rows = keys.len() / key.bytes;
-                admitted.parameters.record = keys;
+                let rows = list.len() / key.bytes;
+                admitted.parameters.record = list;
                 self.read(&admitted, row, rows, None).await
             }
             Form::Get(_, row) => self.read(&admitted, row, 1, None).await,

@@ -6,6 +6,7 @@
 //! changes    the stream of changes, in pages and as server-sent events
 //! paging     the cursors of lists
 //! plausible  refuses values that are valid, but cannot be meant
+//! timing     records how long each request takes
 //! stopping   lets the requests in flight end before the API stops
 //! rules      amendments of accounts, and the explanations of refusals
 //! clients    the ledger clients that join requests into batches
@@ -38,6 +39,7 @@ mod response;
 mod routes;
 mod rules;
 mod stopping;
+mod timing;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -86,7 +88,8 @@ impl Api {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
         }
         let (stopper, stop, work) = Stopper::new();
-        let handler = Arc::new(Handler::new(Clients::new(server, security)?, stop.clone()));
+        let clients = Clients::new(server, security)?;
+        let handler = Arc::new(Handler::new(clients, server.front_ends(), stop.clone()));
         let connections = Budget::new(CONNECTIONS_MAX, "too many connections are open");
         let mut api = Self {
             stops: Vec::new(),

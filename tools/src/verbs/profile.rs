@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin::profiler::{SAMPLES_PER_SECOND, SECONDS_MAX, flame_graph};
+use admin::profiler::{SAMPLES_PER_SECOND, SECONDS_MAX, flame_graph, pprof};
 use admin::words::{count, printable};
 use clap::Args;
 use engine::addresses::place::Place;
@@ -27,8 +27,9 @@ Examples:
   quorate debug profile --admin 10.0.0.1:9640 --admin-token-file token --slowest
 
 The node samples itself, so neither perf nor root is needed. A file whose name ends in .svg gets a \
-flame graph for a browser. Any other gets folded stacks, which speedscope, Grafana and flamegraph.pl \
-read. Perfetto and chrome://tracing read the trace of the slowest requests.";
+flame graph for a browser, and one that ends in .pprof or .pb.gz gets the format of pprof. Any \
+other gets folded stacks, which speedscope, Grafana and flamegraph.pl read. \
+Perfetto and chrome://tracing read the trace of the slowest requests.";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that a node may take after sampling. It resolves symbols at a low priority, which is
@@ -81,26 +82,27 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     };
     let path = arguments.out.clone().unwrap_or_else(|| usual.into());
     let out = OutFile::new(&path, "--out")?;
-    let (text, (field, number), content) = match arguments.slowest {
+    let (bytes, (field, number), content) = match arguments.slowest {
         true => trace(&port)?,
         false => profile(&port, arguments.duration, &path)?,
     };
-    out.write(&text)?;
+    out.write(bytes)?;
     let file = path.display().to_string();
     let report = json!({ "schema_version": SCHEMA_VERSION, "file": file, field: number });
     let line = format!("wrote {} with {content}\n", printable(&file));
     Ok(Answer::done(formatted(output, &report, |_| line.clone())))
 }
 
-/// The text of a file, the name and the number of its items, and their description.
-type Fetched = (String, (&'static str, u64), String);
+/// The bytes of a file, the name and the number of its items, and their description.
+type Fetched = (Vec<u8>, (&'static str, u64), String);
 
 fn profile(port: &Port, seconds: u64, path: &Path) -> Result<Fetched, Failure> {
     let folded = port.get(
         &format!("/profile?seconds={seconds}"),
         Duration::from_secs(seconds),
     )?;
-    let picture = flame_graph(&folded).ok_or_else(|| port.failure("its answer is no profile"))?;
+    let no_profile = || port.failure("its answer is no profile");
+    let picture = flame_graph(&folded).ok_or_else(no_profile)?;
     let weights = folded
         .lines()
         .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok());
@@ -110,14 +112,15 @@ fn profile(port: &Port, seconds: u64, path: &Path) -> Result<Fetched, Failure> {
         "{}; the node kept {busy:.2} processors busy",
         count(samples, "sample")
     );
-    let is_picture = path
-        .extension()
-        .is_some_and(|end| end.eq_ignore_ascii_case("svg"));
-    Ok((
-        if is_picture { picture } else { folded },
-        ("samples", samples),
-        content,
-    ))
+    let name = path.to_string_lossy().to_ascii_lowercase();
+    let bytes = if name.ends_with(".svg") {
+        picture.into_bytes()
+    } else if name.ends_with(".pprof") || name.ends_with(".pb.gz") {
+        pprof(&folded, Duration::from_secs(seconds)).ok_or_else(no_profile)?
+    } else {
+        folded.into_bytes()
+    };
+    Ok((bytes, ("samples", samples), content))
 }
 
 fn trace(port: &Port) -> Result<Fetched, Failure> {
@@ -130,7 +133,8 @@ fn trace(port: &Port) -> Result<Fetched, Failure> {
         .iter()
         .filter(|event| event["name"] == "process_name")
         .count() as u64;
-    Ok((text, ("requests", requests), count(requests, "request")))
+    let content = count(requests, "request");
+    Ok((text.into_bytes(), ("requests", requests), content))
 }
 
 /// A node's admin port.

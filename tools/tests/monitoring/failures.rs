@@ -231,7 +231,7 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
         .filter(|line| !line.starts_with('#'))
         .count();
     assert!(
-        (300..400).contains(&series) && metrics.len() < 200_000,
+        (400..500).contains(&series) && metrics.len() < 200_000,
         "{series}"
     );
     let page: Value =

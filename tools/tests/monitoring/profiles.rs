@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
+use crate::http::client::{Http, JSON};
+use crate::http::{open_accounts, transfer};
 use crate::processes::{create_accounts, outcome};
 
 #[test]
@@ -126,4 +128,35 @@ fn check_times_of_a_write(trace: &str) {
         "the stages add up to the request"
     );
     assert!(of_track(2) > 0.0 && of_track(2) <= 1.001 * took);
+}
+
+#[test]
+fn requests_are_timed_where_they_enter_and_a_caller_finds_its_own() {
+    const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let cluster = Cluster::of(1).formatted();
+    let (http, gateway) = (cluster.ports[0].http, cluster.ports[0].gateway);
+    let ports = format!("http = '{http}'\ntigerbeetle = '{gateway}'");
+    let node = Node::start(&cluster, 1, &ports);
+    node.shows("/ready", &["200 OK"]);
+    let mut http = Http::to(http);
+    open_accounts(&mut http);
+    let payment = format!("[{}]", transfer(9, 1, 2, 5, 1));
+    let headers = format!("{JSON}traceparent: {TRACEPARENT}\r\n");
+    assert_eq!(
+        http.request("POST /v1/transfers", &headers, &payment).0,
+        200
+    );
+    assert_eq!(cluster.caller(0, 5).balance(1), (5, 0));
+
+    let counts = [("http_write", 2), ("gateway_read", 1), ("gateway_write", 0)]
+        .map(|(stage, count)| format!("_count{{stage=\"{stage}\"}} {count}\n"));
+    node.shows("/metrics", &counts.each_ref().map(String::as_str));
+    let parts = ["create_transfers as http.write", &TRACEPARENT[3..35]];
+    let own = node.shows(&format!("/trace?traceparent={TRACEPARENT}"), &parts);
+    assert_eq!(own.matches(" as http.write").count(), 1, "{own}");
+    node.shows("/trace", &["lookup_accounts as gateway.read", "groups"]);
+    node.shows("/latency", &["gateway.read", &TRACEPARENT[3..35]]);
+    let other = TRACEPARENT.replace("0af7", "1111");
+    node.shows(&format!("/trace?traceparent={other}"), &["404"]);
+    node.shows("/trace?traceparent=0af7", &["400"]);
 }

@@ -79,6 +79,16 @@ pub struct Buckets {
     pub sum_ns: u64,
 }
 
+impl Buckets {
+    /// Counts one duration.
+    #[doc(hidden)]
+    #[inline]
+    pub fn record(&mut self, nanos: u64) {
+        self.counts[BUCKET_BOUNDS_NS.partition_point(|bound| *bound < nanos)] += 1;
+        self.sum_ns = self.sum_ns.wrapping_add(nanos);
+    }
+}
+
 /// The latency histograms of one shard.
 #[derive(Debug)]
 pub struct Stopwatch {
@@ -133,9 +143,7 @@ impl Stopwatch {
     pub fn record(&mut self, stage: Stage, nanos: u64) {
         if self.on {
             self.stages[stage as usize].saturating_record(nanos.max(1));
-            let buckets = &mut self.buckets[stage as usize];
-            buckets.counts[BUCKET_BOUNDS_NS.partition_point(|bound| *bound < nanos)] += 1;
-            buckets.sum_ns = buckets.sum_ns.wrapping_add(nanos);
+            self.buckets[stage as usize].record(nanos);
         }
     }
 

@@ -460,7 +460,7 @@ impl Coordinator {
             return self.counters.flooded.add(1);
         }
         let id = self.sub_requests.next_id();
-        let new = ClientRequest::new(connection, release, older, request, body);
+        let new = ClientRequest::new(connection, release, older, request, body, now);
         let new = new.by(self.requests.next_caller, may_be_stale);
         self.requests.insert(id, new, &self.counters);
         if registers && is_gateway {

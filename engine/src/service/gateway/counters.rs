@@ -3,11 +3,12 @@
 //! Only the gateway's threads write them, and any thread may read them. A value may be slightly
 //! stale, but is never torn.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use serde_json::{Value, json};
 
+use crate::telemetry::front_ends::{FrontEnds, TimedRequest};
 use crate::telemetry::notices::{Notices, Severity};
 
 /// A number that some threads change and others read.
@@ -44,6 +45,7 @@ macro_rules! counters {
         pub struct Counters {
             $($(#[$doc])* pub $name: Count,)*
             notices: OnceLock<Notices>,
+            front_ends: Option<FrontEnds>,
             is_withheld: AtomicBool,
         }
 
@@ -58,6 +60,24 @@ macro_rules! counters {
 }
 
 impl Counters {
+    /// Returns new counters, whose gateway records the times of its requests.
+    pub(crate) fn timed_by(front_ends: &FrontEnds) -> Arc<Self> {
+        Arc::new(Self {
+            front_ends: Some(front_ends.clone()),
+            ..Self::default()
+        })
+    }
+
+    /// Counts a reply, and records the time of its request if that is one of the ledger's.
+    pub(crate) fn replied(&self, timed: impl FnOnce() -> Option<TimedRequest>) {
+        self.replies.add(1);
+        if let Some(front_ends) = &self.front_ends
+            && let Some(request) = timed()
+        {
+            front_ends.record(request);
+        }
+    }
+
     /// Sends later messages to the node's log.
     pub(crate) fn log_to(&self, notices: Notices) {
         // A gateway belongs to one node, so later calls are ignored.

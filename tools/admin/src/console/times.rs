@@ -1,6 +1,7 @@
 //! The console's latency views: a comparison of the stages of a write, a histogram of each stage, and
 //! the slowest requests.
 
+use engine::clock::SystemClock;
 use engine::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use maud::{Markup, html};
 
@@ -63,8 +64,52 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         div.charts {
             @for stage in [Stage::Server].into_iter().chain(others) { (chart(stage, &view.stages[stage as usize])) }
         }
+        (slowest_at_front_ends(view))
         (slowest(view))
     }
+}
+
+/// Lists the durations of a request's parts, the longest first.
+fn parts(mut parts: Vec<(&str, u64)>) -> String {
+    parts.sort_by_key(|(_, nanos)| std::cmp::Reverse(*nanos));
+    let parts = parts
+        .iter()
+        .map(|(name, nanos)| format!("{name} {}", time(Some(*nanos))));
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+fn time_of_day(nanos_ago: u64) -> String {
+    let timestamp = slow_requests::ago(nanos_ago);
+    timestamp.get(11..19).unwrap_or_default().to_owned()
+}
+
+/// Renders the slowest requests of this node's gateway and HTTP API, if it has had any.
+fn slowest_at_front_ends(view: &View<'_>) -> Markup {
+    let now = SystemClock.now();
+    let all = view.monitor.front_ends().slowest(None, now);
+    let kinds = all.chunk_by(|one, next| one.kind == next.kind);
+    let rows = html! {
+        @for request in kinds.flat_map(|kind| kind.iter().take(SLOWEST_ROWS)) {
+            tr {
+                th scope="row" { (time(Some(request.took()))) }
+                td { (time_of_day(now.since(request.began()))) }
+                td { (slow_requests::operation(request.operation)) }
+                td { (request.kind.name()) }
+                td.prose { (parts(request.stages().map(|(stage, from, to)| (stage, to.since(from))).collect())) }
+                td { (or_dash(slow_requests::trace_id(request))) }
+            }
+        }
+    };
+    let columns = [
+        "Took",
+        "Began, UTC",
+        "Operation",
+        "Kind",
+        "Stages",
+        "Trace id",
+    ];
+    let title = "The slowest at this node's gateway and HTTP API";
+    html! { @if !all.is_empty() { (card(title, &html! {}, &table(title, &columns, &rows))) } }
 }
 
 /// Renders this node's slowest writes, and then its slowest reads.
@@ -75,19 +120,12 @@ fn slowest(view: &View<'_>) -> Markup {
             .filter(move |(_, one)| one.is_read == is_read)
             .take(SLOWEST_ROWS)
     };
-    let parts = |mut parts: Vec<(&str, u64)>| {
-        parts.sort_by_key(|(_, nanos)| std::cmp::Reverse(*nanos));
-        let parts = parts
-            .iter()
-            .map(|(name, nanos)| format!("{name} {}", time(Some(*nanos))));
-        parts.collect::<Vec<_>>().join(", ")
-    };
     let rows = html! {
         @for (core, request) in kind(false).chain(kind(true)) {
             tr {
                 th scope="row" { (time(Some(request.ended.since(request.began)))) }
-                td { (slow_requests::began(request).get(11..19).unwrap_or_default()) }
-                td { (slow_requests::operation(request)) }
+                td { (time_of_day(SystemClock.now().since(request.began))) }
+                td { (slow_requests::operation(request.operation)) }
                 td { (or_dash(slow_requests::group(request).map(|group| group.to_string()))) }
                 td { (core) }
                 td.prose { (parts(request.stages.iter().map(|(stage, from, to)| (stage.name(), to.since(*from))).collect())) }

@@ -33,9 +33,7 @@ struct Flame<'a> {
 #[must_use]
 pub fn flame_graph(folded: &str) -> Option<String> {
     let mut all = Call::default();
-    for line in folded.lines() {
-        let (stack, samples) = line.rsplit_once(' ')?;
-        let samples: u64 = samples.parse().ok()?;
+    for (stack, samples) in super::stacks(folded)? {
         all.samples = all.samples.checked_add(samples)?;
         let mut call = &mut all;
         for name in stack.split(';').take(DEPTH_MAX) {

@@ -234,7 +234,7 @@ fn the_largest_node_has_bounded_metrics_and_pages_in_which_text_stays_text() {
     let took = metrics::cpu_ns(ClockId::ThreadCPUTime) - before;
     let series = text.lines().filter(|line| !line.starts_with('#')).count();
     println!("{series} series, {} bytes, {} us", text.len(), took / 1_000);
-    assert!((1_300..=1_400).contains(&series) && text.len() < 200_000);
+    assert!((1_388..=1_488).contains(&series) && text.len() < 200_000);
     assert!(text.contains(r#"location="<script>\"\\\n"} 1"#));
     let peer = |node: u32| {
         let hostile = watch.profile.location.clone();

@@ -130,7 +130,7 @@ impl Page {
         sweep: Option<&Sweep>,
     ) -> Result<(), Failure> {
         self.0.map_or(Ok(()), |file| {
-            file.write(&analysis::html(text, reports, sweep))
+            file.write(analysis::html(text, reports, sweep))
         })
     }
 }

@@ -7,6 +7,7 @@
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
+use ledger::operations::Operation;
 use ledger::status::CreateResult;
 use net::request::ReplyHead;
 use net::tigerbeetle::Release;
@@ -26,6 +27,7 @@ use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 use crate::service::gateway::shapes::shape_of;
+use crate::telemetry::front_ends::{RequestKind, Stages, TimedRequest};
 
 /// The next step that the coordinator must take for a client request.
 pub(super) enum RequestStep {
@@ -73,6 +75,7 @@ pub(super) struct ClientRequest {
     /// leave format level 0.
     pub(super) has_checked_founding: bool,
     pub(super) phase: Phase,
+    pub(super) stages: Stages,
     pub(super) answers: Vec<Option<Bytes>>,
     pub(super) left: usize,
     /// Set once a group has permanently rejected its part of this write. It holds the eviction reason for the
@@ -93,6 +96,7 @@ impl ClientRequest {
         older: Option<Older>,
         request: Request,
         body: Bytes,
+        now: Time,
     ) -> Self {
         Self {
             connection,
@@ -109,6 +113,7 @@ impl ClientRequest {
             level: None,
             has_checked_founding: false,
             phase: Phase::Session,
+            stages: Stages::new(Phase::Session.stage(), now),
             answers: Vec::new(),
             left: 0,
             refused: None,
@@ -135,6 +140,16 @@ impl ClientRequest {
         }
     }
 
+    /// Returns the times of the request, which is answered now, unless it only registers a session.
+    pub(super) fn timed(&self, now: Time) -> Option<TimedRequest> {
+        let operation = self.request.operation;
+        let kind = match Operation::find(operation)?.writes {
+            true => RequestKind::GatewayWrite,
+            false => RequestKind::GatewayRead,
+        };
+        Some(TimedRequest::new(kind, operation, self.stages, now))
+    }
+
     pub(super) fn shape(&self) -> Shape {
         self.shape.expect("an operation that was not objected to")
     }
@@ -143,16 +158,20 @@ impl ClientRequest {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
     }
 
+    pub(super) fn features(&self) -> Features {
+        Features::of(self.level.unwrap_or(0))
+    }
+
     /// Returns true if this request's cross-group chains use intents, which need format level 5.
     pub(super) fn has_intents(&self) -> bool {
-        Features::of(self.level.unwrap_or(0)).intents
+        self.features().intents
     }
 
     /// Returns true if the request creates accounts whose ids must be new to all of these groups.
     pub(super) fn checks_ids(&self, groups: u64) -> bool {
         self.request.operation == operation::CREATE_ACCOUNTS
             && groups > 1
-            && Features::of(self.level.unwrap_or(0)).unique_account_ids
+            && self.features().unique_account_ids
     }
 
     /// Drops the rows of the answers so far that cannot be part of the reply to a query.

@@ -60,7 +60,7 @@ impl Coordinator {
             }
             RequestStep::Reply(body) => {
                 let Some(ended) = self.close(id) else { return };
-                self.counters.replies.add(1);
+                self.counters.replied(|| ended.timed(now));
                 out.push(self.replies.reply(&ended, body, &self.sub_requests.routing));
             }
             RequestStep::Evict(reason) => {
@@ -87,6 +87,7 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let (request, sub_requests) = (self.requests.get_mut(id), &mut self.sub_requests);
+        request.stages.begin(phase.stage(), now);
         // A query must see every write up to its closed timestamp, so it cannot use a stale
         // replica.
         request.may_be_stale &= !matches!(phase, Phase::Close(_));

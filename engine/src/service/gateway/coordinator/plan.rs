@@ -57,6 +57,17 @@ impl Phase {
         matches!(self, Self::Whole | Self::Spread(_) | Self::Cross(_))
     }
 
+    /// Returns the name under which this phase appears among the stages of a slow request.
+    pub(super) const fn stage(&self) -> &'static str {
+        match self {
+            Self::Session | Self::Register | Self::Founding => "session",
+            Self::AccountIds | Self::Lookups(_) => "lookups",
+            Self::Whole | Self::Spread(_) | Self::Read(_) => "groups",
+            Self::Cross(_) => "transactions",
+            Self::ReadLease | Self::Close(_) => "preparation",
+        }
+    }
+
     /// Returns the delay in nanoseconds before this phase's sub-requests are sent, as a backoff
     /// after a group was busy.
     pub(super) fn pause_ns(&self) -> u64 {

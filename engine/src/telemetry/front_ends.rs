@@ -1,0 +1,282 @@
+//! Times requests where they enter a node, which is in the gateway or in the HTTP API (the *front ends*).
+//!
+//! - These times include everything that the cores do not see, such as decoding, the search for a leader,
+//!   and all rounds of a cross-group transaction.
+//! - Far more slow requests are kept than are listed, so that a caller can find its own by its trace id.
+//! - No request holds an account, an amount or the name of a client.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raft::ids::Time;
+use shard::metrics::slow::{KEPT_NS, Span};
+use shard::stopwatch::Buckets;
+
+/// The number of slow requests of each kind that are kept for each one that is listed.
+const KEPT_PER_LISTED: usize = 32;
+/// The most stages of one request. Any further ones count for the last.
+const STAGES_MAX: usize = 6;
+/// The interval at which old requests make room for new ones, in nanoseconds.
+const PURGE_NS: u64 = 1_000_000_000;
+
+/// A front end and a kind of request, which together have one histogram.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequestKind {
+    /// A write in TigerBeetle's protocol.
+    GatewayWrite,
+    /// A read in TigerBeetle's protocol.
+    GatewayRead,
+    /// A write over HTTP.
+    HttpWrite,
+    /// A read over HTTP.
+    HttpRead,
+}
+
+impl RequestKind {
+    /// All kinds, in the order of their histograms.
+    pub const ALL: [Self; 4] = [
+        Self::GatewayWrite,
+        Self::GatewayRead,
+        Self::HttpWrite,
+        Self::HttpRead,
+    ];
+
+    /// Returns the name under which the metrics and the console show the kind.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::GatewayWrite => "gateway.write",
+            Self::GatewayRead => "gateway.read",
+            Self::HttpWrite => "http.write",
+            Self::HttpRead => "http.read",
+        }
+    }
+}
+
+/// The starts of the stages of a request in progress.
+#[derive(Clone, Copy, Debug)]
+pub struct Stages {
+    starts: [(&'static str, Time); STAGES_MAX],
+    count: usize,
+}
+
+impl Stages {
+    /// Begins a request with its first stage.
+    #[must_use]
+    pub const fn new(first: &'static str, now: Time) -> Self {
+        Self {
+            starts: [(first, now); STAGES_MAX],
+            count: 1,
+        }
+    }
+
+    /// Begins the next stage, unless the request is in that stage already.
+    pub fn begin(&mut self, stage: &'static str, now: Time) {
+        if self.count < STAGES_MAX && self.starts[self.count - 1].0 != stage {
+            self.starts[self.count] = (stage, now);
+            self.count += 1;
+        }
+    }
+}
+
+/// A request that a front end has answered.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct TimedRequest {
+    /// The front end, and whether the request was a write.
+    pub kind: RequestKind,
+    /// The number of the ledger's operation.
+    pub operation: u8,
+    /// The trace id that the caller has given.
+    pub trace: Option<u128>,
+    /// The time at which the reply was ready to be sent.
+    pub ended: Time,
+    stages: Stages,
+}
+
+impl TimedRequest {
+    /// Describes a request without a trace id.
+    #[must_use]
+    pub const fn new(kind: RequestKind, operation: u8, stages: Stages, ended: Time) -> Self {
+        Self {
+            kind,
+            operation,
+            trace: None,
+            ended,
+            stages,
+        }
+    }
+
+    /// Returns the time at which the front end got the request.
+    #[must_use]
+    pub const fn began(&self) -> Time {
+        self.stages.starts[0].1
+    }
+
+    /// Returns the request's duration in nanoseconds.
+    #[must_use]
+    pub fn took(&self) -> u64 {
+        self.ended.since(self.began())
+    }
+
+    /// Returns the consecutive stages.
+    pub fn stages(&self) -> impl Iterator<Item = Span<&'static str>> {
+        let starts = &self.stages.starts[..self.stages.count];
+        let ends = starts[1..].iter().map(|next| next.1).chain([self.ended]);
+        (starts.iter().zip(ends)).map(|((name, from), to)| (*name, *from, to))
+    }
+}
+
+/// Returns the trace id in a `traceparent` header of W3C Trace Context, or `None` if the header is invalid.
+#[must_use]
+pub fn trace_id(traceparent: &str) -> Option<u128> {
+    let mut fields = traceparent.split('-');
+    let mut next = |digits: usize| {
+        let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        let is_number = |field: &&str| field.len() == digits && field.bytes().all(is_digit);
+        u128::from_str_radix(fields.next().filter(is_number)?, 16).ok()
+    };
+    let (version, trace, parent, _flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+    // Later versions may add fields.
+    let is_complete = version > 0 || fields.next().is_none();
+    (is_complete && version != 0xff && trace != 0 && parent != 0).then_some(trace)
+}
+
+/// The times of a node's front ends. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct FrontEnds(Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>);
+
+/// The times of one kind of request.
+#[derive(Debug, Default)]
+struct Recorded {
+    buckets: Buckets,
+    /// The slowest recent requests, slowest first.
+    slowest: Vec<TimedRequest>,
+    /// The number of those that are listed.
+    listed: usize,
+    purged_at: Time,
+}
+
+impl FrontEnds {
+    fn of(&self, kind: RequestKind) -> MutexGuard<'_, Recorded> {
+        (self.0[kind as usize].lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets how many slow requests of each kind are listed. With 0, none is kept.
+    pub(crate) fn list(&self, listed: usize) {
+        for mut recorded in RequestKind::ALL.into_iter().map(|kind| self.of(kind)) {
+            recorded.listed = listed;
+            recorded.slowest.truncate(listed * KEPT_PER_LISTED);
+        }
+    }
+
+    /// Adds a request to its histogram, and keeps it if it is among the slowest.
+    pub fn record(&self, request: TimedRequest) {
+        let (recorded, took) = (&mut *self.of(request.kind), request.took());
+        recorded.buckets.record(took);
+        if request.ended.since(recorded.purged_at) >= PURGE_NS {
+            recorded.purged_at = request.ended;
+            (recorded.slowest).retain(|old| request.ended.since(old.ended) <= KEPT_NS);
+        }
+        let kept = recorded.listed * KEPT_PER_LISTED;
+        let rank = (recorded.slowest).partition_point(|old| old.took() >= took);
+        if rank < kept {
+            recorded.slowest.truncate(kept - 1);
+            recorded.slowest.insert(rank, request);
+        }
+    }
+
+    /// Returns the histogram of each of [`RequestKind::ALL`].
+    #[must_use]
+    pub fn buckets(&self) -> [Buckets; RequestKind::ALL.len()] {
+        RequestKind::ALL.map(|kind| self.of(kind).buckets)
+    }
+
+    /// Returns the slowest recent requests of each kind, or all kept ones that have this trace id.
+    #[must_use]
+    pub fn slowest(&self, trace: Option<u128>, now: Time) -> Vec<TimedRequest> {
+        let mut all = Vec::new();
+        for recorded in RequestKind::ALL.into_iter().map(|kind| self.of(kind)) {
+            let recent = (recorded.slowest.iter()).filter(|one| now.since(one.ended) <= KEPT_NS);
+            match trace {
+                Some(_) => all.extend(recent.filter(|one| one.trace == trace)),
+                None => all.extend(recent.take(recorded.listed)),
+            }
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use foundation::split_mix::SplitMix64;
+
+    use super::*;
+
+    const HEADER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    const TRACE: u128 = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c;
+
+    fn request(took: u64, ended: u64) -> TimedRequest {
+        let stages = Stages::new("first", Time(ended - took));
+        TimedRequest {
+            trace: Some(took.into()),
+            ..TimedRequest::new(RequestKind::HttpWrite, 1, stages, Time(ended))
+        }
+    }
+
+    #[test]
+    fn more_requests_can_be_found_than_are_listed_until_they_are_old() {
+        let front_ends = FrontEnds::default();
+        front_ends.list(2);
+        (1..=100).for_each(|took| front_ends.record(request(took * 37 % 101, 1_000)));
+        let found = |trace, now| {
+            let found = front_ends.slowest(trace, Time(now));
+            Vec::from_iter(found.iter().map(TimedRequest::took))
+        };
+        assert_eq!(found(None, 1_000), [100, 99]);
+        assert_eq!(found(Some(37), 1_000), [37]);
+        assert!(found(Some(36), 1_000).is_empty() && found(None, 2 * KEPT_NS).is_empty());
+        front_ends.record(request(5, 2 * KEPT_NS));
+        assert_eq!(found(None, 2 * KEPT_NS), [5]);
+        front_ends.list(0);
+        front_ends.record(request(500, 2 * KEPT_NS));
+        assert!(found(Some(500), 2 * KEPT_NS).is_empty());
+        assert_eq!(front_ends.buckets().map(|it| it.counts[0]), [0, 0, 102, 0]);
+    }
+
+    #[test]
+    fn the_stages_cover_the_request_however_many_begin() {
+        let mut stages = Stages::new("a", Time(10));
+        (11..30).for_each(|now| stages.begin(["a", "a", "b"][now % 3], Time(now as u64)));
+        let request = TimedRequest::new(RequestKind::HttpRead, 1, stages, Time(50));
+        let times = Vec::from_iter(request.stages().map(|(_, from, to)| to.since(from)));
+        assert_eq!(times, [1, 1, 2, 1, 2, 33]);
+    }
+
+    #[test]
+    fn a_header_is_valid_as_the_standard_says() {
+        assert_eq!(trace_id(HEADER), Some(TRACE));
+        assert_eq!(trace_id(&format!("01{}-more", &HEADER[2..])), Some(TRACE));
+        for invalid in [
+            format!("{HEADER}-more"),
+            format!("ff{}", &HEADER[2..]),
+            HEADER.to_uppercase(),
+            HEADER.replace(&HEADER[3..35], &"0".repeat(32)),
+            HEADER.replace(&HEADER[36..52], &"0".repeat(16)),
+            HEADER[..52].to_owned(),
+        ] {
+            assert_eq!(trace_id(&invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_changed_header_yields_its_own_digits_or_nothing() {
+        let mut random = SplitMix64::new(7);
+        for _ in 0..10_000 {
+            let (mut text, at) = (HEADER.to_owned(), random.next_u64() as usize % HEADER.len());
+            let new = ["", "-", "+", "f", "0", "F", "é", "ff"][random.next_u64() as usize % 8];
+            text.replace_range(at..=at, new);
+            assert!(trace_id(&text).is_none_or(|id| format!("{id:032x}") == text[3..35]));
+        }
+    }
+}
