@@ -11,6 +11,7 @@ pub(crate) mod escrow;
 pub(crate) mod expiry;
 pub mod imported;
 mod intents;
+mod last_agent;
 pub(crate) mod new_transfer;
 pub(crate) mod resolution;
 mod rule_decisions;

@@ -6,6 +6,7 @@
 //! ```text
 //! Reserve --> ReserveRemote --> HomeGroup --> Decide --> Follow --> Done
 //! Reserve --> Delegate --> ReserveRemote --------------> Follow --> Done     (the shortcut)
+//! Reserve (the others) --> Reserve (the decider) ------> Follow --> Done     (the last agent)
 //! Screen --> Reserve --> CheckIds ----------> Decide --> Follow --> Done     (accounts)
 //! ```
 //!
@@ -53,6 +54,10 @@ pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.nu
 /// The status of a chain that posts or voids an expired pending transfer. Clients see it as
 /// `pending_transfer_expired`, but the records must distinguish it from [`GIVEN_UP`].
 pub(crate) const EXPIRED_PENDING: u32 = 1105;
+
+/// The status of a combined attempt after which the request is split at the failed event. Clients
+/// never see it.
+const SPLIT: u32 = 1107;
 
 /// Returns whether a status says something about a customer, so that only the regions of the client and
 /// of the failed event may learn it.
@@ -529,12 +534,12 @@ impl CommitAttempt {
         // An attempt that restarts to avoid a deadlock lacks the answers of some groups, so its
         // first failed event is unknown.
         let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
-        let first_failed_event = self.first_failed_event().map(|found| {
-            if self.is_combined() {
-                (0, RESTARTED)
-            } else {
-                found
+        let first_failed_event = self.first_failed_event().map(|found| match self.intents {
+            Some(intents) if intents.splits_from.is_some_and(|first| found.0 >= first) => {
+                (found.0, SPLIT)
             }
+            _ if self.is_combined() => (0, RESTARTED),
+            _ => found,
         });
         self.reason()
             .or(restart)

@@ -76,6 +76,8 @@ pub enum Mutant {
     RacingAccountUnseen,
     /// The HTTP API reports a write with an unknown outcome as one that has changed nothing.
     UnknownOutcomeDenied,
+    /// The deciding group posts at once although an event has failed in another group.
+    LastAgentOverrules,
 }
 
 foundation::mutant_switch!(pub);

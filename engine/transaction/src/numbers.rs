@@ -17,7 +17,7 @@
 //! independent hash, and the chain is then retried under its next number.
 
 use ledger::transfer::Transfer;
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 use zerocopy::IntoBytes;
 
 use crate::address;
@@ -81,10 +81,22 @@ pub(crate) fn counter_entry(number: u128, transfer: u128, attempt: u32) -> u128 
 }
 
 /// Returns the hash of a chain's events, which is never 0.
-pub(crate) fn fingerprint<'a>(events: impl Iterator<Item = &'a Transfer>) -> u64 {
+pub(crate) fn fingerprint<'a>(mut events: impl Iterator<Item = &'a Transfer>) -> u64 {
+    let first = events.next().map_or(&[][..], IntoBytes::as_bytes);
+    // Most chains have one event, whose hash takes less time than setting up a streaming hash.
+    let Some(second) = events.next() else {
+        return xxh3_64(first).max(1);
+    };
     let mut hash = Xxh3::new();
+    hash.update(first);
+    hash.update(second.as_bytes());
     events.for_each(|event| hash.update(event.as_bytes()));
     hash.digest().max(1)
+}
+
+/// Returns the same hash as [`fingerprint`], which is quicker for events that are adjacent in memory.
+pub(crate) fn fingerprint_of(events: &[Transfer]) -> u64 {
+    xxh3_64(events.as_bytes()).max(1)
 }
 
 fn hashed(cluster: u32, bytes: &[u8]) -> u128 {
@@ -115,4 +127,13 @@ fn a_number_depends_on_everything_that_tells_two_chains_apart() {
     assert_eq!(usual >> 71, number(7, 1, 9, 6) >> 71);
     // Gateways of different versions must compute the same number.
     assert_eq!(usual, 3_937_046_896_056_222_958_181_760_368_640);
+}
+
+#[test]
+fn a_fingerprint_does_not_depend_on_how_it_is_computed() {
+    let events = Vec::from_iter((1..40).map(|id| Transfer::new(id, 1, 1)));
+    for count in 0..events.len() {
+        let events = &events[..count];
+        assert_eq!(fingerprint(events.iter()), fingerprint_of(events));
+    }
 }

@@ -3,7 +3,9 @@
 //!
 //! 1. **Combined attempt.** All events first run as one transaction, as if they were a single chain. If
 //!    none fails, that takes three round trips, however the chains depend on each other.
-//! 2. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
+//! 2. **Splitting.** If an event of a large request fails, the chains before its chain and those
+//!    after it get a combined attempt each, from level 6 on.
+//! 3. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
 //!    order of the request, and stops at the first one whose result depends on an open intent. The
 //!    chains before that one are decided together, and the others are then sent again.
 //!
@@ -32,6 +34,11 @@ pub use self::IntentCoordinator as Sequence;
 
 /// The smallest number of chains for which it pays to first try them all as one transaction.
 const COMBINED_CHAINS_MIN: usize = 8;
+/// The smallest number of events that are worth the round trips of splitting a request. Tests split
+/// small requests too.
+const SPLIT_EVENTS_MIN: usize = if cfg!(debug_assertions) { 12 } else { 256 };
+/// The number of times that a request may be split. Each split sends the rest of the request again.
+const SPLITS_MAX: usize = 3;
 /// The smallest number of chains that are sent after some had to wait.
 const WINDOW_MIN: usize = 8;
 /// After a request has waited for another, its window starts at one chain, and grows by one whenever this
@@ -93,7 +100,9 @@ fn combined_attempt(members: &[Member]) -> Option<CommitAttempt> {
     let first = members
         .first()
         .filter(|_| members.len() >= COMBINED_CHAINS_MIN)?;
-    let (flags, mut groups, mut events) = (first.intent_state().flags, Vec::new(), Vec::new());
+    let count = members.iter().map(|one| one.chain.events.len()).sum();
+    let (mut groups, mut events) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let flags = first.intent_state().flags;
     for member in members {
         let intents = member.intent_state();
         if member.chain.across.is_some() || intents.is_open_ended || intents.flags != flags {
@@ -102,7 +111,7 @@ fn combined_attempt(members: &[Member]) -> Option<CommitAttempt> {
         groups.extend(member.chain.events.iter().map(|(group, _)| *group));
         events.extend(member.chain.events.iter().map(|(_, event)| *event));
     }
-    let number = numbers::next(first.chain.number, numbers::fingerprint(events.iter()));
+    let number = numbers::next(first.chain.number, numbers::fingerprint_of(&events));
     Some(
         CommitAttempt::new(number, events, &groups, None).with_intents(IntentState {
             flags,
@@ -145,9 +154,12 @@ pub struct IntentCoordinator {
     checking: Vec<usize>,
     /// True if no other coordinator can be running the same request.
     is_alone: bool,
-    /// The chains that will later be tried together as one transaction. The next field has the
-    /// results of the chains before `members`.
-    postponed: Vec<Member>,
+    /// The number of times that the request was split, or `None` below level 6.
+    splits: Option<usize>,
+    /// The runs of chains that follow `members`, last run first. Each is executed like a request of
+    /// its own.
+    postponed: Vec<Vec<Member>>,
+    /// The results of the chains before `members`.
     earlier_results: Vec<Vec<CreateResult>>,
     round: Round,
     news: Vec<Ask>,
@@ -187,6 +199,7 @@ impl IntentCoordinator {
             groups: 0,
             checking: Vec::new(),
             is_alone: false,
+            splits: None,
             postponed: Vec::new(),
             earlier_results: Vec::new(),
             round,
@@ -201,6 +214,27 @@ impl IntentCoordinator {
     pub fn unique_among(mut self, groups: u64, is_alone: bool) -> Self {
         (self.groups, self.is_alone) = (groups, is_alone);
         self.chains.iter_mut().for_each(CommitAttempt::check_ids);
+        self
+    }
+
+    /// Lets the deciding group of a combined attempt vote last and post at once, and lets a failed event
+    /// split the request. No coordinator of an earlier release may be running the same request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_last_agent(self) -> Self {
+        self.after_splits(0)
+    }
+
+    fn after_splits(mut self, splits: usize) -> Self {
+        self.splits = Some(splits);
+        if self.is_combined {
+            let is_worth_it =
+                splits < SPLITS_MAX && self.chains[0].ids().count() >= SPLIT_EVENTS_MIN;
+            // A failure of the first event suggests a repeated request, and one soon after another suggests
+            // many failures. Both are served faster chain by chain.
+            let first = if splits == 0 { 1 } else { SPLIT_EVENTS_MIN };
+            self.chains[0].use_last_agent(is_worth_it.then_some(first));
+        }
         self
     }
 
@@ -226,13 +260,10 @@ impl IntentCoordinator {
     /// Returns the requests of the next round, which the caller sends after [`Self::pause_ns`]. The
     /// list is empty when all chains have ended.
     pub fn asks(&mut self) -> Vec<Ask> {
-        if self.first == self.chains.len() && !self.postponed.is_empty() {
-            let (earlier_results, members) = (self.results(), std::mem::take(&mut self.postponed));
-            let next = Self::new(members, self.round.after, &[]).unique_among(self.groups, false);
-            *self = Self {
-                earlier_results,
-                ..next
-            };
+        if self.first == self.chains.len()
+            && let Some(members) = self.postponed.pop()
+        {
+            self.continue_with(members);
         }
         let due = self.due();
         let steps = due.iter().map(|at| self.chains[*at].step());
@@ -291,6 +322,21 @@ impl IntentCoordinator {
             self.begun = self.begun.max(at + 1);
         }
         requests
+    }
+
+    /// Begins the next run of postponed chains, after all earlier chains have ended.
+    fn continue_with(&mut self, members: Vec<Member>) {
+        let mut next = Self::new(members, self.round.after, &[]);
+        next.earlier_results = std::mem::take(&mut self.earlier_results);
+        next.earlier_results.extend(self.results());
+        next.postponed = std::mem::take(&mut self.postponed);
+        if self.groups > 0 {
+            next = next.unique_among(self.groups, false);
+        }
+        *self = match self.splits {
+            Some(splits) => next.after_splits(splits),
+            None => next,
+        };
     }
 
     /// Returns the requests that query every group for the ids of these chains' accounts.
@@ -453,7 +499,10 @@ impl IntentCoordinator {
         }
         ended.retain(|at| self.chains[*at].is_done());
         if self.is_combined && !ended.is_empty() && !self.chains[0].is_posted() {
-            self.end_combined_attempt();
+            match self.chains[0].split_at() {
+                Some(failed) => self.split(failed),
+                None => self.end_combined_attempt(),
+            }
             return Ok(());
         }
         let chains = &self.chains;
@@ -481,6 +530,28 @@ impl IntentCoordinator {
         Ok(())
     }
 
+    /// Postpones all chains as three runs: the chain that has the event with the index `failed`, the
+    /// chains before it and the chains after it.
+    fn split(&mut self, failed: usize) {
+        let after = self.members.split_off(self.chains_up_to(failed));
+        let culprit = Vec::from_iter(self.members.pop());
+        let runs = [after, culprit, std::mem::take(&mut self.members)];
+        (self.postponed).extend(runs.into_iter().filter(|run| !run.is_empty()));
+        self.splits = self.splits.map(|splits| splits + 1);
+        self.end_combined_attempt();
+    }
+
+    /// Returns the number of chains up to and including the one that has the event with this index.
+    fn chains_up_to(&self, event: usize) -> usize {
+        let mut events = 0;
+        let is_begun = |member: &&Member| {
+            let first = events;
+            events += member.chain.events.len();
+            first <= event
+        };
+        self.members.iter().take_while(is_begun).count()
+    }
+
     /// Stops running all chains as one transaction, and continues with one transaction per chain.
     fn end_combined_attempt(&mut self) {
         self.chains = self.members.iter().map(Member::attempt).collect();
@@ -504,14 +575,8 @@ impl IntentCoordinator {
         let Some(last) = answers.iter().filter_map(last_in).max() else {
             return false;
         };
-        let mut events = 0;
-        let is_begun = |member: &&Member| {
-            let first = events;
-            events += member.chain.events.len();
-            first <= last
-        };
-        let count = self.members.iter().take_while(is_begun).count();
-        self.postponed = self.members.split_off(count);
+        let later = self.members.split_off(self.chains_up_to(last));
+        self.postponed.extend((!later.is_empty()).then_some(later));
         self.checking.clear();
         self.end_combined_attempt();
         true

@@ -4,6 +4,7 @@ mod cluster;
 mod concurrent;
 mod escrow;
 mod events;
+mod last_agent;
 mod stalls;
 mod waiting;
 
@@ -83,6 +84,9 @@ fn compare(seed: u64) -> Result<usize, String> {
     let mut random = Events::new(seed);
     let mut one = Cluster::new(1, &random.accounts());
     let (mut many, mut created) = (Cluster::new(2 + seed % 3, &random.accounts()), 0);
+    if !seed.is_multiple_of(4) {
+        many = many.with_lines();
+    }
     let mut events = Vec::new();
     for request in 0..REQUESTS {
         if request == 0 || random.below(8) > 0 {
@@ -302,7 +306,7 @@ fn a_chain_of_accounts_is_created_in_all_its_groups_or_in_none() {
             across: None,
         });
         member.has_accounts = true;
-        let results = Coordinator::new(vec![member]).finish(&mut cluster);
+        let results = Coordinator::new(vec![member], false).finish(&mut cluster);
         assert_eq!(statuses(&results), expected.map(A::number));
         let group = &cluster.groups[cluster.group_of(ledger_of(ids[1])) as usize];
         assert_eq!(

@@ -96,6 +96,11 @@ pub(crate) trait Creation {
     /// otherwise.
     fn chain_ends(&mut self, broken: bool);
 
+    /// Ends a chain that was only tried, and rolls it back. The caller discards the digest.
+    fn trial_ends(&mut self) {
+        self.chain_ends(true);
+    }
+
     /// Handles a refused event. It is called after the event's chain has been rolled back.
     fn refused(&mut self, event: &Self::Event, status: Self::Status, at: u64);
 }
@@ -178,10 +183,24 @@ pub(crate) fn rehearse<C: Creation>(
     events: &[C::Event],
     times: Timestamps,
     imports: bool,
-    mut succeeded: impl FnMut(&C),
+    succeeded: impl FnMut(&C),
 ) -> Option<(usize, Outcome<u32>)> {
     creation.chain_begins();
-    let failed = events.iter().enumerate().find_map(|(index, event)| {
+    let failed = run_until_failure(creation, events, times, imports, succeeded);
+    creation.trial_ends();
+    failed
+}
+
+/// Executes the events within a chain that the caller begins and ends, like [`rehearse`].
+#[inline(always)]
+pub(crate) fn run_until_failure<C: Creation>(
+    creation: &mut C,
+    events: &[C::Event],
+    times: Timestamps,
+    imports: bool,
+    mut succeeded: impl FnMut(&C),
+) -> Option<(usize, Outcome<u32>)> {
+    for (index, event) in events.iter().enumerate() {
         creation.look_ahead(index);
         let (head, at) = (C::head(event), times.at(index));
         let outcome = match envelope(head, Chain::None, false, imports, times.first) {
@@ -191,15 +210,13 @@ pub(crate) fn rehearse<C: Creation>(
             },
             None => creation.create(index, event, at),
         };
-        if outcome.status == C::Status::CREATED {
-            succeeded(creation);
-            return None;
+        if outcome.status != C::Status::CREATED {
+            let (status, timestamp) = (outcome.status.number(), outcome.timestamp);
+            return Some((index, Outcome { status, timestamp }));
         }
-        let (status, timestamp) = (outcome.status.number(), outcome.timestamp);
-        Some((index, Outcome { status, timestamp }))
-    });
-    creation.chain_ends(true);
-    failed
+        succeeded(creation);
+    }
+    None
 }
 
 /// Checks the rules for chains, imports and timestamps in order of precedence. Returns the status

@@ -225,6 +225,7 @@ impl Creation for TransferCreation<'_> {
     #[inline(always)]
     fn create(&mut self, index: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
         self.prefetch_for(index + AHEAD);
+        self.books.transfers.rows().prefetcher(AHEAD / 2)(0);
         if !self.held.is_empty() && self.held.binary_search(&index).is_ok() {
             return Outcome {
                 status: TRY_AGAIN,
@@ -251,14 +252,11 @@ impl Creation for TransferCreation<'_> {
     }
 
     fn chain_ends(&mut self, broken: bool) {
-        self.books.note_changed_sums();
-        self.books.rules.totals.end_chain(broken);
-        if broken && !is_planted(Mutant::ChainNotRolledBack) {
-            self.undo_log.roll_back(self.books, self.digest);
-            self.books.rules.undo_releases(self.releases_before_chain);
-        } else {
-            self.undo_log.commit();
-        }
+        self.end_chain(broken, true);
+    }
+
+    fn trial_ends(&mut self) {
+        self.end_chain(true, false);
     }
 
     fn refused(&mut self, event: &Transfer, status: CreateTransferStatus, at: u64) {
@@ -274,6 +272,19 @@ impl Creation for TransferCreation<'_> {
 }
 
 impl TransferCreation<'_> {
+    #[inline]
+    fn end_chain(&mut self, is_broken: bool, keeps_digest: bool) {
+        self.books.note_changed_sums();
+        self.books.rules.totals.end_chain(is_broken);
+        if is_broken && !is_planted(Mutant::ChainNotRolledBack) {
+            let digest = keeps_digest.then_some(&mut *self.digest);
+            self.undo_log.roll_back(self.books, digest);
+            self.books.rules.undo_releases(self.releases_before_chain);
+        } else {
+            self.undo_log.commit();
+        }
+    }
+
     /// Validates an event and executes it. Returns its timestamp, or the status of the first rule
     /// that it violates.
     #[inline(always)]
@@ -364,7 +375,7 @@ impl TransferCreation<'_> {
         stored.amount = amount.into();
         stored.timestamp = timestamp.into();
         let row = self.books.transfers.push(&stored, hash);
-        self.note(row, None, debit, credit);
+        self.note(None, debit, credit);
         let flags = event.flags();
         if flags.has(TransferFlags::PENDING) {
             let reservation = Reservation {
@@ -401,7 +412,7 @@ impl TransferCreation<'_> {
         let Reservation { debit, credit, .. } = *reservation;
         let stored = resolution::complete(event, &reservation.transfer, resolution);
         let row = self.books.transfers.push(&stored, ahead.id_hash);
-        self.note(row, Some(*reservation), debit, credit);
+        self.note(Some(reservation), debit, credit);
         let posts = event.flags().has(TransferFlags::POST_PENDING_TRANSFER);
         let outcome = if posts { Ended::Posted } else { Ended::Voided };
         let pendings = &mut self.books.pendings;
@@ -421,24 +432,17 @@ impl TransferCreation<'_> {
         self.record(&stored, debit, credit);
     }
 
-    /// Saves both accounts' balances in the undo log, if a chain is open and may have to be rolled
-    /// back.
+    /// Adds the newest transfer to the undo log before its accounts change, if a chain is open and
+    /// may have to be rolled back.
     #[inline(always)]
-    fn note(
-        &mut self,
-        row: TransferRow,
-        resolved: Option<Reservation>,
-        debit: AccountRow,
-        credit: AccountRow,
-    ) {
+    fn note(&mut self, resolved: Option<&Reservation>, debit: AccountRow, credit: AccountRow) {
         if self.undo_log.is_open() {
             let accounts = &self.books.accounts;
-            self.undo_log.note(UndoStep {
-                row,
-                resolved,
-                debit: (debit, accounts.row(debit).balances()),
-                credit: (credit, accounts.row(credit).balances()),
-            });
+            let step = UndoStep {
+                debit: (debit, accounts.row(debit).flags),
+                credit: (credit, accounts.row(credit).flags),
+            };
+            self.undo_log.note(step, resolved);
         }
     }
 

@@ -113,6 +113,8 @@ pub(crate) struct Escrow<'a> {
     books: &'a Books,
     /// True if each event is reached only when all earlier ones have succeeded.
     is_chain: bool,
+    /// True if the events have been validated, so that a balancing transfer has the amount that it moves.
+    has_final_amounts: bool,
     /// True once an event may have moved an amount of [`LARGE`] or more.
     has_large: bool,
     /// True if pending transfers may expire before the events are executed.
@@ -134,6 +136,7 @@ impl<'a> Escrow<'a> {
         Self {
             books,
             is_chain: false,
+            has_final_amounts: false,
             has_large: false,
             follows_expiries: false,
             bounds: IdMap::with_hasher(books.hasher),
@@ -143,8 +146,16 @@ impl<'a> Escrow<'a> {
         }
     }
 
-    /// Begins the check of events that are executed all or none.
+    /// Begins the check of validated events that are executed all or none.
     pub(crate) fn of_chain(books: &'a Books) -> Self {
+        Self {
+            has_final_amounts: true,
+            ..Self::of_unvalidated_chain(books)
+        }
+    }
+
+    /// Begins the check of events that are executed all or none, as the client has sent them.
+    pub(crate) fn of_unvalidated_chain(books: &'a Books) -> Self {
         Self {
             is_chain: true,
             ..Self::of_batch(books)
@@ -275,10 +286,12 @@ impl<'a> Escrow<'a> {
         if bounds.total >= TOTAL_MAX {
             return true;
         }
-        let (amount, certain) = (amount as i128, i128::from(self.is_chain) * amount as i128);
-        let is_pending = side.flags.has(TransferFlags::PENDING);
         // A balancing transfer may move less than its amount.
-        let may_fit = amount <= bounds.high || side.flags.has(TransferFlags::BALANCING);
+        let is_balancing = side.flags.has(TransferFlags::BALANCING);
+        let is_certain = self.is_chain && (self.has_final_amounts || !is_balancing);
+        let (amount, certain) = (amount as i128, i128::from(is_certain) * amount as i128);
+        let is_pending = side.flags.has(TransferFlags::PENDING);
+        let may_fit = amount <= bounds.high || is_balancing;
         let (to_low, to_high) = match side.effect(account) {
             Effect::None => (0, 0),
             Effect::Gives => (certain, amount),

@@ -38,7 +38,7 @@ use crate::tables::waiters::{WHOLE_GROUP, chain_id};
 pub(super) const OBJECTION_ROWS: usize = 2;
 
 /// The first event of a part that violates a rule: its index and its result.
-type FailedEvent = (usize, Outcome<u32>);
+pub(super) type FailedEvent = (usize, Outcome<u32>);
 
 /// The rows that an intent sets aside in the tables of accounts, transfers and pending transfers.
 fn rows_for(context: &Context, events: &[Transfer]) -> [usize; 3] {
@@ -97,15 +97,7 @@ impl Transacting<'_> {
                 return self.books.hold_chain(&context, own, line, false, now);
             }
         }
-        let mut head = IntentHead {
-            number: request.number,
-            since: now.into(),
-            first_group: request.first_group,
-            context,
-            events: (own.len() as u32).into(),
-            events_hash: hash_of(own).into(),
-            ..IntentHead::default()
-        };
+        let mut head = IntentHead::new(request, own, now);
         if let Some((index, outcome)) = failure {
             head.objection = [index as u32, outcome.status].map(U32::new);
             let (exists, spends) = kind_of(&context, outcome.status);
@@ -177,7 +169,7 @@ impl Transacting<'_> {
         is_held || context.has(Context::IMPORTS) || open.has_promised(number)
     }
 
-    fn has_room(&self, context: &Context, own: &[Transfer]) -> bool {
+    pub(super) fn has_room(&self, context: &Context, own: &[Transfer]) -> bool {
         let (books, open) = (&*self.books, &self.books.transactions);
         let [accounts, transfers, pendings] = rows_for(context, own);
         (open.is_empty() || open.reservations() + own.len() <= books.reservations_max())
@@ -296,12 +288,7 @@ impl Transacting<'_> {
             mut rule_decision,
             ..
         } = self.books.close_intent(number);
-        let mut record = head.record();
-        let mut ending = Ending {
-            timestamp: now,
-            skipped: (self.at.at(1) - now - 1) as u8,
-            since: head.since.get(),
-        };
+        let (mut record, mut ending) = (head.record(), self.ending(&head));
         if decision == Decision::Post {
             self.post(
                 &head,
@@ -333,6 +320,15 @@ impl Transacting<'_> {
             self.record_rule_decision(*rule_decision, decision == Decision::Post, now);
         }
         record.answer(ending)
+    }
+
+    /// Returns the times for the record of a transaction that ends now.
+    pub(super) fn ending(&self, head: &IntentHead) -> Ending {
+        Ending {
+            timestamp: self.at.first,
+            skipped: (self.at.at(1) - self.at.first - 1) as u8,
+            since: head.since.get(),
+        }
     }
 
     /// Writes an ended intent's transfers for other regions to the audit trail. If it was posted,
@@ -401,6 +397,19 @@ fn kind_of(context: &Context, status: u32) -> (bool, bool) {
 }
 
 impl IntentHead {
+    /// Returns the facts about a request to reserve the group's `own` events at the time `now`.
+    pub(super) fn new(request: &Reserve, own: &[Transfer], now: u64) -> Self {
+        Self {
+            number: request.number,
+            since: now.into(),
+            first_group: request.first_group,
+            context: request.context(),
+            events: (own.len() as u32).into(),
+            events_hash: hash_of(own).into(),
+            ..Self::default()
+        }
+    }
+
     /// Records the decision that follows from a request to post, void or withdraw. `held` are the
     /// events that the intent holds.
     fn decide(&mut self, request: &Resolve, held: &[Transfer]) -> Decision {

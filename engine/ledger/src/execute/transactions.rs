@@ -42,6 +42,9 @@ impl Transacting<'_> {
         let has_intent = makes_intent(self.books, head);
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
         let record = self.books.find_record(head.number.get(), self.sifted);
+        if record.is_none() && has_intent && !self.is_queued && self.is_last_agent(head, all) {
+            return self.decide_at_once(head, own);
+        }
         let answer = self.with_sites(head.number.get(), |this| match record {
             Some(record) => this.reserve_again(head, own, &record),
             None if this.is_queued => Answer::new(State::Busy, this.at.first).because(0, QUEUED),

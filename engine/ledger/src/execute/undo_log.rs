@@ -1,9 +1,11 @@
 //! The undo log, which rolls back the transfers of a linked chain if one of its events fails.
 //!
 //! - Steps are undone in reverse order, and each restores the exact previous balances and flags.
+//! - A step stores no balances. They follow from the amount in the transfer's row, which keeps the
+//!   log of a chain with thousands of events in the processor's cache.
 //! - The log is empty outside a chain, and never has more steps than a request has events.
 
-use crate::memory::account_state::Balances;
+use crate::records::account::AccountFlags;
 use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
 use crate::tables::account_table::AccountRow;
@@ -11,19 +13,19 @@ use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::pending::Reservation;
 
-/// The information needed to undo one transfer: its row, the pending transfer that it resolved, and
-/// both accounts' previous balances.
+/// The accounts of one transfer, each with the flags that it had before.
 pub(crate) struct UndoStep {
-    pub(crate) row: TransferRow,
-    pub(crate) resolved: Option<Reservation>,
-    pub(crate) debit: (AccountRow, Balances),
-    pub(crate) credit: (AccountRow, Balances),
+    pub(crate) debit: (AccountRow, AccountFlags),
+    pub(crate) credit: (AccountRow, AccountFlags),
 }
 
 #[derive(Default)]
 pub(crate) struct UndoLog {
     open: bool,
+    /// One step for each of the newest rows of the transfer table.
     steps: Vec<UndoStep>,
+    /// The pending transfer of each post and void among those rows.
+    resolved: Vec<Reservation>,
 }
 
 impl UndoLog {
@@ -38,35 +40,58 @@ impl UndoLog {
         self.open
     }
 
-    pub(crate) fn note(&mut self, step: UndoStep) {
+    #[inline]
+    pub(crate) fn note(&mut self, step: UndoStep, resolved: Option<&Reservation>) {
         self.steps.push(step);
+        self.resolved.extend(resolved);
     }
 
     /// Discards the undo steps after the chain has succeeded.
     pub(crate) fn commit(&mut self) {
         self.steps.clear();
+        self.resolved.clear();
         self.open = false;
     }
 
-    /// Undoes all transfers of a failed chain, newest first.
-    pub(crate) fn roll_back(&mut self, books: &mut Books, digest: &mut Digest) {
-        while let Some(step) = self.steps.pop() {
-            let transfer = books.transfers.row(step.row);
-            if transfer.flags().has(TransferFlags::PENDING) {
-                let id = transfer.id.get();
-                books.pendings.forget(id, books.hasher.hash(id));
-            }
-            if let Some(resolved) = step.resolved {
-                let hash = books.hasher.hash(resolved.transfer.id.get());
-                books.pendings.reopen(&resolved, hash);
-            }
-            books.transfers.pop();
-            for (row, balances) in [step.credit, step.debit] {
-                let account = books.accounts.row_mut(row);
-                account.restore(balances);
-                digest.touched(account);
+    /// Undoes all transfers of a failed chain, newest first, and adds the restored accounts to the
+    /// digest if one is given.
+    pub(crate) fn roll_back(&mut self, books: &mut Books, mut digest: Option<&mut Digest>) {
+        while let Some(UndoStep { debit, credit }) = self.steps.pop() {
+            let (pending, posted) = self.take_back_newest(books);
+            let account = books.accounts.row_mut(credit.0);
+            account.credits_pending = account.credits_pending.wrapping_sub(pending);
+            account.credits_posted = account.credits_posted.wrapping_sub(posted);
+            account.flags = credit.1;
+            let account = books.accounts.row_mut(debit.0);
+            account.debits_pending = account.debits_pending.wrapping_sub(pending);
+            account.debits_posted = account.debits_posted.wrapping_sub(posted);
+            account.flags = debit.1;
+            if let Some(digest) = &mut digest {
+                digest.touched(books.accounts.row(credit.0));
+                digest.touched(books.accounts.row(debit.0));
             }
         }
         self.open = false;
+    }
+
+    /// Removes the newest transfer from the tables of transfers and of pending transfers. Returns
+    /// what it has added to the pending and to the posted balances, modulo 2^128.
+    fn take_back_newest(&mut self, books: &mut Books) -> (u128, u128) {
+        let transfer = (books.transfers).row(TransferRow::new(books.transfers.len() - 1));
+        let (id, amount, flags) = (transfer.id.get(), transfer.amount.get(), transfer.flags());
+        books.transfers.pop();
+        if flags.has(TransferFlags::PENDING) {
+            books.pendings.forget(id, books.hasher.hash(id));
+            return (amount, 0);
+        }
+        if !flags.has(TransferFlags::RESOLVING) {
+            return (0, amount);
+        }
+        let resolved = self.resolved.pop().expect("each post and void is noted");
+        let hash = books.hasher.hash(resolved.transfer.id.get());
+        books.pendings.reopen(&resolved, hash);
+        let posts = flags.has(TransferFlags::POST_PENDING_TRANSFER);
+        let released = resolved.transfer.amount.get();
+        (released.wrapping_neg(), if posts { amount } else { 0 })
     }
 }

@@ -81,26 +81,6 @@ impl AccountState {
         }
     }
 
-    /// Returns the fields that a transfer can change: the four balances and the flags.
-    pub(crate) fn balances(&self) -> Balances {
-        Balances {
-            debits_pending: self.debits_pending,
-            debits_posted: self.debits_posted,
-            credits_pending: self.credits_pending,
-            credits_posted: self.credits_posted,
-            flags: self.flags,
-        }
-    }
-
-    /// Resets the balances and flags to values that were saved earlier.
-    pub(crate) fn restore(&mut self, balances: Balances) {
-        self.debits_pending = balances.debits_pending;
-        self.debits_posted = balances.debits_posted;
-        self.credits_pending = balances.credits_pending;
-        self.credits_posted = balances.credits_posted;
-        self.flags = balances.flags;
-    }
-
     /// Returns whether a further debit of `amount` would violate `DEBITS_MUST_NOT_EXCEED_CREDITS`.
     /// The caller checks the credit limit separately.
     #[inline(always)]
@@ -118,23 +98,13 @@ impl AccountState {
     }
 }
 
-/// The fields of an account that a transfer can change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Balances {
-    pub(crate) debits_pending: u128,
-    pub(crate) debits_posted: u128,
-    pub(crate) credits_pending: u128,
-    pub(crate) credits_posted: u128,
-    pub(crate) flags: AccountFlags,
-}
-
 /// The number of bits for a pending balance in the compact copy that a snapshot keeps of a changed
 /// account. The debit side and the credit side each take 128 bits: the posted balance in the lowest
 /// 64, then the pending balance, then one byte of the flags.
 const PENDING_BITS: u32 = 56;
 
 /// A snapshot does not store the `credit_limit` index, so its copy of a changed account needs only
-/// the [`Balances`].
+/// the balances and the flags.
 impl Freeze for AccountState {
     #[inline]
     fn narrow(&self) -> Option<Narrow> {
@@ -150,19 +120,19 @@ impl Freeze for AccountState {
     }
 
     #[inline]
-    fn as_it_was(mut self, narrow: &Narrow) -> Self {
+    fn as_it_was(self, narrow: &Narrow) -> Self {
         let [debits_posted, credits_posted] = narrow.map(|side| u128::from(side as u64));
         let [debits_pending, credits_pending] =
             narrow.map(|side| side >> 64 & ((1 << PENDING_BITS) - 1));
         let flags = narrow.map(|side| (side >> (64 + PENDING_BITS)) as u8);
-        self.restore(Balances {
+        Self {
             debits_pending,
             debits_posted,
             credits_pending,
             credits_posted,
             flags: AccountFlags(u16::from_le_bytes(flags)),
-        });
-        self
+            ..self
+        }
     }
 }
 

@@ -103,6 +103,8 @@ pub enum Mutant {
     /// A rolling total uses only the first of a customer's rows, of which there is one per time
     /// step.
     RingCutShort,
+    /// A deciding group executes its events at once, although they take what an intent needs.
+    LastAgentIgnoresIntents,
 }
 
 foundation::mutant_switch!(pub(crate));

@@ -198,6 +198,11 @@ impl Context {
     /// wait, this one is answered "busy" too, so that it cannot overtake it.
     pub const FOLLOWS: u16 = 1 << 4;
 
+    /// All other groups have reserved, and this one decides. From level 6 on, it may then post its
+    /// events at once. The flag counts only together with [`Self::AT_HOME`].
+    #[doc(hidden)]
+    pub const LAST_AGENT: u16 = 1 << 15;
+
     /// The bits of the flags that [`Self::waiting_since`] sets.
     #[doc(hidden)]
     pub const WAITING: u16 = (TICKS as u16) << 5;

@@ -101,6 +101,8 @@ pub struct Features {
     pub sessionless_chains: bool,
     /// The id of a new account is checked against all groups of the cluster.
     pub unique_account_ids: bool,
+    /// The deciding group of a transaction can vote last, and post its events without an intent.
+    pub last_agent: bool,
 }
 
 impl Features {
@@ -132,6 +134,7 @@ impl Features {
             fair_waiting: level >= ORIGINS_LEVEL,
             sessionless_chains: level >= ORIGINS_LEVEL,
             unique_account_ids: level >= ORIGINS_LEVEL,
+            last_agent: level >= ORIGINS_LEVEL,
         }
     }
 }

@@ -11,6 +11,7 @@ pub mod crossing;
 mod join;
 mod ledgers;
 
+use std::iter::repeat_n;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use transaction::mutants::{Mutant, is_planted};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::service::gateway::coordinator::withdrawal::NOT_BEGUN;
-use crate::service::gateway::route::crossing::{Crossing, RoutedChain};
+use crate::service::gateway::route::crossing::{Crossing, Refusal};
 pub use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
 };
@@ -62,9 +63,8 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
 
     fn seen(&self) -> Seen;
 
-    /// Pairs each event of a chain that runs as a transaction with its group. If the chain may not
-    /// do so, returns the status with which each event is refused.
-    fn crossing(_events: &[Self], groups: &[u64], _has_intents: bool) -> RoutedChain {
+    /// Refuses a chain that would have to run as a transaction, and may not.
+    fn refusal(_events: &[Self], groups: &[u64], _has_intents: bool) -> Refusal {
         crossing::leaving(groups)
     }
 }
@@ -80,12 +80,12 @@ impl Event for Account {
         }
     }
 
-    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> RoutedChain {
+    fn refusal(events: &[Self], groups: &[u64], has_intents: bool) -> Refusal {
         if !has_intents || groups.iter().any(|group| is_remote(*group)) {
             return crossing::leaving(groups);
         }
         let events = view::<Transfer>(events.as_bytes());
-        crossing::chain(events, groups, has_intents)
+        crossing::refusal(events, groups, has_intents)
     }
 }
 
@@ -112,8 +112,8 @@ impl Event for Transfer {
         }
     }
 
-    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> RoutedChain {
-        crossing::chain(events, groups, has_intents)
+    fn refusal(events: &[Self], groups: &[u64], has_intents: bool) -> Refusal {
+        crossing::refusal(events, groups, has_intents)
     }
 }
 
@@ -333,6 +333,7 @@ fn spread<T: Event>(
         };
     }
     let mut spreading = Spreading::default();
+    spreading.sources.reserve(events.len());
     let (mut start, hands_back) = (0, ledgers.chains == Chains::HandedBack);
     for (batch, &count) in counts.iter().enumerate() {
         let end = start + usize::from(count);
@@ -352,20 +353,18 @@ fn spread<T: Event>(
             if hands_back && is_mixed {
                 // The whole batch goes back to the client unexecuted, because its first event
                 // determines whether the batch is an import.
-                spreading.refuse(vec![NOT_BEGUN; own.len()]);
+                spreading.refuse(repeat_n(NOT_BEGUN, own.len()));
             } else if !is_remote(only) && !must_wait && groups.iter().all(|group| *group == only) {
                 spreading.take(only, batch, counts.len(), own);
             } else if groups.iter().all(|group| is_remote(*group)) {
                 spreading.refuse(crossing::refused(own.len(), Some(0), T::ALL_REMOTE));
+            } else if let Some(statuses) = T::refusal(own, groups, ledgers.has_intents) {
+                spreading.refuse(statuses);
+            } else if hands_back {
+                spreading.crossed.extend(groups);
+                spreading.refuse(repeat_n(NOT_BEGUN, own.len()));
             } else {
-                match T::crossing(own, groups, ledgers.has_intents) {
-                    Ok(_) if hands_back => {
-                        spreading.crossed.extend(groups);
-                        spreading.refuse(vec![NOT_BEGUN; own.len()]);
-                    }
-                    Ok(events) => spreading.cross(chain.start, events, imports),
-                    Err(statuses) => spreading.refuse(statuses),
-                }
+                spreading.cross(chain.start, view(own.as_bytes()), groups, imports);
             }
         }
         start = end;
@@ -413,16 +412,17 @@ impl Spreading {
         self.sources.extend(events.iter().map(|_| Source::In(part)));
     }
 
-    fn refuse(&mut self, statuses: Vec<u32>) {
+    fn refuse(&mut self, statuses: impl IntoIterator<Item = u32>) {
         self.sources
             .extend(statuses.into_iter().map(Source::Refused));
     }
 
-    fn cross(&mut self, first: usize, events: Vec<(u64, Transfer)>, imports: bool) {
+    fn cross(&mut self, first: usize, events: &[Transfer], groups: &[u64], imports: bool) {
         let number = self.crossings.len();
         let sources = (0..events.len()).map(|event| Source::Crossing(number, event));
         self.sources.extend(sources);
-        self.crossed.extend(events.iter().map(|(group, _)| *group));
+        self.crossed.extend(groups);
+        let events = groups.iter().copied().zip(events.iter().copied()).collect();
         self.crossings.push(Crossing { first, events });
         self.imports.push(imports);
     }

@@ -4,7 +4,7 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
 
-use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, RESTARTED, Reason};
+use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, RESTARTED, Reason, SPLIT};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::{address, numbers};
@@ -34,6 +34,11 @@ pub(crate) struct IntentState {
     pub(crate) checks_ids: bool,
     /// True if the events are those of all chains of the request.
     pub(crate) is_combined: bool,
+    /// True if the deciding group is asked only after all others have answered, so that it can post
+    /// its events at once.
+    pub(crate) has_last_agent: bool,
+    /// The lowest index of a failed event at which this combined attempt asks for its request to be split.
+    pub(crate) splits_from: Option<usize>,
     /// True if the chain's last event has the flag `linked`, so that it is sent to no group.
     pub(crate) is_open_ended: bool,
     /// True if all earlier chains have ended, so that the chain can only wait for other requests.
@@ -60,7 +65,7 @@ pub(crate) struct IntentState {
 impl CommitAttempt {
     /// Makes the chain use intents, and take several attempts.
     pub(crate) fn with_intents(mut self, mut intents: IntentState) -> Self {
-        intents.fingerprint = numbers::fingerprint(self.events.iter());
+        intents.fingerprint = numbers::fingerprint_of(&self.events);
         self.intents = Some(intents);
         self.with_outgoing()
     }
@@ -185,6 +190,32 @@ impl CommitAttempt {
 
     pub(super) fn is_combined(&self) -> bool {
         self.intents.is_some_and(|intents| intents.is_combined)
+    }
+
+    /// Lets a combined attempt of transfers use the last-agent optimization, and be split at a failed
+    /// event from the index `splits_from` on.
+    pub(crate) fn use_last_agent(&mut self, splits_from: Option<usize>) {
+        if let Some(intents) = &mut self.intents
+            && intents.is_combined
+            && intents.flags == 0
+        {
+            (intents.has_last_agent, intents.splits_from) = (true, splits_from);
+        }
+    }
+
+    /// Returns the other parts if the part with this index is the last agent.
+    pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
+        let is_last_agent = at == self.decider && self.intents?.has_last_agent;
+        let others = self.parts.iter().enumerate();
+        is_last_agent.then(|| others.filter_map(move |(other, part)| (other != at).then_some(part)))
+    }
+
+    /// Returns the index of the failed event at which the request is to be split. It comes from the
+    /// deciding group's record, so that all coordinators of the request split it alike.
+    pub(crate) fn split_at(&self) -> Option<usize> {
+        let decider = &self.parts[self.decider];
+        let is_split = decider.state() == Some(State::Void) && decider.status() == SPLIT;
+        Some(decider.answer.filter(|_| is_split)?.event.get() as usize)
     }
 
     pub(super) fn imports(&self) -> bool {

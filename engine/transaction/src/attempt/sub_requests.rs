@@ -39,7 +39,9 @@ impl CommitAttempt {
             let reserve = || self.reserve(at, after, is_behind(part.group));
             let resolve = |action| self.resolve(at, action, after, is_behind(part.group));
             match self.step {
-                CommitStep::Reserve => (is_due && !part.is_remote).then(reserve),
+                CommitStep::Reserve => {
+                    (is_due && !part.is_remote && !self.awaits_others(at)).then(reserve)
+                }
                 CommitStep::Delegate => (at == self.home_part).then(|| resolve(DELEGATE)),
                 CommitStep::ReserveRemote if self.takes_shortcut && at == self.decider => {
                     self.decision_by_vote()
@@ -66,6 +68,22 @@ impl CommitAttempt {
             .enumerate()
             .filter_map(sub_request)
             .collect()
+    }
+
+    /// Returns whether this part is the last agent, and another part has not answered yet.
+    fn awaits_others(&self, at: usize) -> bool {
+        (self.before_last_agent(at)).is_some_and(|mut others| others.any(Part::is_open))
+    }
+
+    /// Returns whether this part is the last agent, and all others have reserved valid events and
+    /// wait for its decision.
+    fn decides_at_once(&self, at: usize) -> bool {
+        let has_agreed = |part: &Part| {
+            part.is_reserved()
+                && part.decider() == Some(self.parts[at].group)
+                && (part.failed_event().is_none() || is_planted(Mutant::LastAgentOverrules))
+        };
+        (self.before_last_agent(at)).is_some_and(|mut others| others.all(has_agreed))
     }
 
     /// Returns the part that must reserve before the others, because it was contended.
@@ -113,30 +131,30 @@ impl CommitAttempt {
 
     pub(super) fn reserve(&self, at: usize, after: u64, follows: bool) -> SubRequest {
         let part = &self.parts[at];
-        let mut events: Vec<Transfer> = match part.positions.is_empty() {
-            true => vec![decisions::event(self.number)],
-            false => part
-                .positions
-                .iter()
-                .map(|&position| self.events[position])
-                .collect(),
-        };
+        let decision = (part.positions.is_empty()).then(|| decisions::event(self.number));
+        let own = part.positions.len().max(1);
         let head = Reserve {
             number: self.number.into(),
             after: part.after_to_send(after).into(),
             first_group: self.parts[self.decider].group.into(),
-            events: (events.len() as u32).into(),
+            events: (own as u32).into(),
             ..Reserve::default()
         };
         let head = head
             .with_context(self.context(at, after, follows))
             .with_outgoing(part.outgoing.len() as u16);
-        events.extend(part.outgoing.iter().map(|&position| self.events[position]));
+        let events = own + part.outgoing.len();
+        let mut bytes = Vec::with_capacity(size_of_val(&head) + events * size_of::<Transfer>());
+        bytes.extend_from_slice(head.as_bytes());
+        bytes.extend_from_slice(decision.as_slice().as_bytes());
+        for &position in part.positions.iter().chain(&part.outgoing) {
+            bytes.extend_from_slice(self.events[position].as_bytes());
+        }
         SubRequest {
             part: at,
             group: part.group,
             operation: operation::RESERVE,
-            bytes: [head.as_bytes(), events.as_bytes()].concat(),
+            bytes,
         }
     }
 
@@ -148,6 +166,9 @@ impl CommitAttempt {
         context.fingerprint.set(intents.fingerprint);
         if at == self.home_part && self.decider != self.home_part {
             context.flags |= Context::GATE;
+        }
+        if self.decides_at_once(at) {
+            context.flags |= Context::LAST_AGENT;
         }
         if follows && !is_planted(Mutant::ChainsOvertake) {
             context.flags |= Context::FOLLOWS;

@@ -7,7 +7,7 @@ use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::status::CreateResult;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::{Features, ORIGINS_LEVEL};
 use raft::state_machine::{Command, HeldCommands, StateMachine};
 use transaction::carrier::Chain;
 use transaction::resolver::{PATIENCE_NS, Resolver};
@@ -77,7 +77,8 @@ impl Cluster {
             member.imports = imports;
             member
         };
-        Coordinator::new((0..).zip(chains(events)).map(member).collect())
+        let members = (0..).zip(chains(events)).map(member).collect();
+        Coordinator::new(members, Features::of(self.groups[0].level()).last_agent)
     }
 
     /// Lets a group's resolver end all transactions, as if they had been open for too long.
@@ -128,8 +129,11 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(crate) fn new(members: Vec<Member>) -> Self {
+    pub(crate) fn new(members: Vec<Member>, has_last_agent: bool) -> Self {
         let mut sequence = IntentCoordinator::new(members, 0, &[]);
+        if has_last_agent {
+            sequence = sequence.with_last_agent();
+        }
         Self {
             requests: sequence.asks(),
             sequence,

@@ -67,3 +67,14 @@ fn an_expiry_does_not_hold_a_request_that_was_found_not_to_wait() {
     bank.create(1, &[]);
     assert_eq!(bank.groups[1].next_expiry(), None);
 }
+
+#[test]
+fn a_chain_cannot_count_on_what_a_balancing_transfer_may_pay_in() {
+    let (bank, _) = with_open_intent();
+    // The liquidity account is empty, so the first transfer moves nothing.
+    let chain = [
+        pay(4, 1_002, CUSTOMER, 5, F::BALANCING_DEBIT | F::LINKED),
+        pay(5, CUSTOMER, 1_001, 10, F::NONE),
+    ];
+    assert!(bank.with_lines().groups[1].is_held(CREATE_TRANSFERS, chain.as_bytes()));
+}

@@ -26,6 +26,8 @@ use crate::service::region::remote::RemoteRegions;
 /// The state of a request's transactions, with the answers to the rest of the request.
 pub(super) struct Crossings {
     spread: Spread,
+    /// The indexes of the chains that have events in several groups.
+    spanning: Vec<usize>,
     answers: Vec<Bytes>,
     coordinator: ChainCoordinator,
     /// True once groups have answered a round of sub-requests for these transactions.
@@ -70,6 +72,9 @@ impl ClientRequest {
                 return self.created(spread.join(&answers), routing);
             }
             Phase::Spread(spread) => Box::new(Crossings {
+                spanning: (0..spread.crossings.len())
+                    .filter(|at| spread.crossings[*at].first_elsewhere().is_some())
+                    .collect(),
                 coordinator: coordinator_of(self, &spread, routing),
                 has_begun: false,
                 spread,
@@ -104,13 +109,11 @@ impl ClientRequest {
             in_tigerbeetles_terms(&mut results, self.request.operation);
         }
         let spread = &crossings.spread;
-        let chains = spread.crossings.iter().zip(&results);
-        let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
         // Do not log this status as a mistake in a cross-group chain, because a group would refuse
         // the same flags outside of a chain too.
         let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
-        let statuses = spanning
-            .flat_map(|(_, all)| all)
+        let statuses = (crossings.spanning.iter())
+            .flat_map(|at| &results[*at])
             .map(|one| one.status.get())
             .filter(|status| *status != flags);
         self.note_mistake(spread.refusals().chain(statuses), routing, notes);
@@ -162,6 +165,7 @@ fn coordinator_of(
     let (layout, remote) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, remote.map(RemoteRegions::across));
+    let has_intents = in_flight.has_intents();
     let chain = |crossing: &Crossing| {
         let (mut events, first) = (crossing.events.clone(), crossing.first as u16);
         let leaves = events
@@ -171,7 +175,7 @@ fn coordinator_of(
             let groups = events.iter_mut().map(|(group, _)| group);
             groups.for_each(|group| *group = remote.seen_from_elsewhere(*group));
         }
-        let number = match in_flight.has_intents() {
+        let number = match has_intents {
             true => {
                 let (client, request) =
                     (in_flight.request.client, sessions::number(session, request));
@@ -189,7 +193,7 @@ fn coordinator_of(
         }
     };
     let chains = spread.crossings.iter().map(chain);
-    if !in_flight.has_intents() {
+    if !has_intents {
         return ChainCoordinator::Reservations(ReservationCoordinator::new(
             chains.collect(),
             in_flight.time,
@@ -204,7 +208,11 @@ fn coordinator_of(
     let members = chains.zip(&spread.imports).map(member).collect();
     let deciders = remote.map(RemoteRegions::deciders).unwrap_or_default();
     let routes = remote.map(RemoteRegions::routes).unwrap_or_default();
-    let sequence = IntentCoordinator::new(members, in_flight.time, &deciders).by_routes(&routes);
+    let mut sequence =
+        IntentCoordinator::new(members, in_flight.time, &deciders).by_routes(&routes);
+    if in_flight.features().last_agent {
+        sequence = sequence.with_last_agent();
+    }
     ChainCoordinator::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
         true => sequence.unique_among(layout.groups, routing.own.is_none()),
         false => sequence,

@@ -14,30 +14,27 @@ pub struct Crossing {
     pub events: Vec<(u64, Transfer)>,
 }
 
-/// A chain's events, each with its group, or the statuses with which the events are refused.
-pub(super) type RoutedChain = Result<Vec<(u64, Transfer)>, Vec<u32>>;
+/// The statuses with which the events of a chain are refused, or `None` if it may run as a transaction.
+pub(super) type Refusal = Option<Vec<u32>>;
 
-/// Pairs each event with its group, unless the chain cannot run as a transaction.
+/// Refuses a chain that cannot run as a transaction. `groups` has the group of each event.
 ///
 /// Flags other than `linked` are allowed only on local events, and only with `has_intents`. An
 /// unclosed chain always fails. A local one still runs as a transaction, so that its earlier events
 /// are validated as they would be in a single group.
-pub(super) fn chain(events: &[Transfer], groups: &[u64], has_intents: bool) -> RoutedChain {
+pub(super) fn refusal(events: &[Transfer], groups: &[u64], has_intents: bool) -> Refusal {
     use CreateTransferStatus as S;
-    let refuse = |at, status: S| Err(refused(events.len(), Some(at), status.number()));
+    let refuse = |at, status: S| Some(refused(events.len(), Some(at), status.number()));
     let (last, leaves) = (events.len() - 1, groups.iter().any(|one| is_remote(*one)));
     if events[last].flags().has(TransferFlags::LINKED) && (last == 0 || leaves || !has_intents) {
         return refuse(last, S::LinkedEventChainOpen);
     }
-    let routed = || groups.iter().copied().zip(events.iter().copied());
-    let is_misfit = |(group, event): (u64, Transfer)| {
+    let is_misfit = |(group, event): (&u64, &Transfer)| {
         let is_imported = leaves && event.flags().has(TransferFlags::IMPORTED);
-        is_imported || !is_plain(&event) && (is_remote(group) || !has_intents)
+        is_imported || !is_plain(event) && (is_remote(*group) || !has_intents)
     };
-    match routed().position(is_misfit) {
-        Some(at) => refuse(at, S::FlagsAreMutuallyExclusive),
-        None => Ok(routed().collect()),
-    }
+    let misfit = groups.iter().zip(events).position(is_misfit)?;
+    refuse(misfit, S::FlagsAreMutuallyExclusive)
 }
 
 pub(super) fn is_plain(event: &Transfer) -> bool {
@@ -45,9 +42,9 @@ pub(super) fn is_plain(event: &Transfer) -> bool {
 }
 
 /// Refuses a chain at the first event that leaves its group.
-pub(super) fn leaving(groups: &[u64]) -> RoutedChain {
+pub(super) fn leaving(groups: &[u64]) -> Refusal {
     let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
-    Err(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))
+    Some(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))
 }
 
 /// Returns the statuses of a failed chain: `status` for the event at index `broken`, and
