@@ -66,6 +66,31 @@ fn a_bank_is_verified_through_both_kinds_of_clients_and_every_core_has_its_threa
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_bank_with_refusals_is_verified_with_tls_keys_a_backup_and_rules() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let keys = output_of(quorate(&["keys", "new", "bank.keys"]).current_dir(base.path()));
+    assert!(keys.status.success(), "{keys:?}");
+    let load = "--workload bank --refusals 50 --clients 4 --batch 500 --duration 2s";
+    let options = "--with-tls --with-rules --cold --keys file:bank.keys";
+    let report = report(base.path(), &format!("{SMALL} {load} {options}"));
+    assert_eq!(report["passed"], true, "{report}");
+    assert_contains!(report["headline"].to_string(), "bank workload", "TLS");
+    let refused = &report["claim"]["rejected_by_code"]["exceeds_credits"];
+    assert!(refused.as_u64() > Some(0), "{report}");
+}
+
+#[test]
+fn transfers_through_the_http_api_are_verified() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let flags = "--replicas 1 --protocol http --clients 4 --batch 2 --duration 1s";
+    let report = report(base.path(), &format!("{SMALL} {flags}"));
+    assert_eq!(report["passed"], true, "{report}");
+    assert!(report["correctness"]["verified"].as_u64() > Some(0));
+    assert_contains!(report["details"]["threads"].to_string(), "http-0");
+}
+
+#[test]
 fn batches_fit_the_rate_and_few_samples_give_no_percentile() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let flags = format!("{SMALL} --replicas 1 --rate 2000 --duration 3s");

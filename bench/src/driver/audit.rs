@@ -63,6 +63,8 @@ pub(crate) struct Findings {
     pub(crate) lost: u64,
     /// The number of transfers that are not stored as they were sent.
     pub(crate) altered: u64,
+    /// The number of refused transfers that are stored.
+    pub(crate) unwanted: u64,
     /// The number of accounts that are missing or have wrong balances.
     pub(crate) wrong_accounts: usize,
     /// For each kind of error, the number of the first request that has it, and how many requests
@@ -159,7 +161,9 @@ impl Audit {
             (rows, reply) = reply.split_at(count);
             findings.verified += request.transfers.len() as u64;
             findings.altered += altered;
-            if self.must_have(request) {
+            if request.outcome == Outcome::Refused {
+                findings.unwanted += count as u64;
+            } else if self.must_have(request) {
                 findings.lost += (request.transfers.len() - count) as u64;
             }
             if let Some(fault) = self.judge(request, rows, altered > 0) {

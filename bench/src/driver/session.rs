@@ -181,13 +181,20 @@ fn complete(results: Vec<CreateResult>, events: usize) -> Reply {
 }
 
 fn all_created<E: Event>(results: Vec<CreateResult>) -> Reply {
+    check_statuses::<E>(results.iter().map(|result| result.status.get()))?;
+    Ok(results)
+}
+
+/// Fails unless all of these statuses are `created`.
+pub(crate) fn check_statuses<E: Event>(
+    statuses: impl Iterator<Item = u32>,
+) -> Result<(), BenchError> {
     // Accounts and transfers have the same number for this status.
     let created = CreateTransferStatus::Created.number();
-    let statuses = results.iter().map(|result| result.status.get());
     let refused = statuses.filter(|status| *status != created);
     let cause = refused.min_by_key(|status| E::status_name(*status) == Some("linked_event_failed"));
     let Some(status) = cause else {
-        return Ok(results);
+        return Ok(());
     };
     let name = E::status_name(status).map_or_else(|| status.to_string(), str::to_owned);
     Err(failed(format!(

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use engine::{Client, GroupId};
@@ -15,10 +16,12 @@ use crate::basics::clock::{Clock, nanos};
 use crate::basics::error::BenchError;
 use crate::basics::progress::Phase;
 use crate::basics::ticker::Ticker;
-use crate::generator::workload::{CODE, LEDGER};
-use crate::nodes::target::Target;
+use crate::generator::workload::CODE;
+use crate::nodes::access::{Access, tls};
 
 const POLL_NS: u64 = 20_000_000;
+/// The first code that no workload gives to its transfers or accounts.
+const UNUSED_CODE: usize = 100;
 
 /// Returns the header of a rules file, which precedes the clients' rights and the rules.
 fn head(cluster: u64, approvers: &[SigningKey]) -> String {
@@ -36,11 +39,13 @@ fn head(cluster: u64, approvers: &[SigningKey]) -> String {
 
 /// Returns the rules of `quorate bench --with-rules`: as many as a ledger may have, of which one keeps a
 /// total for every account. None refuses a transfer of the load.
-pub(crate) fn many() -> String {
-    let mut text =
-        format!("[clients]\nlocal = {{ read = \"*\", pay = [{LEDGER}], open = [{LEDGER}] }}\n");
+pub(crate) fn many(target: &Access, ledgers: Range<u32>) -> String {
+    let (client, ledgers) = (target.client_name(), Vec::from_iter(ledgers));
+    let mut text = format!(
+        "[clients]\n{client} = {{ read = \"*\", pay = {ledgers:?}, open = {ledgers:?} }}\n"
+    );
     for at in 0..LEDGER_RULES_MAX {
-        let (other, high) = (usize::from(CODE) + 1 + at, (1_u64 << 40) + at as u64);
+        let (other, high) = (UNUSED_CODE + at, (1_u64 << 40) + at as u64);
         let (when, demand) = match at % 6 {
             _ if at == 0 => (
                 format!("codes = [{CODE}]"),
@@ -67,7 +72,7 @@ pub(crate) fn many() -> String {
             ),
             4 => (
                 format!("amount_above = {high}"),
-                "released_by = [\"local\"]".to_owned(),
+                format!("released_by = [\"{client}\"]"),
             ),
             _ => (
                 format!("debit_codes = [{other}], amount_above = 10"),
@@ -76,7 +81,7 @@ pub(crate) fn many() -> String {
         };
         _ = writeln!(
             text,
-            "[[rule]]\nname = \"rule {at}\"\nwhen = {{ ledgers = [{LEDGER}], {when} }}\n{demand}"
+            "[[rule]]\nname = \"rule {at}\"\nwhen = {{ ledgers = {ledgers:?}, {when} }}\n{demand}"
         );
     }
     text
@@ -84,7 +89,7 @@ pub(crate) fn many() -> String {
 
 /// Installs the rules, and waits until they are in force in every group.
 pub(crate) fn put(
-    target: &Target,
+    target: Access,
     rules: &str,
     clock: Clock,
     limit: Duration,
@@ -97,6 +102,9 @@ pub(crate) fn put(
         .version;
     approvers.iter().for_each(|key| version.sign(key));
     let mut client = Client::new(target.layout(), clock.started_unix_ms().into());
+    if let Some(keys) = target.keys {
+        client = client.with_tls(tls(&keys.of_node(1))?);
+    }
     client.set_patience(limit);
     client
         .request(GroupId(0), PUT_RULES, version.encode())

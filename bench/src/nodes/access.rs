@@ -8,6 +8,7 @@ use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
+use engine::tls::Tls;
 use net::tls::credentials::{Credentials, Files};
 
 use crate::basics::error::BenchError;
@@ -15,6 +16,9 @@ use crate::nodes::target::Target;
 
 /// The maximum size of a certificate, a key or a file of authorities.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The folder with the certificate of the load, whose holder is called `bench`.
+const CLIENT_FOLDER: &str = "client-bench";
 
 /// A function that makes the certificates of a run, given a folder, the cluster id and the number
 /// of nodes. It must create the subfolders `node-1`, `node-2` and so on, and `client-bench`, each
@@ -39,7 +43,7 @@ impl Keys {
     ) -> Result<Self, BenchError> {
         certify(&folder, cluster, nodes).map_err(BenchError::io("making certificates"))?;
         Ok(Self {
-            load: open(&folder.join("client-bench"))?,
+            load: open(&folder.join(CLIENT_FOLDER))?,
             inspection: open(&folder.join("node-1"))?,
             folder,
         })
@@ -49,6 +53,15 @@ impl Keys {
     pub(crate) fn of_node(&self, node: u32) -> PathBuf {
         self.folder.join(format!("node-{node}"))
     }
+}
+
+/// Opens a folder of certificates for a client of the engine.
+pub(crate) fn tls(folder: &Path) -> Result<Tls, BenchError> {
+    Tls::open(folder).map_err(unusable)
+}
+
+fn unusable(error: impl std::error::Error + Send + Sync + 'static) -> BenchError {
+    BenchError::io("opening certificates")(io::Error::other(error))
 }
 
 fn open(folder: &Path) -> Result<Credentials, BenchError> {
@@ -63,8 +76,7 @@ fn open(folder: &Path) -> Result<Credentials, BenchError> {
         clients: read("clients.pem")?,
         revoked: None,
     };
-    Credentials::new(&files)
-        .map_err(|error| BenchError::io("opening certificates")(io::Error::other(error)))
+    Credentials::new(&files).map_err(unusable)
 }
 
 /// The replicas' addresses, and the certificates for them if they use TLS.
@@ -72,6 +84,19 @@ fn open(folder: &Path) -> Result<Credentials, BenchError> {
 pub(crate) struct Access<'a> {
     pub(crate) target: &'a Target,
     pub(crate) keys: Option<&'a Keys>,
+}
+
+impl Access<'_> {
+    /// Returns the name under which the rules know the load.
+    pub(crate) fn client_name(&self) -> &'static str {
+        self.keys.map_or("local", |_| "bench")
+    }
+
+    /// Returns the certificates of the load's ledger clients, if the cluster has TLS.
+    pub(crate) fn client_tls(&self) -> Result<Option<Tls>, BenchError> {
+        let folder = self.keys.map(|keys| keys.folder.join(CLIENT_FOLDER));
+        folder.as_deref().map(tls).transpose()
+    }
 }
 
 impl<'a> From<&'a Target> for Access<'a> {

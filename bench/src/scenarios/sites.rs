@@ -92,7 +92,7 @@ fn measure(
     clock: Clock,
     stopped: &AtomicBool,
 ) -> Result<SitesReport, BenchError> {
-    ruled::put(&nodes.target, RULE, clock, TIMEOUT)?;
+    ruled::put((&nodes.target).into(), RULE, clock, TIMEOUT)?;
     let latencies = in_parallel(CLIENTS, |(amount, rate)| {
         let client = LedgerClient::connect(nodes.target.cluster, &nodes.addresses());
         let session = Session::from(client.map_err(failed)?);

@@ -1,7 +1,8 @@
-//! Loads a cluster as applications do: through the ledger client, or through TigerBeetle's protocol.
+//! Loads a cluster as applications do: through the ledger client, TigerBeetle's protocol or HTTP.
 //!
 //! ```text
 //! mix           the accounts and the requests of the workloads
+//! calls         the calls of the load, in each protocol
 //! sender        one request of a session, and the reads that go with it
 //! verification  opens the accounts before the load, and audits everything after it
 //! ```
@@ -10,8 +11,9 @@
 //!   takes the next scheduled request, and its latency counts from the scheduled time.
 //! - A run has accounts of its own, in ledgers that hold nothing but the benchmark's. So the cluster may be
 //!   in use, and several machines may load it at once.
-//! - Every transfer must be created. A refusal ends the run with an error.
+//! - Every transfer must be created, unless it is meant to overdraw. Any other status ends the run with an error.
 
+mod calls;
 mod mix;
 mod sender;
 mod verification;
@@ -24,6 +26,7 @@ use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
 use net::tigerbeetle::client::{self, Client};
 
+use self::calls::{Calls, HttpSession};
 use self::mix::{Mix, Stream};
 use self::sender::Sender;
 use crate::basics::clock::Clock;
@@ -34,6 +37,7 @@ use crate::basics::progress::Progress;
 use crate::basics::schedule::Schedule;
 use crate::driver::Driver;
 use crate::driver::session::{Session, failed};
+use crate::generator::ruled;
 use crate::generator::setup::{Observers, Sight, Watch, await_memory, wait_for_leaders};
 use crate::generator::supervisor::{Supervisor, Worker};
 use crate::measurement::across::Atomicity;
@@ -109,6 +113,13 @@ pub struct ClientLoad {
     pub has_random_ids: bool,
     /// True to use TigerBeetle's protocol.
     pub uses_gateways: bool,
+    /// True to send the load to the HTTP API of a temporary cluster without TLS. The ledger client still
+    /// opens the accounts and verifies the result.
+    #[doc(hidden)]
+    pub uses_http: bool,
+    /// The number of requests in 100 in which one payment of the workload `bank` is refused.
+    #[doc(hidden)]
+    pub refusing: u8,
     /// The cluster to load instead of a temporary one. Its accounts and transfers stay there for ever.
     pub existing: Option<Existing>,
     /// The first of the consecutive ledgers to use. `None` selects [`FIRST_LEDGER`].
@@ -124,6 +135,8 @@ impl ClientLoad {
             if self.is_bank { "bank" } else { "plain" },
             if self.uses_gateways {
                 "tigerbeetle"
+            } else if self.uses_http {
+                "http"
             } else {
                 "native"
             },
@@ -152,12 +165,23 @@ impl ClientLoad {
         })
     }
 
-    /// Returns the addresses for the gateways of a temporary cluster, or none if the load needs none.
-    pub(crate) fn gateways(&self, options: &Options) -> Result<Vec<SocketAddr>, BenchError> {
-        match self.uses_gateways {
+    /// Returns an address for the gateway or the HTTP API of each replica of a temporary cluster, or none
+    /// if the load needs neither.
+    pub(crate) fn ports(&self, options: &Options) -> Result<Vec<SocketAddr>, BenchError> {
+        match self.uses_gateways || self.uses_http {
             true => free_addresses(options.replicas as usize),
             false => Ok(Vec::new()),
         }
+    }
+
+    /// Returns the flag with which a replica serves the load at one of those addresses.
+    pub(crate) fn port_flag(&self, address: &SocketAddr) -> String {
+        let flag = if self.uses_http {
+            "http"
+        } else {
+            "tigerbeetle"
+        };
+        format!("--{flag}={address}")
     }
 }
 
@@ -165,7 +189,8 @@ impl ClientLoad {
 pub(crate) fn measure_own(
     load: &ClientLoad,
     supervisor: Supervisor,
-    gateways: &[SocketAddr],
+    ports: &[SocketAddr],
+    has_rules: bool,
     progress: &mut dyn Progress,
     watch: Watch,
 ) -> Result<Measured, BenchError> {
@@ -178,11 +203,34 @@ pub(crate) fn measure_own(
     let mut observers = Observers::new(target);
     wait_for_leaders(&mut observers, clock, options.start_limit, progress, watch)?;
     await_memory(&target, progress, watch)?;
-    let sessions = match load.uses_gateways {
-        true => at_gateways(target.cluster, gateways, options)?,
-        false => native(options, || LedgerClient::new(target.layout()))?,
+    let sessions = match target.client_tls()? {
+        _ if load.uses_gateways => at_gateways(target.cluster, ports, options)?,
+        None => native(options, || LedgerClient::new(target.layout()))?,
+        Some(tls) => {
+            let nodes = Vec::from_iter(target.nodes.iter().map(|node| node.base));
+            let connect = || LedgerClient::connect_with_tls(target.cluster, &nodes, tls.clone());
+            native(options, connect)?
+        }
     };
-    measure(load, supervisor, sessions, &mut observers, progress, watch)
+    let mix = &mix_of(load, supervisor)?;
+    if has_rules {
+        let rules = ruled::many(&target, mix.ledgers.clone());
+        ruled::put(target, &rules, clock, options.start_limit)?;
+    }
+    let http = if load.uses_http { ports } else { &[] };
+    let measured = measure(
+        mix,
+        supervisor,
+        &sessions,
+        http,
+        &mut observers,
+        progress,
+        watch,
+    )?;
+    Ok(Measured {
+        is_secured: target.keys.is_some(),
+        ..measured
+    })
 }
 
 /// Makes one run on the existing cluster of `load`.
@@ -210,9 +258,10 @@ pub(crate) fn measure_existing(
         not_before,
     };
     let measured = measure(
-        load,
+        &mix_of(load, supervisor)?,
         supervisor,
-        sessions,
+        &sessions,
+        &[],
         &mut observers,
         progress,
         &mut |_| Ok(()),
@@ -258,10 +307,26 @@ fn at_gateways(
     (0..options.clients).map(register).collect()
 }
 
+/// Returns the workload of a run that begins now.
+fn mix_of(load: &ClientLoad, supervisor: Supervisor) -> Result<Mix, BenchError> {
+    let groups = match supervisor.target.groups {
+        0 => supervisor.options.groups,
+        groups => groups,
+    };
+    // The exact time and the process id keep this run's ids unique. Runs on several machines have
+    // the same seed, and may start within the same millisecond.
+    let chance =
+        crate::generator::workload::mix(SystemClock.now().0 ^ u64::from(std::process::id()) << 40);
+    let run = supervisor.clock.started_unix_ms() << 16 | chance >> 48;
+    Mix::new(load, supervisor.options, groups, run)
+}
+
+/// Opens the accounts, sends the load and verifies it. If `http` has addresses, the load goes to those.
 fn measure(
-    load: &ClientLoad,
+    mix: &Mix,
     supervisor: Supervisor,
-    sessions: Vec<Session>,
+    sessions: &[Session],
+    http: &[SocketAddr],
     observers: &mut Observers,
     progress: &mut dyn Progress,
     watch: Watch,
@@ -272,30 +337,19 @@ fn measure(
         clock,
         ..
     } = supervisor;
-    let groups = if target.groups == 0 {
-        options.groups
-    } else {
-        target.groups
-    };
-    // The exact time and the process id keep this run's ids unique. Runs on several machines have
-    // the same seed, and may start within the same millisecond.
-    let chance =
-        crate::generator::workload::mix(SystemClock.now().0 ^ u64::from(std::process::id()) << 40);
-    let mix = &Mix::new(
-        load,
-        options,
-        groups,
-        clock.started_unix_ms() << 16 | chance >> 48,
-    )?;
     verification::open(&sessions[0], mix, progress)?;
-    let (seed, batch) = (options.seed ^ chance, f64::from(options.batch));
+    let (seed, batch) = (options.seed ^ mix.run, f64::from(options.batch));
     let schedule = |rate| Schedule::new(seed, 0, 1, options.arrival, rate / batch);
     let driver = &Driver::new(clock, options.rate.map(schedule));
     let mut sent = vec![Vec::new(); sessions.len()];
     let mut workers: Vec<Worker> = Vec::new();
     for (number, (session, sent)) in sessions.iter().zip(&mut sent).enumerate() {
+        let calls: Box<dyn Calls> = match http.iter().cycle().nth(number) {
+            Some(address) => Box::new(HttpSession::connect(*address, options.settle_limit)?),
+            None => Box::new(session),
+        };
         let sender = Sender {
-            session,
+            calls,
             stream: Stream::new(mix, number),
             sent,
             clock,
@@ -314,7 +368,7 @@ fn measure(
     // test the arrival process.
     loaded.tally.gaps.clear();
     Ok(Measured {
-        correctness: verification::verify(&sessions, mix, &sent, clock, progress)?,
+        correctness: verification::verify(sessions, mix, &sent, clock, progress)?,
         loaded,
         chains: Atomicity::default(),
         clock,

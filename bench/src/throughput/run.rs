@@ -9,9 +9,10 @@ use crate::basics::progress::{Phase, Progress};
 use crate::basics::worker::check_cancelled;
 use crate::generator::load::Plan;
 use crate::generator::proof::{Case, prove_with};
+use crate::generator::ruled;
 use crate::generator::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
 use crate::generator::supervisor::Supervisor;
-use crate::generator::workload::Workload;
+use crate::generator::workload::{LEDGER, Workload};
 use crate::measurement::hlog;
 use crate::measurement::honesty::with_repeats;
 use crate::measurement::report::{Prepared, Report};
@@ -49,14 +50,13 @@ pub struct Extras<'a> {
     pub scrape: Option<Duration>,
     /// True to give transfers random ids instead of increasing ones.
     pub random_ids: bool,
-    /// True to judge every transfer by 64 rules, of which one keeps a total for each account. It cannot
-    /// be combined with `certify`.
+    /// True to judge every transfer by 64 rules, of which one keeps a total for each account.
     pub rules: bool,
     /// Lets the replicas back up, and measures the age of the backup. Each run uses a new folder or
     /// prefix in this object store, or a temporary folder with `Some(None)`.
     pub backup: Option<Option<&'a Location>>,
     /// Sends the load as applications do, instead of straight to the groups' leaders. It cannot be
-    /// combined with `certify`, `scrape` or `rules`.
+    /// combined with `scrape`, and only the ledger client can be combined with `certify`.
     pub clients: Option<&'a ClientLoad>,
 }
 
@@ -181,15 +181,14 @@ fn whole(
         .scrape
         .map(|every| Scraper::start(options.replicas, every))
         .transpose()?;
-    let gateways = extras
-        .clients
-        .map(|load| load.gateways(options))
-        .transpose()?
-        .unwrap_or_default();
-    let gateway_flags = Vec::from_iter(gateways.iter().map(|one| format!("--tigerbeetle={one}")));
+    let (mut ports, mut port_flags) = (Vec::new(), Vec::new());
+    if let Some(load) = extras.clients {
+        ports = load.ports(options)?;
+        port_flags.extend(ports.iter().map(|address| load.port_flag(address)));
+    }
     let flags = scraper
         .as_ref()
-        .map_or(&gateway_flags, |scraper| &scraper.flags);
+        .map_or(&port_flags, |scraper| &scraper.flags);
     let new_store = |location| Store::new(location, options.data_dir.as_deref(), id);
     let store = extras.backup.map(new_store).transpose()?;
     let watcher = store.as_ref().map(|store| Watcher::start(store, clock));
@@ -211,7 +210,9 @@ fn whole(
         not_before: 0,
     };
     let measured = match extras.clients {
-        Some(load) => clients::measure_own(load, supervisor, &gateways, progress, &mut watch),
+        Some(load) => {
+            clients::measure_own(load, supervisor, &ports, extras.rules, progress, &mut watch)
+        }
         None => measure(supervisor, extras, progress, &mut watch),
     };
     let measured = measured.and_then(|mut measured| {
@@ -302,7 +303,12 @@ fn measure(
         watch,
     )?;
     if extras.rules {
-        crate::generator::ruled::put(&target, &crate::generator::ruled::many(), clock, limit)?;
+        ruled::put(
+            target,
+            &ruled::many(&target, LEDGER..LEDGER + 1),
+            clock,
+            limit,
+        )?;
     }
     await_memory(&target, progress, watch)?;
     let plan = Plan {

@@ -52,7 +52,7 @@ Examples:
   quorate bench --addresses 10.0.0.1:4000 --rate 50000 --write-for-ever
   quorate bench compare before.json after.json
   quorate bench --duration 5s --unprepared-too
-  quorate bench --with-tls --cold
+  quorate bench --workload bank --with-tls --with-rules --cold --keys file:bank.keys
   quorate bench --with-rules --accounts 1000000
   quorate bench drill
 
@@ -106,7 +106,7 @@ pub(crate) struct Arguments {
     random_ids: bool,
 
     /// Judge every transfer by 64 rules, of which one keeps a daily total for each account
-    #[arg(long = "with-rules", conflicts_with = "tls", help_heading = "Load")]
+    #[arg(long = "with-rules", help_heading = "Load")]
     rules: bool,
 
     /// Run again without prefaulted memory and preallocated logs, and report both results
@@ -199,7 +199,9 @@ fn options(arguments: &Arguments) -> Result<Options, Failure> {
 /// Runs the main benchmark.
 fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answer, Failure> {
     let (clients, store_location) = (
-        arguments.through_clients.load(arguments.random_ids)?,
+        arguments
+            .through_clients
+            .load(arguments.random_ids, arguments.tls)?,
         store(arguments.cold.clone().flatten())?,
     );
     let page = reports::Page::new(arguments.html.as_deref())?;

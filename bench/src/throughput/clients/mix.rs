@@ -23,6 +23,9 @@ const ZIPF: f64 = 0.99;
 /// The opening balance of a bank's accounts, which no run uses up.
 const FUNDS: u128 = 1 << 40;
 
+/// The amount of a payment that is to be refused, which no account can afford.
+const TOO_MUCH: u128 = 1 << 60;
+
 /// The `code` of each kind of transfer.
 const PAYMENT: u16 = 1;
 const HOLD: u16 = 2;
@@ -44,6 +47,8 @@ pub(super) struct Mix {
     pub(super) run: u64,
     pub(super) is_bank: bool,
     has_random_ids: bool,
+    /// The number of requests in 100 that have a refused payment.
+    refusing: u64,
     seed: u64,
     pub(super) ledgers: std::ops::Range<u32>,
     customers: u32,
@@ -74,6 +79,7 @@ impl Mix {
             run,
             is_bank: load.is_bank,
             has_random_ids: load.is_bank || load.has_random_ids,
+            refusing: load.refusing.into(),
             seed: mix(options.seed),
             ledgers: first..end,
             customers: options.accounts,
@@ -138,6 +144,11 @@ impl Mix {
     }
 }
 
+/// Returns whether this is a payment that the ledger must refuse for lack of funds.
+pub(super) fn is_overdraft(transfer: &Transfer) -> bool {
+    transfer.amount == TOO_MUCH
+}
+
 /// The requests of one session.
 pub(super) struct Stream<'a> {
     pub(super) mix: &'a Mix,
@@ -185,12 +196,27 @@ impl<'a> Stream<'a> {
         for (position, transfer) in transfers.iter_mut().enumerate() {
             transfer.id = self.mix.transfer_id(request, position).into();
         }
+        self.overdraw(request, transfers);
         self.made += transfers.len() as u64;
         self.holds.extend(
             transfers
                 .iter()
                 .filter(|one| one.flags().has(TransferFlags::PENDING)),
         );
+    }
+
+    /// Makes one plain payment of the request overdraw its account, if the request is among those
+    /// that have a refused payment. All other transfers stay as they are without that option.
+    fn overdraw(&self, request: u64, transfers: &mut [Transfer]) {
+        let bits = mix(self.random[0] ^ mix(request));
+        if bits % 100 >= self.mix.refusing || transfers.is_empty() {
+            return;
+        }
+        let (before, after) = transfers.split_at_mut((bits >> 32) as usize % transfers.len());
+        let is_plain = |one: &&mut Transfer| one.code == PAYMENT && one.flags == 0;
+        if let Some(payment) = after.iter_mut().chain(before).find(is_plain) {
+            payment.amount.set(TOO_MUCH);
+        }
     }
 
     /// Appends the transfers of one payment, without their ids.
@@ -296,4 +322,33 @@ fn a_bank_has_every_kind_of_payment_even_in_batches_of_one() {
         assert!(percent(&|one| one.debit_account_id == bank.account_id(FIRST_LEDGER + 1, 0)) >= 10);
         assert!(!all.is_sorted_by_key(|one| one.id.get()));
     }
+}
+
+#[test]
+fn refusals_change_one_payment_in_the_given_share_of_requests_and_nothing_else() {
+    let requests = |refusing| {
+        let load = ClientLoad {
+            is_bank: true,
+            refusing,
+            ..ClientLoad::default()
+        };
+        let options = Options {
+            batch: 50,
+            ..Options::default()
+        };
+        let bank = Mix::new(&load, &options, 2, 7).unwrap();
+        let mut stream = Stream::new(&bank, 0);
+        Vec::from_iter((0..2_000).map(|number| {
+            let mut request = Vec::new();
+            stream.fill(number, &mut request);
+            request
+        }))
+    };
+    let mut refusing = 0;
+    for (usual, other) in requests(0).iter().zip(requests(10)) {
+        let changed = Vec::from_iter(usual.iter().zip(other).filter(|(one, two)| *one != two));
+        assert!(changed.len() <= 1 && changed.iter().all(|(_, one)| is_overdraft(one)));
+        refusing += changed.len();
+    }
+    assert!((160..240).contains(&refusing), "{refusing} of 2,000");
 }

@@ -2,14 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
-use ledger::filter::AccountFilter;
-use zerocopy::FromZeros;
+use ledger::status::CreateTransferStatus;
+use ledger::transfer::Transfer;
 
-use super::mix::{Stream, TRANSFERS_PER_BALANCE, TRANSFERS_PER_STATEMENT};
+use super::calls::Calls;
+use super::mix::{Stream, TRANSFERS_PER_BALANCE, TRANSFERS_PER_STATEMENT, is_overdraft};
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
 use crate::driver::Driver;
-use crate::driver::session::{Session, failed};
+use crate::driver::session::{check_statuses, failed};
 use crate::generator::task::{Done, Signals};
 use crate::measurement::tally::{Departure, Tally, Timeline};
 
@@ -18,9 +19,12 @@ const STATEMENT_LINES: u32 = 20;
 /// A scheduled request is dropped if no session is free for it until this long after the load's end.
 const GRACE_NS: u64 = 1_000_000_000;
 
+/// The status with which the ledger must refuse an overdraft.
+const LACKS_FUNDS: u32 = CreateTransferStatus::ExceedsCredits.number();
+
 /// One session's part of the load.
 pub(super) struct Sender<'a> {
-    pub(super) session: &'a Session,
+    pub(super) calls: Box<dyn Calls + 'a>,
     pub(super) stream: Stream<'a>,
     /// The numbers of this session's requests.
     pub(super) sent: &'a mut Vec<u64>,
@@ -54,10 +58,13 @@ impl Sender<'_> {
                 ready: request.due.max(request.free),
             };
             tally.departs(departure, self.clock.now());
-            self.session.create(&transfers)?;
+            let created = self.create(&transfers)?;
             let now = self.clock.now();
             tally.completed(departure, now);
-            tally.accepts(transfers.len() as u64, now);
+            tally.accepts(created, now);
+            for _ in created..transfers.len() as u64 {
+                tally.refuses(LACKS_FUNDS, now);
+            }
             (signals.acknowledged).store(self.stream.made, Ordering::Relaxed);
             match self.stream.mix.is_bank {
                 true => self.read(before, &mut tally),
@@ -71,6 +78,22 @@ impl Sender<'_> {
         })
     }
 
+    /// Sends a request, and returns the number of its transfers that were created. That must be all
+    /// but the overdrafts.
+    fn create(&mut self, transfers: &[Transfer]) -> Result<u64, BenchError> {
+        let statuses = self.calls.create(transfers)?;
+        if statuses.len() != transfers.len() {
+            return Err(failed("a request got too few results, or too many"));
+        }
+        let results = || transfers.iter().zip(&statuses);
+        if results().any(|(one, status)| is_overdraft(one) && *status != LACKS_FUNDS) {
+            return Err(failed("an overdraft was not refused for lack of funds"));
+        }
+        let others = results().filter(|(one, _)| !is_overdraft(one));
+        check_statuses::<Transfer>(others.clone().map(|(_, status)| *status))?;
+        Ok(others.count() as u64)
+    }
+
     /// Makes the reads of balances and statements that have become due since the session's count of
     /// transfers was `before`.
     fn read(&mut self, before: u64, tally: &mut Tally) -> Result<(), BenchError> {
@@ -79,27 +102,20 @@ impl Sender<'_> {
         let ids = Vec::from_iter(due(TRANSFERS_PER_BALANCE).map(|_| self.stream.reader()));
         if !ids.is_empty() {
             let left = self.clock.now();
-            let found = self.session.lookup_accounts(&ids)?;
+            let found = self.calls.balances(&ids)?;
             tally.has_read("client.balances", left, self.clock.now());
-            if !found.iter().map(|account| account.id.get()).eq(ids) {
+            if found != ids {
                 return Err(failed(
                     "a lookup of balances returned other accounts than it named",
                 ));
             }
         }
         for _ in due(TRANSFERS_PER_STATEMENT) {
-            let (mut filter, left) = (AccountFilter::new_zeroed(), self.clock.now());
-            (filter.account_id, filter.limit) =
-                (self.stream.reader().into(), STATEMENT_LINES.into());
-            filter.flags =
-                (AccountFilter::DEBITS | AccountFilter::CREDITS | AccountFilter::REVERSED).into();
-            let lines = self.session.statement(filter)?;
+            let (account, left) = (self.stream.reader(), self.clock.now());
+            let lines = self.calls.statement(account, STATEMENT_LINES)?;
             tally.has_read("client.statement", left, self.clock.now());
-            let mut sides = lines
-                .iter()
-                .map(|line| [line.debit_account_id, line.credit_account_id]);
             // A statement is never empty, because every account has at least its opening deposit.
-            if lines.is_empty() || !sides.all(|sides| sides.contains(&filter.account_id)) {
+            if lines.is_empty() || !lines.iter().all(|sides| sides.contains(&account)) {
                 return Err(failed(
                     "a statement is empty, or has a transfer of other accounts",
                 ));

@@ -8,12 +8,13 @@ use std::time::Duration;
 use ledger::filter::QueryFilter;
 use zerocopy::FromZeros;
 
-use super::mix::{ACCOUNT_TAG, Mix, Stream};
+use super::mix::{ACCOUNT_TAG, Mix, Stream, is_overdraft};
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
 use crate::basics::progress::{Phase, Progress};
 use crate::driver::audit::{Audit, Sent};
 use crate::driver::fill;
+use crate::driver::history::Outcome;
 use crate::driver::session::{CHUNK, Session};
 use crate::measurement::verdict::Correctness;
 
@@ -78,10 +79,15 @@ pub(super) fn verify(
     audit.check_requests(&sessions[0], deposits, go_on, |_, _| ())?;
     let check = |session: usize| {
         let mut stream = Stream::new(mix, session);
-        let records = sent[session].iter().map(|number| {
+        let records = sent[session].iter().flat_map(|&number| {
             let mut transfers = Vec::new();
-            stream.fill(*number, &mut transfers);
-            Sent::created(*number, transfers)
+            stream.fill(number, &mut transfers);
+            let refused = Sent {
+                number,
+                outcome: Outcome::Refused,
+                transfers: transfers.extract_if(.., |one| is_overdraft(one)).collect(),
+            };
+            [Sent::created(number, transfers), refused]
         });
         audit.check_requests(&sessions[session], records, go_on, |_, _| ())
     };
@@ -105,7 +111,7 @@ pub(super) fn verify(
     Ok(Correctness {
         conservation: findings.wrong_accounts == 0,
         lost_acks: findings.lost,
-        altered: findings.altered,
+        altered: findings.altered + findings.unwanted,
         verified: findings.verified,
         replica_digests_equal: true,
         checker: "every transfer and every balance looked up through the client",

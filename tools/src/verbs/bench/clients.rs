@@ -16,9 +16,11 @@ use crate::nodes::Nodes;
 use crate::quantity::parse_cluster;
 
 /// The flags that apply only to the load that is sent directly to the leaders.
-const UNHEEDED: [&str; 6] = ["tls", "scrape", "rules", "across", "connections", "window"];
+const UNHEEDED: [&str; 4] = ["scrape", "across", "connections", "window"];
 /// The flags that apply only to a temporary cluster.
-const OF_TEMPORARY: [&str; 8] = [
+const OF_TEMPORARY: [&str; 10] = [
+    "tls",
+    "rules",
     "replicas",
     "cores",
     "keys",
@@ -40,6 +42,7 @@ enum Workload {
 enum Protocol {
     Native,
     Tigerbeetle,
+    Http,
 }
 
 /// Flags of the load through clients. None has an environment variable, so that a cluster is never loaded by accident.
@@ -53,8 +56,12 @@ pub(crate) struct Clients {
     #[arg(long, value_enum)]
     workload: Option<Workload>,
 
-    /// Send the load through Quorate's ledger client, or in TigerBeetle's protocol through the nodes'
-    /// gateways [default: native]
+    /// Number of requests in 100 in which one payment of the workload bank is refused for lack of funds
+    #[arg(long, value_name = "N", requires = "workload", value_parser = clap::value_parser!(u8).range(0..=100))]
+    refusals: Option<u8>,
+
+    /// Send the load through Quorate's ledger client, in TigerBeetle's protocol through the nodes'
+    /// gateways, or to the HTTP API [default: native]
     #[arg(long, value_enum)]
     protocol: Option<Protocol>,
 
@@ -92,11 +99,18 @@ impl Clients {
 
     /// Returns the load that the flags describe, or `None` for the load that is sent directly to
     /// the leaders.
-    pub(super) fn load(&self, has_random_ids: bool) -> Result<Option<ClientLoad>, Failure> {
+    pub(super) fn load(
+        &self,
+        has_random_ids: bool,
+        has_tls: bool,
+    ) -> Result<Option<ClientLoad>, Failure> {
         if self.workload.is_none() && self.protocol.is_none() && !self.is_existing() {
             return Ok(None);
         }
+        self.check(has_tls)?;
         let mut load = ClientLoad::default();
+        load.uses_http = self.protocol == Some(Protocol::Http);
+        load.refusing = self.refusals.unwrap_or(0);
         load.is_bank = self.workload == Some(Workload::Bank);
         load.has_random_ids = has_random_ids;
         load.uses_gateways = self.protocol == Some(Protocol::Tigerbeetle);
@@ -107,6 +121,30 @@ impl Clients {
             .then(|| self.existing(load.uses_gateways))
             .transpose()?;
         Ok(Some(load))
+    }
+
+    /// Rejects the combinations that depend on the values of flags.
+    fn check(&self, has_tls: bool) -> Result<(), Failure> {
+        let protocol = self.protocol.unwrap_or(Protocol::Native);
+        let (cause, flags) = if self.refusals.is_some() && self.workload != Some(Workload::Bank) {
+            (
+                "only the accounts of the workload bank have limits that refuse a payment",
+                "--refusals and --workload",
+            )
+        } else if has_tls && protocol != Protocol::Native {
+            (
+                "the benchmark has TLS only with the protocol native",
+                "--with-tls and --protocol",
+            )
+        } else if self.is_existing() && protocol == Protocol::Http {
+            (
+                "the benchmark loads only the HTTP API of its own temporary cluster",
+                "--addresses and --protocol",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags))
     }
 
     fn existing(&self, uses_gateways: bool) -> Result<Existing, Failure> {
