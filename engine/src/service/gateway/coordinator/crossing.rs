@@ -26,8 +26,6 @@ use crate::service::region::remote::RemoteRegions;
 /// The state of a request's transactions, with the answers to the rest of the request.
 pub(super) struct Crossings {
     spread: Spread,
-    /// The indexes of the chains that have events in several groups.
-    spanning: Vec<usize>,
     answers: Vec<Bytes>,
     coordinator: ChainCoordinator,
     /// True once groups have answered a round of sub-requests for these transactions.
@@ -72,9 +70,6 @@ impl ClientRequest {
                 return self.created(spread.join(&answers), routing);
             }
             Phase::Spread(spread) => Box::new(Crossings {
-                spanning: (0..spread.crossings.len())
-                    .filter(|at| spread.crossings[*at].first_elsewhere().is_some())
-                    .collect(),
                 coordinator: coordinator_of(self, &spread, routing),
                 has_begun: false,
                 spread,
@@ -109,11 +104,13 @@ impl ClientRequest {
             in_tigerbeetles_terms(&mut results, self.request.operation);
         }
         let spread = &crossings.spread;
+        let chains = spread.crossings.iter().zip(&results);
+        let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
         // Do not log this status as a mistake in a cross-group chain, because a group would refuse
         // the same flags outside of a chain too.
         let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
-        let statuses = (crossings.spanning.iter())
-            .flat_map(|at| &results[*at])
+        let statuses = spanning
+            .flat_map(|(_, all)| all)
             .map(|one| one.status.get())
             .filter(|status| *status != flags);
         self.note_mistake(spread.refusals().chain(statuses), routing, notes);
@@ -165,7 +162,6 @@ fn coordinator_of(
     let (layout, remote) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, remote.map(RemoteRegions::across));
-    let has_intents = in_flight.has_intents();
     let chain = |crossing: &Crossing| {
         let (mut events, first) = (crossing.events.clone(), crossing.first as u16);
         let leaves = events
@@ -175,7 +171,7 @@ fn coordinator_of(
             let groups = events.iter_mut().map(|(group, _)| group);
             groups.for_each(|group| *group = remote.seen_from_elsewhere(*group));
         }
-        let number = match has_intents {
+        let number = match in_flight.has_intents() {
             true => {
                 let (client, request) =
                     (in_flight.request.client, sessions::number(session, request));
@@ -193,7 +189,7 @@ fn coordinator_of(
         }
     };
     let chains = spread.crossings.iter().map(chain);
-    if !has_intents {
+    if !in_flight.has_intents() {
         return ChainCoordinator::Reservations(ReservationCoordinator::new(
             chains.collect(),
             in_flight.time,
