@@ -341,7 +341,7 @@ fn run(case: &Case, load: &Load, addresses: &str, pids: &[u32], awaits_memory: b
 }
 
 /// Prints the table row of the median run, and returns its thousands of transfers per second and
-/// its bytes written per transfer. The last argument holds the same two figures for TigerBeetle.
+/// its bytes written per transfer. The last two arguments are the same figures for TigerBeetle.
 fn print(name: &str, mut runs: Vec<Run>, theirs: f64, theirs_bytes: f64) -> (f64, f64) {
     runs.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
     let (run, worst) = (&runs[(runs.len() - 1) / 2], runs[0].thousands());
