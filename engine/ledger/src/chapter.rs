@@ -268,13 +268,12 @@ impl Chapter {
         self.bytes.bytes()
     }
 
-    /// Returns false if no row in the block with the row at index `position` has any of these flags.
-    pub(crate) fn block_may_have(&self, position: usize, flags: TransferFlags) -> bool {
-        let block = self
-            .is_packed
-            .then(|| self.packed().block(position / rows::BLOCK_ROWS));
-        let bits = block.flatten().map(|block| block.possible_bits());
-        bits.is_none_or(|bits| EventRow::of_bytes(bits).has(flags))
+    /// Passes at least those rows of a tier-0 chapter to `take` that have one of these flags.
+    pub(crate) fn read_flagged(&self, flags: TransferFlags, take: impl FnMut(&EventRow)) {
+        match self.is_packed {
+            true => self.packed().read_flagged(flags, take),
+            false => self.read(0..self.rows().len(), take),
+        }
     }
 
     pub(crate) fn name(&self) -> Name {

@@ -401,7 +401,8 @@ impl Ledger {
         }
         let held = self.books.held_indexes(events);
         let (books, digest, undo_log) = (&mut self.books, &mut self.digest, &mut self.undo_log);
-        let mut creation = TransferCreation::new(books, digest, undo_log, events);
+        let mut creation = TransferCreation::unprimed(books, digest, undo_log, events);
+        creation.prime(Sifted::Maybe);
         creation.hold(&held);
         widest!(batch::run(&mut creation, events, times, reply));
         self.books

@@ -13,5 +13,4 @@ pub(crate) mod id_runs;
 pub(crate) mod pages;
 pub(crate) mod prefetch;
 pub(crate) mod rows;
-pub(crate) mod stray_rows;
 pub(crate) mod touched;

@@ -18,6 +18,7 @@
 //!   that misses a page requests it, and is run again later.
 
 mod band;
+mod bins;
 pub(crate) mod cache;
 mod head;
 mod id_filter;

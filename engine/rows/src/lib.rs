@@ -269,6 +269,23 @@ impl<'a> Block<'a> {
         row
     }
 
+    /// Returns the word with this number of each row.
+    #[doc(hidden)]
+    #[inline]
+    pub fn column(&self, number: usize) -> impl Iterator<Item = u64> {
+        let before = self.spans.iter().take_while(|span| span.word < number);
+        let first: usize = before.map(|span| span.bytes).sum();
+        let span = self.spans.iter().find(|span| span.word == number);
+        let (span, constant) = (
+            span.copied().unwrap_or_default(),
+            word(self.template, number),
+        );
+        (0..self.rows).map(move |row| {
+            constant
+                | (load(self.packed, first + row * self.spans.stride) & span.mask) << span.shift
+        })
+    }
+
     /// Unpacks the row with this index in the block.
     ///
     /// # Panics

@@ -22,6 +22,13 @@ fn check(rows: &[Row]) -> usize {
         assert_eq!(block.row(number), *row, "row {number}");
         assert_eq!(ids.get(number).to_le_bytes(), row[..16], "row {number}");
     }
+    for number in 0..WORDS {
+        assert!(
+            block
+                .column(number)
+                .eq(rows.iter().map(|row| super::word(row, number)))
+        );
+    }
     bytes
 }
 

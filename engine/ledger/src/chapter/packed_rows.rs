@@ -16,6 +16,7 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, FromZeros};
 
 use crate::chapter::event_row::EventRow;
+use crate::records::transfer::{Transfer, TransferFlags};
 
 pub(crate) struct PackedRows<'a> {
     /// The bytes of the entire chapter. Decoding a block reads a few bytes past its end, so the
@@ -94,6 +95,20 @@ impl<'a> PackedRows<'a> {
                 take(&row.map_or_else(EventRow::new_zeroed, EventRow::of_bytes));
             }
             next = end;
+        }
+    }
+
+    /// Passes the rows that have one of these flags to `take`, and unpacks no others.
+    pub(crate) fn read_flagged(&self, flags: TransferFlags, mut take: impl FnMut(&EventRow)) {
+        const OFFSET: usize = core::mem::offset_of!(Transfer, flags);
+        let bits = u64::from(flags.0) << (OFFSET % 8 * 8);
+        let all = (0..blocks(self.row_bits)).filter_map(|number| self.block(number));
+        for block in all.filter(|block| EventRow::of_bytes(block.possible_bits()).has(flags)) {
+            for (position, word) in block.column(OFFSET / 8).enumerate() {
+                if word & bits != 0 {
+                    take(&EventRow::of_bytes(block.row(position)));
+                }
+            }
         }
     }
 

@@ -46,7 +46,10 @@ impl Sieve {
     /// chapters.
     #[inline]
     pub(crate) fn sift(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
-        if end <= chapters.first_row() || !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {
+        if end <= chapters.first_row() {
+            return self.pass(events.len());
+        }
+        if !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {
             return;
         }
         let ends = [&events[0], &events[events.len() - 1]];

@@ -6,8 +6,8 @@
 //!
 //! 1. Hash the ids and prefetch their buckets.
 //! 2. Guess the accounts' rows from the buckets.
-//! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetches in a
-//!    burst would fill the processor's queue of cache misses, and stall the processor.
+//! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetching
+//!    all rows at once would fill the processor's queue of cache misses, and stall the processor.
 //!
 //! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
 //! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too. The loop does not
@@ -24,7 +24,7 @@ mod promises;
 
 use rows::widest;
 
-use self::ahead::{AHEAD, Ahead};
+use self::ahead::{AHEAD, Ahead, Lines};
 use self::by_rules::SUMS_AHEAD;
 use crate::chapter::sieve::{Sieve, Sifted};
 use crate::execute::batch::{Creation, Head, Outcome};
@@ -33,6 +33,7 @@ use crate::execute::new_transfer::{self, Movement, Sides};
 use crate::execute::resolution::{self, Resolution};
 use crate::execute::undo_log::{UndoLog, UndoStep};
 use crate::memory::account_state::AccountState;
+use crate::memory::id_index::WARMED;
 use crate::memory::prefetch::prefetch;
 use crate::records::account::AccountFlags;
 use crate::records::mutants::{Mutant, is_planted};
@@ -138,19 +139,26 @@ impl<'a> TransferCreation<'a> {
     /// buckets.
     fn hash(&mut self, first: usize) {
         let books = &*self.books;
+        if first.is_multiple_of(WARMED) && first + 1 < self.events.len() {
+            books.transfers.warm(&self.events[first..]);
+        }
         widest!({
+            let mut lines = Lines::new();
             let events = step(self.events, first).iter().zip(first..);
             for ((event, place), ahead) in events.zip(&mut self.ahead[first % RING_SLOTS..]) {
-                ahead.hash(books, event, self.sieve.of(place));
+                ahead.hash(books, event, self.sieve.of(place), &mut lines);
             }
+            lines.prefetch();
         });
     }
 
     /// Prefetches the accounts that were guessed for the event at this index, and a later event.
     #[inline(always)]
     fn prefetch_for(&self, index: usize) {
+        let ahead = &self.ahead[index % RING_SLOTS];
+        let of_pending = || Some(self.books.pendings.accounts(ahead.slot?));
         if index < self.events.len()
-            && let Some((debit, credit)) = self.ahead[index % RING_SLOTS].rows()
+            && let Some((debit, credit)) = ahead.rows().or_else(of_pending)
         {
             self.books.accounts.prefetch(debit);
             self.books.accounts.prefetch(credit);
@@ -165,12 +173,14 @@ impl<'a> TransferCreation<'a> {
     fn guess(&mut self, first: usize) {
         let books = &*self.books;
         widest!({
+            let mut lines = Lines::new();
             for (event, ahead) in step(self.events, first)
                 .iter()
                 .zip(&mut self.ahead[first % RING_SLOTS..])
             {
-                ahead.guess(books, event);
+                ahead.guess(books, event, &mut lines);
             }
+            lines.prefetch();
         });
     }
 }

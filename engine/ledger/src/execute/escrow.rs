@@ -14,6 +14,7 @@
 //!   it stays within the limit whatever the intent's outcome.
 
 use std::collections::BTreeMap;
+use std::collections::hash_map::Entry;
 
 use crate::memory::account_state::AccountState;
 use crate::memory::id_map::IdMap;
@@ -76,8 +77,8 @@ impl Side {
         ])
     }
 
-    fn effect(&self, account: &AccountState) -> Effect {
-        match limits_debits(account) {
+    fn effect(&self, limits_debits: Option<bool>) -> Effect {
+        match limits_debits {
             None => Effect::None,
             Some(_) if self.flags.has(TransferFlags::RESOLVING) => Effect::MayGive,
             Some(limits_debits) if limits_debits == self.is_debit => Effect::Takes,
@@ -106,6 +107,8 @@ struct Bounds {
     high: i128,
     /// An upper bound on the account's debits and on its credits, without the intents.
     total: u128,
+    /// The result of [`limits_debits`], which spares later events the lookup of the account.
+    limits_debits: Option<bool>,
 }
 
 /// The check of a sequence of events against the open intents.
@@ -273,12 +276,15 @@ impl<'a> Escrow<'a> {
         if is_alone && !is_planted(Mutant::ClosesDespiteReservation) {
             return true;
         }
-        let Some(account) = books.account(side.account) else {
-            return true;
+        let bounds = match self.bounds.entry(side.account) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => match books.account(side.account) {
+                Some(account) => {
+                    new.insert(Bounds::of(books, account, escrow, self.follows_expiries))
+                }
+                None => return true,
+            },
         };
-        let bounds = self.bounds.entry(side.account);
-        let bounds =
-            bounds.or_insert_with(|| Bounds::of(books, account, escrow, self.follows_expiries));
         if let Some(before) = &mut self.before_chain {
             before.entry(side.account).or_insert(*bounds);
         }
@@ -292,7 +298,7 @@ impl<'a> Escrow<'a> {
         let (amount, certain) = (amount as i128, i128::from(is_certain) * amount as i128);
         let is_pending = side.flags.has(TransferFlags::PENDING);
         let may_fit = amount <= bounds.high || is_balancing;
-        let (to_low, to_high) = match side.effect(account) {
+        let (to_low, to_high) = match side.effect(bounds.limits_debits) {
             Effect::None => (0, 0),
             Effect::Gives => (certain, amount),
             Effect::MayGive => (0, amount),
@@ -355,6 +361,7 @@ impl Bounds {
             low: available - taken,
             high: available + signed(escrow.given) + signed(released),
             total: total(account),
+            limits_debits: limits_debits(account),
         }
     }
 }
@@ -459,7 +466,7 @@ impl Books {
                 continue;
             }
             let account = self.account(side.account);
-            match account.map_or(Effect::None, |account| side.effect(account)) {
+            match side.effect(account.and_then(limits_debits)) {
                 Effect::None => {}
                 Effect::Takes => *net += side.amount as i128,
                 Effect::Gives => {

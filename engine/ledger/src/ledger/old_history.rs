@@ -9,7 +9,7 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::instruction::Request;
-use crate::ledger::row_prefetch::{self, Search};
+use crate::ledger::row_prefetch::Search;
 use crate::ledger::{Ledger, reads};
 use crate::tables::horizon::{Horizon, MOVE_HORIZON, Origin, PrefetchedRow, RECALL, SET_ORIGIN};
 use crate::volumes::PageCache;
@@ -132,11 +132,8 @@ impl Ledger {
         let search = progress
             .take()
             .and_then(|any| any.downcast::<Search>().ok());
-        if search.is_none() && !row_prefetch::may_need_rows(&request, &self.books, &horizon) {
-            return Recall::Ready(Vec::new());
-        }
-        let mut search = search.unwrap_or_else(|| Box::new(Search::new(&request, &self.books)));
-        let advance = || self.reading(|| search.advance(&self.books, &horizon));
+        let mut search = search.unwrap_or_default();
+        let advance = || self.reading(|| search.advance(&request, &self.books, &horizon));
         let prefetch = table.old().reader.skipping_losses(advance);
         *progress = Some(search);
         prefetch

@@ -30,7 +30,7 @@ use crate::tables::books::Books;
 use crate::tables::horizon::{Horizon, PrefetchedRow, RECALL};
 use crate::tables::outcomes::Ended;
 use crate::volumes::loader::Missed;
-use crate::volumes::sift::Verdict;
+use crate::volumes::sift::{TOGETHER, Verdict};
 
 /// The maximum number of old rows in one log entry, which keeps the entry below 1 MiB.
 const ENTRY_ROWS: usize = 7_000;
@@ -146,26 +146,9 @@ impl Books {
     /// while coordinators of older versions are at work, or shortly after.
     fn has_recent_promises(&self) -> bool {
         let old = self.transfers.rows().old();
-        old.promised_at + 1 >= old.rows() as u64 || self.transactions.has_reservations()
+        !old.has_never_promised && old.promised_at + 1 >= old.rows() as u64
+            || self.transactions.has_reservations()
     }
-}
-
-/// Returns false if the highest id and timestamp of old history prove that the write needs no old
-/// row.
-pub(super) fn may_need_rows(request: &Write<'_>, books: &Books, horizon: &Horizon) -> bool {
-    let (id_max, mut is_any) = (horizon.id_max.get(), false);
-    let id_max = if books.has_recent_promises() {
-        u128::MAX
-    } else {
-        id_max
-    };
-    needs(request, books, |need| {
-        is_any |= match need {
-            Need::Id(id) | Need::Pending(id) => id <= id_max,
-            Need::Timestamp(timestamp) => timestamp <= horizon.timestamp_last.get(),
-        }
-    });
-    is_any
 }
 
 /// One needed id or timestamp, and the progress of the search for it.
@@ -182,6 +165,8 @@ struct Item {
 #[derive(Default)]
 pub(super) struct Search {
     items: Vec<Item>,
+    /// A bitmap of the write's needs that have an item, in the order of [`needs`].
+    listed: Vec<u64>,
     /// The ids that were added to the search because a found row refers to them.
     followed: BTreeSet<(u128, bool)>,
     found: BTreeMap<usize, PrefetchedRow>,
@@ -191,10 +176,64 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) fn new(request: &Write<'_>, books: &Books) -> Self {
-        let mut search = Self::default();
-        needs(request, books, |need| search.add(need));
-        search
+    /// Adds an item for each need of the write that is not ruled out for this horizon. Rising ids
+    /// and nearly all new random ids thus get none.
+    fn list(&mut self, request: &Write<'_>, books: &Books, horizon: &Horizon) {
+        let (old, has_promises) = (books.transfers.rows().old(), books.has_recent_promises());
+        let id_max = if has_promises {
+            u128::MAX
+        } else {
+            horizon.id_max.get()
+        };
+        // The filter knows neither lost rows nor the rows that a recent reservation leads to.
+        let may_filter = !has_promises && old.losses.is_empty();
+        let mut list = |ids: &[u128], all: &[(usize, Need)]| {
+            let absent = if may_filter {
+                old.reader.rule_out(ids, self.end)
+            } else {
+                0
+            };
+            for (at, &(position, need)) in all.iter().enumerate() {
+                let is_absent = absent >> at & 1 == 1 && !matches!(need, Need::Timestamp(_));
+                if !is_absent && self.mark_listed(position) {
+                    self.add(need);
+                }
+            }
+        };
+        let (mut ids, mut all, mut position) = (Vec::new(), Vec::new(), 0);
+        needs(
+            request,
+            books,
+            #[inline(always)]
+            |need| {
+                let (id, may_be_old) = match need {
+                    Need::Id(id) | Need::Pending(id) => (id, id <= id_max),
+                    Need::Timestamp(timestamp) => (0, timestamp <= horizon.timestamp_last.get()),
+                };
+                if may_be_old {
+                    ids.push(id);
+                    all.push((position, need));
+                    if ids.len() == TOGETHER {
+                        list(&ids, &all);
+                        ids.clear();
+                        all.clear();
+                    }
+                }
+                position += 1;
+            },
+        );
+        if !ids.is_empty() {
+            list(&ids, &all);
+        }
+    }
+
+    /// Notes that the write's need at this position has an item. Returns false if it had one before.
+    fn mark_listed(&mut self, position: usize) -> bool {
+        let (word, bit) = (position / 64, 1 << (position % 64));
+        self.listed.resize(self.listed.len().max(word + 1), 0);
+        let is_new = self.listed[word] & bit == 0;
+        self.listed[word] |= bit;
+        is_new
     }
 
     fn add(&mut self, need: Need) {
@@ -233,13 +272,19 @@ impl Search {
     }
 
     /// Continues the search below this horizon. The caller must have switched the tables to read the old history.
-    pub(super) fn advance(&mut self, books: &Books, horizon: &Horizon) -> Recall {
+    pub(super) fn advance(
+        &mut self,
+        request: &Write<'_>,
+        books: &Books,
+        horizon: &Horizon,
+    ) -> Recall {
         let (end, reader) = (
             horizon.rows.get() as usize,
             &books.transfers.rows().old().reader,
         );
-        if core::mem::replace(&mut self.end, end) != end && !is_planted(Mutant::OldHorizonAccepted)
-        {
+        let previous = core::mem::replace(&mut self.end, end);
+        if previous == 0 || previous != end && !is_planted(Mutant::OldHorizonAccepted) {
+            self.list(request, books, horizon);
             self.items
                 .iter_mut()
                 .for_each(|item| item.is_sifted = false);

@@ -205,7 +205,8 @@ impl Books {
     /// rows uses it to tell whether recent rows can refer to old reservations.
     fn note_promise(&mut self) {
         let rows = self.transfers.len() as u64;
-        self.transfers.rows_mut().old_mut().promised_at = rows;
+        let old = self.transfers.rows_mut().old_mut();
+        (old.promised_at, old.has_never_promised) = (rows, false);
     }
 
     /// Returns a row that must exist because its transaction has a record. If its page is not in

@@ -31,7 +31,7 @@ pub(crate) struct Bucket {
 const _: () = assert!(size_of::<Bucket>() == 64);
 
 impl Bucket {
-    const EMPTY: Self = Self {
+    pub(crate) const EMPTY: Self = Self {
         tags: [0; WIDTH],
         rows: [0; WIDTH],
     };

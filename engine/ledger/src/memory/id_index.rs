@@ -10,13 +10,16 @@
 //! of microseconds. The parts' thresholds range from 50 to 80 % load, so that they double at
 //! different times.
 //!
+//! Entries may also *expire*. A partition that becomes full first drops its expired entries, in one
+//! sequential pass. Removing them one by one would cost a cache miss for each.
+//!
 //! - The entries of a bucket are kept at its front, so a bucket is full exactly when its last tag
 //!   is not 0.
 //! - An entry that hashes to bucket h is in a later bucket b only if buckets h to b - 1 are full.
 //! - The layout depends on the order of insertion, but no result does.
 //! - Memory use is proportional to the number of entries, at 10 to 20 bytes each.
 
-use crate::memory::buckets::{Buckets, WIDTH};
+use crate::memory::buckets::{Bucket, Buckets, WIDTH};
 use crate::memory::prefetch::prefetch;
 
 /// The intended number of entries per partition when the table is at its limit.
@@ -24,6 +27,9 @@ const PART_ROWS: usize = 16_384;
 
 /// The maximum number of partitions. A larger table gets larger partitions instead.
 const PARTS_MAX: usize = 1 << 14;
+
+/// The number of searches whose buckets are loaded together.
+pub(crate) const WARMED: usize = 128;
 
 /// Hashes an id to 64 bits. The function is the same on every machine and will never change.
 #[inline]
@@ -68,46 +74,47 @@ impl IdHasher {
 }
 
 /// One partition of the index: a small hash table in a contiguous run of buckets, which doubles
-/// independently.
+/// independently. Its fields are narrow, so that the list of all partitions stays in the L1 cache.
 struct Part {
-    first: usize,
+    first: u32,
     /// The number of buckets minus one. The number of buckets is a power of two.
-    mask: usize,
-    entries: usize,
-    /// The number of entries at which the next insertion doubles the partition.
-    entries_max: usize,
-    /// The load factor at which the partition doubles, in units of 1/1024.
-    load: usize,
+    mask: u32,
+    entries: u32,
+    /// The load factor at which the partition is full, in units of 1/1024.
+    load: u32,
 }
 
 impl Part {
     fn new(load: usize, buckets: &mut Buckets) -> Self {
-        let (first, entries_max) = (buckets.take(1), WIDTH * load / 1024);
         Self {
-            first,
+            first: buckets.take(1) as u32,
             mask: 0,
             entries: 0,
-            entries_max,
-            load,
+            load: load as u32,
         }
+    }
+
+    #[inline]
+    const fn entries_max(&self) -> usize {
+        (self.mask as usize + 1) * WIDTH * self.load as usize / 1024
     }
 
     /// Returns the bucket at which probing for a tag starts. The tag's lowest bit is always set, so
     /// it is ignored.
     #[inline]
     fn first_bucket(&self, tag: u32) -> usize {
-        self.first + ((tag >> 1) as usize & self.mask)
+        (self.first + (tag >> 1 & self.mask)) as usize
     }
 
     /// Returns the next bucket in the probe sequence, wrapping around within the partition.
     #[inline]
     fn next(&self, bucket: usize) -> usize {
-        self.first + ((bucket - self.first + 1) & self.mask)
+        (self.first + ((bucket as u32 - self.first + 1) & self.mask)) as usize
     }
 
     /// Returns the number of probe steps from one bucket to another.
     fn distance(&self, from: usize, to: usize) -> usize {
-        to.wrapping_sub(from) & self.mask
+        to.wrapping_sub(from) & self.mask as usize
     }
 
     #[inline]
@@ -119,21 +126,37 @@ impl Part {
         buckets.get_mut(at).push(tag, row);
     }
 
-    #[cold]
-    fn double(&mut self, buckets: &mut Buckets) {
-        let (old, count) = (self.first, self.mask + 1);
-        self.first = buckets.take(count * 2);
-        self.mask = count * 2 - 1;
-        self.entries_max = count * 2 * WIDTH * self.load / 1024;
+    /// Drops the expired entries, and doubles the partition unless that has freed a quarter of it.
+    #[inline(never)]
+    fn make_room(&mut self, is_live: impl Fn(u32) -> bool, buckets: &mut Buckets) {
+        let (old, count) = (self.first as usize, self.mask as usize + 1);
+        let (mut live, mut end) = (vec![(0, 0); self.entries as usize + 1], 0);
         for bucket in old..old + count {
-            let bucket = *buckets.get(bucket);
-            for (tag, row) in bucket.tags.iter().zip(&bucket.rows) {
-                if *tag != 0 {
-                    self.insert_entry(*tag, *row, buckets);
-                }
+            let bucket = core::mem::replace(buckets.get_mut(bucket), Bucket::EMPTY);
+            for (tag, row) in bucket.tags.into_iter().zip(bucket.rows) {
+                // A branch here would be mispredicted for every other entry.
+                live[end] = (tag, row);
+                end += usize::from((tag != 0) & is_live(row));
             }
         }
-        buckets.give(old, count);
+        if end * 4 > self.entries_max() * 3 {
+            self.first = u32::try_from(buckets.take(count * 2)).expect("rows outnumber buckets");
+            self.mask = self.mask * 2 + 1;
+            buckets.give(old, count);
+        }
+        self.entries = end as u32;
+        // Reading a bucket's length from its tags would wait for the store just before.
+        let mut lengths = vec![0_u8; self.mask as usize + 1];
+        for &(tag, row) in &live[..end] {
+            let mut at = self.first_bucket(tag);
+            while usize::from(lengths[at - self.first as usize]) == WIDTH {
+                at = self.next(at);
+            }
+            let (bucket, length) = (buckets.get_mut(at), &mut lengths[at - self.first as usize]);
+            bucket.tags[usize::from(*length)] = tag;
+            bucket.rows[usize::from(*length)] = row;
+            *length += 1;
+        }
     }
 
     /// Removes entry `slot` from bucket `hole`. It then moves overflowed entries back
@@ -216,13 +239,46 @@ impl IdIndex {
         tag
     }
 
+    /// Returns the bucket that a search for this hash reads first, for prefetching.
+    #[inline(always)]
+    pub(crate) fn bucket(&self, hash: u64) -> Option<&Bucket> {
+        let part = self.parts.get(self.part(hash)).filter(|_| self.len > 0)?;
+        Some(self.buckets.get(part.first_bucket(Self::tag(hash))))
+    }
+
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
-        if self.len == 0 {
+        self.bucket(hash).into_iter().for_each(prefetch);
+    }
+
+    /// Loads all buckets into the cache that searches for up to [`WARMED`] absent ids will read.
+    ///
+    /// A prefetch cannot know whether a search goes on in the next bucket. These loops do, and have
+    /// no branch that depends on a bucket, so that their cache misses overlap.
+    #[inline(always)]
+    pub(crate) fn warm(&self, hashes: &[u64]) {
+        let Some(part) = self.parts.first() else {
             return;
+        };
+        let (mut probes, mut count) = ([(part, 0); WARMED], hashes.len());
+        for (probe, hash) in probes.iter_mut().zip(hashes) {
+            let part = &self.parts[self.part(*hash)];
+            *probe = (part, part.first_bucket(Self::tag(*hash)));
         }
-        if let Some(part) = self.parts.get(self.part(hash)) {
-            prefetch(self.buckets.get(part.first_bucket(Self::tag(hash))));
+        let (mut buckets, mut are_full) = ([&Bucket::EMPTY; WARMED], [false; WARMED]);
+        while count > 0 {
+            for (bucket, (_, at)) in buckets.iter_mut().zip(&probes[..count]) {
+                *bucket = self.buckets.get(*at);
+            }
+            for (is_full, bucket) in are_full.iter_mut().zip(&buckets[..count]) {
+                *is_full = bucket.full();
+            }
+            for nth in 0..core::mem::take(&mut count) {
+                let (part, at) = probes[nth];
+                probes[count] = (part, part.next(at));
+                count += usize::from(are_full[nth]);
+            }
+            core::hint::black_box(count);
         }
     }
 
@@ -255,13 +311,21 @@ impl IdIndex {
     /// Adds a row. Its id must be new.
     #[inline]
     pub(crate) fn insert(&mut self, hash: u64, row: u32) {
+        self.insert_expiring(hash, row, |_| true);
+    }
+
+    /// Adds a row, and may drop the entries of rows for which `is_live` returns false.
+    #[inline(always)]
+    pub(crate) fn insert_expiring(&mut self, hash: u64, row: u32, is_live: impl Fn(u32) -> bool) {
         if self.parts.is_empty() {
             self.divide();
         }
         let at = self.part(hash);
         let part = &mut self.parts[at];
-        if part.entries == part.entries_max {
-            part.double(&mut self.buckets);
+        if part.entries as usize == part.entries_max() {
+            self.len -= part.entries as usize;
+            part.make_room(is_live, &mut self.buckets);
+            self.len += part.entries as usize;
         }
         part.insert_entry(Self::tag(hash), row, &mut self.buckets);
         part.entries += 1;
@@ -286,6 +350,11 @@ impl IdIndex {
             assert!(entries.full(), "a row to remove is in the index");
             bucket = part.next(bucket);
         }
+    }
+
+    /// Removes all entries, and frees their memory.
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(self.rows_max);
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -343,6 +412,19 @@ mod tests {
     }
 
     #[test]
+    fn expired_entries_make_room_and_live_ones_stay() {
+        const LIVE: u32 = 3_000;
+        let (mut index, hash) = (IdIndex::new(100_000), |row| id_hash(u128::from(row)));
+        for row in 0..100 * LIVE {
+            let oldest = row.saturating_sub(LIVE);
+            index.insert_expiring(hash(row), row, |row| row >= oldest);
+            assert_eq!(index.find(hash(oldest), |row| row == oldest), Some(oldest));
+        }
+        let room: usize = index.parts.iter().map(|part| part.entries_max()).sum();
+        assert!(index.len <= room && room < 3 * LIVE as usize, "{room}");
+    }
+
+    #[test]
     fn spreads_ids_that_count_up_and_ids_of_one_millisecond() {
         for base in [1_u128, 1 << 64, 0x0193_1234_5678_u128 << 80] {
             let mut index = IdIndex::new(1_000_000);
@@ -350,7 +432,7 @@ mod tests {
                 index.insert(id_hash(base + u128::from(n)), n);
             }
             let fullest = index.parts.iter().map(|p| p.entries).max().unwrap_or(0);
-            let mean = 200_000 / index.parts.len();
+            let mean = 200_000 / index.parts.len() as u32;
             assert!(
                 fullest < mean + mean / 8,
                 "fullest part holds {fullest}, the mean is {mean}"

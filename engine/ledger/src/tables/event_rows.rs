@@ -67,6 +67,7 @@ impl EventRows {
     /// not be accessed until [`Self::fill`] has supplied their chapters.
     pub(crate) fn start_at(&mut self, attached: usize) {
         self.attached = attached;
+        self.old.has_never_promised = false;
         self.rows.start_at(attached);
         self.balances.start_at(attached);
     }

@@ -79,6 +79,8 @@ pub(crate) struct OldRows {
     /// The number of rows when a reservation of a cross-group transaction was last made or ended.
     /// It counts from the first horizon on.
     pub(crate) promised_at: u64,
+    /// True if this replica has applied the group's whole log, and has seen no reservation in it.
+    pub(crate) has_never_promised: bool,
     pub(crate) origin: Option<Origin>,
     /// The rows whose loss an operator has accepted.
     pub(crate) losses: Arc<Losses>,
@@ -96,6 +98,7 @@ impl OldRows {
         Self {
             horizon: Horizon::default(),
             promised_at: 0,
+            has_never_promised: true,
             origin: None,
             losses: Arc::default(),
             prefetched: BTreeMap::new(),

@@ -17,9 +17,10 @@ use raft::state_machine::RestoreError;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
+use crate::memory::buckets::Bucket;
 use crate::memory::freezing::{Freeze, Freezing};
 use crate::memory::id_index::{IdHasher, IdIndex};
-use crate::memory::prefetch::prefetch;
+use crate::memory::prefetch::Burst;
 use crate::records::limits::{ROWS_MAX, TIMESTAMP_MAX};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -267,19 +268,27 @@ impl Pendings {
         self.open(reservation, hash);
     }
 
-    #[inline]
-    pub(crate) fn prefetch(&self, hash: u64) {
-        self.ids.prefetch(hash);
+    #[inline(always)]
+    pub(crate) fn bucket(&self, hash: u64) -> Option<&Bucket> {
+        self.ids.bucket(hash)
     }
 
-    /// Prefetches the slot that most likely holds the id with this hash.
-    #[inline]
-    pub(crate) fn prefetch_slot(&self, hash: u64) {
-        self.ids.find(hash, |slot| {
-            prefetch(self.reserved.get(slot as usize));
-            prefetch(self.slot_rows.get(slot as usize));
-            true
-        });
+    /// Returns the slot that most likely holds the id with this hash, and adds its four cache lines
+    /// to `burst`.
+    #[inline(always)]
+    pub(crate) fn guess<const N: usize>(&self, hash: u64, burst: &mut Burst<N>) -> Option<Slot> {
+        let slot = Slot(self.ids.find(hash, |_| true)?);
+        burst.add(Some(self.slot_rows.get(slot.index())), 1);
+        burst.add(Some(self.reserved.get(slot.index())), 2);
+        burst.add(self.heap_positions.get(slot.index()), 1);
+        Some(slot)
+    }
+
+    /// Returns the debit and the credit account of the transfer that last had this slot.
+    #[inline(always)]
+    pub(crate) fn accounts(&self, slot: Slot) -> (AccountRow, AccountRow) {
+        let rows = self.slot_rows.get(slot.index());
+        (AccountRow(rows.debit), AccountRow(rows.credit))
     }
 
     /// Returns the slot of the open pending transfer with this id.

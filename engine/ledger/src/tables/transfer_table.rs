@@ -8,7 +8,7 @@
 //! - A row never changes once it is written. A failed chain removes the rows that it added.
 //! - An id occurs at most once, either as a transfer or as a spent id.
 //! - The in-memory indexes keep the id of a row on disk until a chapter above tier 0 indexes it or
-//!   the horizon passes it. They then evict it, a limited number of rows per command.
+//!   the horizon passes it. Its entry has then expired, and searches ignore it.
 //! - The number of transfers plus spent ids never exceeds the limit. Neither does the number of
 //!   expiries, because each ends one transfer.
 
@@ -22,15 +22,13 @@ use crate::chapter::chapter_set::{ChapterSet, Fetch};
 use crate::chapter::event_row::{EventRow, RowKind, RowRef};
 use crate::chapter::sieve::{Sieve, Sifted};
 use crate::memory::account_state::AccountState;
-use crate::memory::id_index::{IdHasher, IdIndex, id_hash};
+use crate::memory::id_index::{IdHasher, IdIndex, WARMED, id_hash};
 use crate::memory::id_runs::{IdRuns, Recorded};
 use crate::memory::pages::ChunkSource;
-use crate::memory::stray_rows::{StrayRows, TOGETHER};
 use crate::records::credit_limit::CreditLimit;
 use crate::records::filter::Period;
 use crate::records::limits::{
-    EVENTS_MAX, ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX, TRANSFERS_MAX_UNSAID,
-    TRANSFERS_MAX_WITH_HORIZON,
+    ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX, TRANSFERS_MAX_UNSAID, TRANSFERS_MAX_WITH_HORIZON,
 };
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Record, TransferRow};
@@ -73,21 +71,18 @@ pub(crate) struct TransferTable {
     kept: u64,
     runs: IdRuns,
     /// The hash index of ids that are in no run. It stores only the lower 32 bits of a row number,
-    /// because all its rows are among the newest 2^32.
+    /// because all its live rows are among the newest 2^32.
     strays: IdIndex,
-    stray_rows: StrayRows,
+    /// A row number above all in `strays`.
+    strays_end: usize,
     hasher: IdHasher,
     last_timestamp: u64,
-    /// The number of rows that have been evicted from the in-memory indexes. Their ids are found in
+    /// The number of rows whose entries in the in-memory indexes have expired. Their ids are found in
     /// the chapters.
     forgotten: usize,
     /// The first row that a snapshot in progress may still read, or the maximum if there is none.
     pub(crate) pinned: usize,
 }
-
-/// The maximum number of rows that are evicted from the in-memory indexes after one command. It is
-/// at least as many as a command can add.
-const FORGOTTEN_AT_ONCE: usize = (2 * EVENTS_MAX).next_multiple_of(TOGETHER);
 
 /// The number of out-of-order ids for which the hash index is sized if chapters take over old ids.
 /// It keeps the list of partitions small enough for the CPU cache.
@@ -107,7 +102,7 @@ impl TransferTable {
             kept: 0,
             runs: IdRuns::new(),
             strays: IdIndex::new(row_bits.map_or(rows_max, |_| rows_max.min(STRAYS_EXPECTED))),
-            stray_rows: StrayRows::default(),
+            strays_end: 0,
             hasher,
             last_timestamp: 0,
             forgotten: 0,
@@ -256,8 +251,16 @@ impl TransferTable {
     fn find_recent(&self, id: u128, hash: u64) -> Option<u64> {
         let (id_of, end) = (id_of(&self.rows), self.rows.len() as u64);
         let whole = |lower: u32| end - u64::from((end as u32).wrapping_sub(lower));
-        let stray = || self.strays.find(hash, |lower| id_of(whole(lower)) == id);
+        let is_it = |lower| self.liveness()(lower) && id_of(whole(lower)) == id;
+        let stray = || self.strays.find(hash, is_it);
         self.runs.find(id, &id_of).or_else(|| stray().map(whole))
+    }
+
+    /// Returns a function that tells from the lower half of a row number whether its entry is live.
+    #[inline(always)]
+    fn liveness(&self) -> impl Fn(u32) -> bool + use<> {
+        let (first, count) = (self.forgotten as u32, self.rows.len() - self.forgotten);
+        move |lower| (lower.wrapping_sub(first) as usize) < count
     }
 
     /// Returns the number of the row that has this transfer id or spent id.
@@ -307,13 +310,26 @@ impl TransferTable {
         self.strays.prefetch(self.hasher.hash(id));
     }
 
+    /// Loads the buckets of the first [`WARMED`] events' ids into the cache, unless the ids seem to rise.
+    #[inline(never)]
+    pub(crate) fn warm(&self, events: &[Transfer]) {
+        let events = &events[..events.len().min(WARMED)];
+        let is_old = |event: &Transfer| !self.runs.surely_new(event.id.get());
+        if self.strays_end > self.forgotten && events.iter().take(4).any(is_old) {
+            let mut hashes = [0; WARMED];
+            for (hash, event) in hashes.iter_mut().zip(events) {
+                *hash = self.hasher.hash(event.id.get());
+            }
+            self.strays.warm(&hashes[..events.len()]);
+        }
+    }
+
     /// Runs the first prefetch step for an id that will be looked up after `others` other ids.
     #[inline(always)]
-    pub(crate) fn prefetch_index(&self, id: u128, hash: u64, sifted: Sifted, others: usize) {
+    pub(crate) fn prefetch_index(&self, id: u128, sifted: Sifted, others: usize) {
         if !self.runs.surely_new(id) {
             let row = |row| self.rows.prefetch_id(TransferRow(row));
             self.runs.coming(id, others, row);
-            self.strays.prefetch(hash);
             if sifted == Sifted::Maybe {
                 let chapter_set = self.rows.chapter_set();
                 chapter_set.prefetch_id(id, self.searched_end(), Fetch::Group);
@@ -448,14 +464,15 @@ impl TransferTable {
     /// Inserts an out-of-order id into the hash index. If that dissolves short runs, their ids are
     /// inserted too.
     fn stray(&mut self, hash: u64, row: u64) {
-        self.strays.insert(hash, row as u32);
-        self.stray_rows.add(row as usize);
+        self.strays_end = self.rows.len();
+        self.strays
+            .insert_expiring(hash, row as u32, self.liveness());
         for row in self.runs.dissolve() {
-            // Rows that were already evicted are found through the chapters.
+            // Expired rows are found through the chapters.
             if row as usize >= self.forgotten {
+                let hash = self.hasher.hash(id_of(&self.rows)(row));
                 self.strays
-                    .insert(self.hasher.hash(id_of(&self.rows)(row)), row as u32);
-                self.stray_rows.add(row as usize);
+                    .insert_expiring(hash, row as u32, self.liveness());
             }
         }
     }
@@ -572,8 +589,8 @@ impl TransferTable {
         self.last_timestamp = last.map_or(0, |row| self.event(row).fields().timestamp.get());
     }
 
-    /// Evicts a limited number of rows from the in-memory indexes, among those that a chapter above
-    /// tier 0 indexes or the horizon has passed. Newer rows stay, because the in-memory lookup is faster than searching up to
+    /// Lets the in-memory entries of those rows expire that a chapter above tier 0 indexes or the
+    /// horizon has passed. Newer rows stay, because the in-memory lookup is faster than searching up to
     /// 31 tier-0 chapters.
     pub(crate) fn forget(&mut self) {
         let merged = self
@@ -583,29 +600,11 @@ impl TransferTable {
         if self.forgotten >= merged {
             return;
         }
-        let end = merged.min(self.forgotten + FORGOTTEN_AT_ONCE);
-        // Rows are handled in batches, so that their buckets in the hash index can be prefetched
-        // together.
-        let mut ids = [0; TOGETHER];
-        for first in (self.forgotten..end).step_by(TOGETHER) {
-            if !self.stray_rows.may_have(first) {
-                continue;
-            }
-            let rows = first..end.min(first + TOGETHER);
-            let chapter_set = self.rows.chapter_set();
-            chapter_set.read_ids(first, &mut ids[..rows.len()]);
-            let hashes = ids.map(|id| self.hasher.hash(id));
-            hashes.iter().for_each(|hash| self.strays.prefetch(*hash));
-            for (hash, row) in hashes.into_iter().zip(rows) {
-                let row = row as u32;
-                if self.strays.find(hash, |at| at == row).is_some() {
-                    self.strays.remove(hash, row);
-                }
-            }
+        self.forgotten = merged;
+        if self.strays_end <= merged {
+            self.strays.clear();
         }
-        self.forgotten = end;
-        self.stray_rows.release_before(end);
-        self.runs.release_before(end as u64, id_of(&self.rows));
+        self.runs.release_before(merged as u64, id_of(&self.rows));
         self.unmap();
     }
 
@@ -650,7 +649,7 @@ impl TransferTable {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.rows.bytes() + self.runs.bytes() + self.strays.bytes() + self.stray_rows.bytes()
+        self.rows.bytes() + self.runs.bytes() + self.strays.bytes()
     }
 }
 

@@ -54,7 +54,10 @@ pub(super) type FileKey = (u64, u64);
 /// The cached parts of one file.
 #[derive(Default)]
 pub(super) struct File {
-    pages: Vec<Option<Box<Page>>>,
+    /// The runs of pages as they were read, so that the core copies none.
+    runs: Vec<Vec<u8>>,
+    /// For each page of the file, its run and its position in that run.
+    pages: Vec<Option<(u32, u32)>>,
     pub(super) head: Option<Arc<Head>>,
     bytes: usize,
     is_used: Cell<bool>,
@@ -63,7 +66,8 @@ pub(super) struct File {
 impl File {
     #[inline]
     pub(super) fn page(&self, number: usize) -> Option<&Page> {
-        self.pages.get(number)?.as_deref()
+        let (run, page) = (*self.pages.get(number)?)?;
+        self.runs[run as usize].as_chunks().0.get(page as usize)
     }
 }
 
@@ -103,17 +107,23 @@ impl Cache {
         });
     }
 
-    /// Adds verified pages of a file, starting with the page `first`.
-    pub(super) fn put(&mut self, key: FileKey, first: usize, new: impl Iterator<Item = Box<Page>>) {
+    /// Adds verified pages of a file, starting with the page `first`. A short last page is filled with
+    /// zeros.
+    pub(super) fn put(&mut self, key: FileKey, first: usize, mut run: Vec<u8>) {
+        run.resize(run.len().next_multiple_of(PAGE_BYTES), 0);
+        run.shrink_to_fit();
+        let end = first + run.len() / PAGE_BYTES;
         self.change(key, |file| {
-            for (number, page) in (first..).zip(new) {
-                let page_count = file.pages.len().max(number + 1);
-                file.bytes += (page_count - file.pages.len()) * size_of::<usize>();
-                file.pages.resize_with(page_count, || None);
-                if file.pages[number].replace(page).is_none() {
-                    file.bytes += PAGE_BYTES;
-                }
+            if first == 0 && end >= file.pages.len() {
+                file.bytes -= file.runs.drain(..).map(|run| run.len()).sum::<usize>();
             }
+            file.bytes -= size_of_val(&file.pages[..]);
+            file.pages.resize(file.pages.len().max(end), None);
+            for (page, position) in file.pages[first..end].iter_mut().zip(0..) {
+                *page = Some((file.runs.len() as u32, position));
+            }
+            file.bytes += size_of_val(&file.pages[..]) + run.len();
+            file.runs.push(run);
         });
     }
 

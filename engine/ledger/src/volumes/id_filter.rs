@@ -24,10 +24,24 @@ pub(super) struct IdFilter {
 }
 
 /// Returns the bits that a key sets. Its leading bits select the block, so these use the others.
-#[inline]
+/// Each word multiplies them by an odd constant of its own, which one vector instruction does for all.
+#[inline(always)]
 fn bits_of(key: u64) -> Block {
-    let mixed = (key ^ key << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    core::array::from_fn(|word| 1 << (mixed >> (59 - 5 * word) & 31))
+    const FACTORS: Block = [
+        0x243f_6a89,
+        0x85a3_08d3,
+        0x1319_8a2f,
+        0xa409_3823,
+        0x299f_31d1,
+        0xec4e_6c89,
+        0x4528_21e7,
+        0xbe54_66cf,
+    ];
+    let mut bits = FACTORS;
+    for bit in &mut bits {
+        *bit = 1 << ((key as u32).wrapping_mul(*bit) >> 27);
+    }
+    bits
 }
 
 impl IdFilter {
@@ -51,18 +65,18 @@ impl IdFilter {
     }
 
     /// Returns the offset of a key's block. It rises with the key, so a table is added in one sweep.
-    #[inline]
+    #[inline(always)]
     fn offset(&self, key: u64) -> usize {
         let blocks = (self.blocks.len() / size_of::<Block>()) as u128;
         ((u128::from(key) * blocks) >> u64::BITS) as usize * size_of::<Block>()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn prefetch(&self, key: u64) {
         prefetch(&self.blocks[self.offset(key)]);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn add(&mut self, key: u64) {
         let offset = self.offset(key);
         let (block, _) = Block::mut_from_prefix(&mut self.blocks[offset..]).expect("it is aligned");
@@ -71,7 +85,7 @@ impl IdFilter {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_have(&self, key: u64) -> bool {
         let bytes = &self.blocks[self.offset(key)..];
         let (block, _) = Block::ref_from_prefix(bytes).expect("it is aligned");

@@ -16,7 +16,7 @@ use raft::old_history::{Conditions, FileAnswer, FileOrder, PEER_READ_BYTES, Sour
 use crate::volumes::cache::Cache;
 use crate::volumes::head::Head;
 use crate::volumes::names::Volume;
-use crate::volumes::pages::{self, Check, PAGE_BYTES};
+use crate::volumes::pages::{Check, PAGE_BYTES};
 
 /// The number of reads from stores and peers that one group has in flight at most.
 const REMOTE_READS_MAX: usize = 64;
@@ -203,7 +203,7 @@ impl Loader {
             self.remote_bytes += bytes.len() as u64;
         }
         let mut load = self.loads.remove(&part).expect("asked parts have loads");
-        if load.take(part, &bytes, owner, cache).is_none() {
+        if load.take(part, bytes, owner, cache).is_none() {
             match source {
                 Source::Disk => self.suspect = Some(load.volume),
                 Source::Store => self.store_suspects.push(part.0),
@@ -218,20 +218,20 @@ impl Loader {
 
 impl Load {
     /// Puts the bytes into the cache, or returns `None` if they are not the whole and intact part.
-    fn take(&self, part: Part, bytes: &[u8], owner: u64, cache: &mut Cache) -> Option<()> {
+    fn take(&self, part: Part, bytes: Vec<u8>, owner: u64, cache: &mut Cache) -> Option<()> {
         let (file, first) = part;
         match &self.wanted {
             Wanted::Head(seal) => {
-                let head = Head::parse(self.volume, bytes);
+                let head = Head::parse(self.volume, &bytes);
                 let head = head.filter(|head| head.summary.seal == *seal)?;
                 cache.put_head((owner, file), Arc::new(head));
             }
             Wanted::Pages(count, check) => {
-                let left = || check.pages(bytes).saturating_sub(first);
-                let is_whole = check.passes(file, first, bytes)
+                let left = || check.pages(&bytes).saturating_sub(first);
+                let is_whole = check.passes(file, first, &bytes)
                     && bytes.len().div_ceil(PAGE_BYTES) as u64 == left().min(*count as u64);
                 is_whole.then_some(())?;
-                cache.put((owner, file), first as usize, pages::split(bytes));
+                cache.put((owner, file), first as usize, bytes);
             }
         }
         Some(())

@@ -7,15 +7,15 @@ use rows::BLOCK_ROWS;
 use xxhash_rust::xxh3::Xxh3;
 use zerocopy::FromZeros;
 
-use crate::chapter::event_row::EventRow;
 use crate::chapter::{Chapter, FOOTER_BYTES};
 use crate::records::transfer::TransferFlags;
 use crate::volumes::band::{self, SAMPLES};
+use crate::volumes::bins::Bins;
 use crate::volumes::head::{ChapterEntry, Head, IdRange, Summary};
 use crate::volumes::names::{CHILDREN, Table, Volume};
-use crate::volumes::pages::{PAGE_BYTES, Page, chapter_checksum};
+use crate::volumes::pages::{PAGE_BYTES, chapter_checksum};
 use crate::volumes::reader::ends_pending;
-use crate::volumes::table::{self, Entry, Layout, PieceWriter};
+use crate::volumes::table::{self, Layout, PieceWriter};
 
 /// Turns a function that appends the next piece of a file into work.
 pub(super) struct Steps<F>(pub(super) F);
@@ -38,17 +38,18 @@ pub(super) fn copy(pieces: Vec<Vec<u8>>) -> Box<dyn ChapterWork> {
 /// One file of a volume's table, while its entries are collected, sorted and written as pages.
 #[derive(Default)]
 pub(super) struct Piece {
-    entries: Vec<Entry>,
+    entries: Bins,
     writer: Option<PieceWriter>,
     /// The layout of the table, including this piece once its first page is written.
     pub(super) layout: Layout,
     /// The pages of a table of ids, which go straight into the cache.
-    pub(super) pages: Vec<Box<Page>>,
+    pub(super) pages: Vec<u8>,
 }
 
 impl Piece {
     pub(super) fn after(layout: Layout) -> Self {
         Self {
+            entries: Bins::new(layout.piece_bits.get() as u32),
             layout,
             ..Self::default()
         }
@@ -57,7 +58,7 @@ impl Piece {
     /// Appends the entries that these pages of a child have for the piece with this number.
     pub(super) fn add(&mut self, pages: &[u8], child: usize, number: u64) {
         let keys = table::keys_of(self.layout.piece_bits.get() as u32, number);
-        table::read_entries(pages, keys, child, &mut self.entries);
+        table::read_keys(pages, keys, |key| self.entries.push((key, 1 << child)));
     }
 
     /// Sorts the entries in its first step, and appends pages in the others.
@@ -71,15 +72,10 @@ impl Piece {
         to: &mut Vec<u8>,
     ) -> bool {
         let Some(writer) = &mut self.writer else {
-            let mut entries = core::mem::take(&mut self.entries);
-            match (volume.height, table) {
-                (1, Table::Ids) => entries.sort_unstable_by_key(|entry| entry.0),
-                // The entries of each child are sorted already, which this sort makes use of.
-                _ => entries.sort_by_key(|entry| entry.0),
-            }
-            table::join(&mut entries);
+            let entries = core::mem::take(&mut self.entries).sorted();
             if number == 0 {
-                self.layout = Layout::new(self.layout.piece_bits.get() as u32, entries.len());
+                let count = entries.iter().map(Vec::len).sum();
+                self.layout = Layout::new(self.layout.piece_bits.get() as u32, count);
             }
             let writer =
                 PieceWriter::new(entries, self.layout, seal, volume.piece_file(table, number));
@@ -88,8 +84,11 @@ impl Piece {
         };
         for _ in 0..(budget / PAGE_BYTES).max(1) {
             let page = writer.next_page();
-            to.extend_from_slice(&*page);
-            self.pages.extend((table == Table::Ids).then_some(page));
+            to.extend_from_slice(&page);
+            if table == Table::Ids {
+                self.pages.reserve_exact(writer.bytes() - self.pages.len());
+                self.pages.extend_from_slice(&page);
+            }
             if writer.is_done() {
                 self.writer = None;
                 return true;
@@ -230,7 +229,9 @@ impl FirstVolume {
                 if self.band.contains(id) {
                     band = band.joined(IdRange::new(id, id));
                 } else {
-                    summary.listed = summary.listed.joined(IdRange::new(id, id));
+                    if !summary.listed.contains(id) {
+                        summary.listed = summary.listed.joined(IdRange::new(id, id));
+                    }
                     let key = table::id_key(id, summary.seed.get());
                     self.pieces[0].entries.push((key, child));
                 }
@@ -251,17 +252,9 @@ fn sample(chapter: &Chapter) -> Vec<u128> {
 
 /// Passes the id of each pending transfer that a row of the chapter ends to `take`.
 fn each_ending(chapter: &Chapter, mut take: impl FnMut(u128)) {
-    let (rows, ending) = (
-        chapter.rows().len(),
-        TransferFlags::RESOLVING.with(TransferFlags::EXPIRY),
-    );
-    for first in (0..rows).step_by(BLOCK_ROWS) {
-        if chapter.block_may_have(first, ending) {
-            chapter.read(first..rows.min(first + BLOCK_ROWS), |row: &EventRow| {
-                if ends_pending(row) {
-                    take(row.fields().pending_id.get());
-                }
-            });
+    chapter.read_flagged(TransferFlags::RESOLVING | TransferFlags::EXPIRY, |row| {
+        if ends_pending(row) {
+            take(row.fields().pending_id.get());
         }
-    }
+    });
 }

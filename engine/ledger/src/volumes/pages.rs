@@ -61,12 +61,3 @@ impl Check {
         }
     }
 }
-
-/// Copies verified bytes into separate pages. A short last page is filled with zeros.
-pub(super) fn split(bytes: &[u8]) -> impl Iterator<Item = Box<Page>> {
-    bytes.chunks(PAGE_BYTES).map(|bytes| {
-        let mut page = Box::new([0; PAGE_BYTES]);
-        page[..bytes.len()].copy_from_slice(bytes);
-        page
-    })
-}

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use foundation::executor::Shared;
+use rows::widest;
 
 use crate::memory::prefetch::prefetch;
 use crate::records::mutants::{Mutant, is_planted};
@@ -18,7 +19,7 @@ use crate::volumes::reader::Reader;
 use crate::volumes::table::{self, SLOT_BYTES, SLOTS};
 
 /// The number of ids whose slots are prefetched together.
-const TOGETHER: usize = 64;
+pub(crate) const TOGETHER: usize = u64::BITS as usize;
 
 /// The result of checking one id against the index volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,15 +41,53 @@ struct Candidate {
     is_suspect: bool,
 }
 
+/// Returns a range that contains all rising ids of these volumes, which no table and no filter has.
+fn band_of(roots: &[Arc<Head>]) -> IdRange {
+    (roots.iter()).fold(IdRange::EMPTY, |all, root| all.joined(root.summary.band))
+}
+
 impl Reader {
+    /// Returns a bitmap of the ids that the Bloom filter alone proves absent from the rows before
+    /// `end`. It takes up to [`TOGETHER`] ids, and reads no page.
+    pub(crate) fn rule_out(&self, ids: &[u128], end: usize) -> u64 {
+        let (Some(filter), Some(first)) =
+            (self.filter.as_ref().map(Shared::lock), self.roots.first())
+        else {
+            return 0;
+        };
+        if end > self.first_row_of(filter.chapters).min(self.trusted_rows()) {
+            return 0;
+        }
+        let (seed, band, mut keys) = (
+            first.summary.seed.get(),
+            band_of(&self.roots),
+            [0; TOGETHER],
+        );
+        let absent = widest!({
+            for (key, id) in keys.iter_mut().zip(ids) {
+                *key = table::id_key(*id, seed);
+            }
+            keys[..ids.len()]
+                .iter()
+                .for_each(|key| filter.prefetch(*key));
+            let mut absent = 0_u64;
+            for (at, (key, id)) in keys.iter().zip(ids).enumerate() {
+                absent |= u64::from(!filter.may_have(*key) & !band.contains(*id)) << at;
+            }
+            absent
+        });
+        self.hits
+            .update(|hits| hits + u64::from(absent.count_ones()));
+        absent
+    }
+
     /// Returns for each id whether old history may contain it. Each id is paired with the first row
     /// to search, and all searches stop at the row `end`.
     pub(crate) fn sift(&self, ids: &[(u128, usize)], end: usize) -> Vec<Verdict> {
         let skipped = usize::from(is_planted(Mutant::RootSkipped) && self.roots.len() > 1);
         let roots = &self.roots[skipped..];
         let seed = roots.first().map_or(0, |root| root.summary.seed.get());
-        let joined = |all: IdRange, root: &Arc<Head>| all.joined(root.summary.band);
-        let band = roots.iter().fold(IdRange::EMPTY, joined);
+        let band = band_of(roots);
         let from = ids.iter().map(|(_, from)| *from).min().unwrap_or(0);
         let matters = |root: &&Arc<Head>| {
             let rows = self.rows_of(root.volume);

@@ -137,16 +137,19 @@ pub(super) fn search(page: &Page, first: usize, key: u64) -> Option<u8> {
     Some(if found == key { children } else { 0 })
 }
 
-/// Appends the entries of these pages whose keys lie within `keys`, each with only the bit of
-/// `child` set.
-pub(super) fn read_entries(pages: &[u8], keys: (u64, u64), child: usize, to: &mut Vec<Entry>) {
-    for page in pages.chunks_exact(PAGE_BYTES) {
-        for (key, children) in (0..SLOTS).map(|at| slot(page, at)) {
-            let entry = (key, 1 << child);
-            if children != 0 && (keys.0..=keys.1).contains(&key) && to.last() != Some(&entry) {
-                to.push(entry);
-            }
-        }
+/// Returns the keys of a page in order, some of them more than once.
+#[inline(always)]
+pub(super) fn keys_in(page: &Page) -> impl Iterator<Item = u64> {
+    let slots = (0..SLOTS).map(|at| slot(page, at));
+    slots.filter(|entry| entry.1 != 0).map(|entry| entry.0)
+}
+
+/// Passes those keys of these pages that lie within `keys` to `take`, some of them more than once.
+pub(super) fn read_keys(pages: &[u8], keys: (u64, u64), mut take: impl FnMut(u64)) {
+    let overlaps = |page: &&Page| slot(*page, 0).0 <= keys.1 && keys.0 <= last_key(*page);
+    for page in pages.as_chunks().0.iter().filter(overlaps) {
+        let wanted = keys_in(page).filter(|key| (keys.0..=keys.1).contains(key));
+        wanted.for_each(&mut take);
     }
 }
 
@@ -163,23 +166,28 @@ pub(super) fn join(entries: &mut Vec<Entry>) {
 
 /// Produces the pages of one piece from its sorted and joined entries.
 pub(super) struct PieceWriter {
-    entries: Vec<Entry>,
+    /// The runs of entries that are not written completely, last first.
+    runs: Vec<Vec<Entry>>,
+    entries: usize,
     layout: Layout,
     seal: u128,
     file: u64,
     pages: u64,
     page: u64,
-    /// The position of the first entry that has no slot yet.
+    /// The position, in its run, of the first entry that has no slot yet.
     next: usize,
 }
 
 impl PieceWriter {
-    pub(super) fn new(entries: Vec<Entry>, layout: Layout, seal: u128, file: u64) -> Self {
+    pub(super) fn new(mut runs: Vec<Vec<Entry>>, layout: Layout, seal: u128, file: u64) -> Self {
         let taken = |end: usize, entry: &Entry| end.max(layout.locate(entry.0).1) + 1;
-        let slots = (entries.iter().fold(0, taken) + 1).max(layout.slots.get() as usize);
+        let slots = (runs.iter().flatten().fold(0, taken) + 1).max(layout.slots.get() as usize);
+        runs.retain(|run| !run.is_empty());
+        runs.reverse();
         Self {
             pages: slots.div_ceil(SLOTS) as u64,
-            entries,
+            entries: runs.iter().map(Vec::len).sum(),
+            runs,
             layout,
             seal,
             file,
@@ -191,21 +199,28 @@ impl PieceWriter {
     /// Returns the layout with this piece's entries and bytes added.
     pub(super) fn counted(&self) -> Layout {
         Layout {
-            entries: self.layout.entries + self.entries.len() as u64,
-            bytes: self.layout.bytes + self.pages * PAGE_BYTES as u64,
+            entries: self.layout.entries + self.entries as u64,
+            bytes: self.layout.bytes + self.bytes() as u64,
             ..self.layout
         }
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.pages as usize * PAGE_BYTES
     }
 
     pub(super) const fn is_done(&self) -> bool {
         self.page == self.pages
     }
 
-    pub(super) fn next_page(&mut self) -> Box<Page> {
-        let mut page = Box::new([0; PAGE_BYTES]);
+    pub(super) fn next_page(&mut self) -> Page {
+        let mut page = [0; PAGE_BYTES];
         let slots = page[..SLOTS * SLOT_BYTES].chunks_exact_mut(SLOT_BYTES);
         for (number, slot) in (self.page as usize * SLOTS..).zip(slots) {
-            let (key, children) = *self.entries.get(self.next).unwrap_or(&END);
+            if self.runs.pop_if(|run| run.len() == self.next).is_some() {
+                self.next = 0;
+            }
+            let (key, children) = self.runs.last().map_or(END, |run| run[self.next]);
             slot[..SLOT_BYTES - 1].copy_from_slice(&key.to_le_bytes());
             slot[SLOT_BYTES - 1] = children;
             self.next += usize::from(self.layout.locate(key).1 <= number);
@@ -230,8 +245,9 @@ mod tests {
             entries.sort_unstable();
             join(&mut entries);
             let layout = Layout::new(0, entries.len());
-            let mut writer = PieceWriter::new(entries.clone(), layout, 7, 9);
-            let pages = Vec::from_iter((0..writer.pages).map(|_| *writer.next_page()));
+            let mut writer =
+                PieceWriter::new(entries.chunks(99).map(Vec::from).collect(), layout, 7, 9);
+            let pages = Vec::from_iter((0..writer.pages).map(|_| writer.next_page()));
             for key in (0..count + 500).map(key) {
                 let slot = layout.locate(key).1;
                 let mut later = pages[slot / SLOTS + 1..].iter();
@@ -241,7 +257,10 @@ mod tests {
                 assert_eq!(found, Some(at.map_or(0, |at| entries[at].1)));
             }
             let mut read = Vec::new();
-            read_entries(pages.as_flattened(), (0, u64::MAX), 0, &mut read);
+            read_keys(pages.as_flattened(), (0, u64::MAX), |key| {
+                read.push((key, 1))
+            });
+            join(&mut read);
             assert!(
                 read.iter()
                     .map(|one| one.0)

@@ -42,11 +42,16 @@ pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     ) {
         return None;
     }
-    let mut to = Vec::with_capacity(plain.len() / 4);
+    let mut to = Vec::new();
     to.extend_from_slice(&crc.to_le_bytes());
     to.extend_from_slice(&u32::try_from(plain.len()).ok()?.to_le_bytes());
-    for rows in packed.chunks(BLOCK_ROWS) {
+    for (number, rows) in packed.chunks(BLOCK_ROWS).enumerate() {
         rows::pack(rows, &mut to);
+        if number == 0 {
+            // The other blocks will be about as large as the first.
+            let rest = to.len() * (packed.len() - rows.len()) / rows.len();
+            to.reserve_exact(rest + rest / 8 + 2 * ROW_BYTES);
+        }
     }
     to.extend_from_slice(&plain[size_of_val(packed)..]);
     is_smaller(to.len(), plain.len()).then(|| to.into())

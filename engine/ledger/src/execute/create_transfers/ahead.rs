@@ -2,13 +2,18 @@
 //! execution.
 
 use crate::chapter::sieve::Sifted;
+use crate::memory::prefetch::Burst;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
+use crate::tables::pending::Slot;
 
 /// The number of events between two pipeline stages. It is large enough for a prefetch to complete,
 /// and small enough for the prefetched data to stay in the L1 cache.
 pub(super) const AHEAD: usize = 16;
+
+/// The cache lines that one stage prefetches for pending transfers.
+pub(super) type Lines = Burst<{ 4 * AHEAD }>;
 
 /// The hashes of an event's ids, and the likely rows of its accounts.
 #[derive(Clone, Copy)]
@@ -19,6 +24,8 @@ pub(super) struct Ahead {
     pub(super) pending_hash: u64,
     pub(super) debit: Option<AccountRow>,
     pub(super) credit: Option<AccountRow>,
+    /// The likely slot of the pending transfer, for a post or a void.
+    pub(super) slot: Option<Slot>,
     pub(super) sifted: Sifted,
 }
 
@@ -30,6 +37,7 @@ impl Ahead {
         pending_hash: 0,
         debit: None,
         credit: None,
+        slot: None,
         sifted: Sifted::Maybe,
     };
 
@@ -40,20 +48,24 @@ impl Ahead {
 
     /// Hashes the event's ids and prefetches their index buckets.
     #[inline(always)]
-    pub(super) fn hash(&mut self, books: &Books, event: &Transfer, sifted: Sifted) {
+    pub(super) fn hash(
+        &mut self,
+        books: &Books,
+        event: &Transfer,
+        sifted: Sifted,
+        lines: &mut Lines,
+    ) {
         self.sifted = sifted;
         let (hasher, id) = (books.hasher, event.id.get());
         self.id_hash = hasher.hash(id);
-        books
-            .transfers
-            .prefetch_index(id, self.id_hash, sifted, 2 * AHEAD);
+        books.transfers.prefetch_index(id, sifted, 2 * AHEAD);
         if event.flags().has(TransferFlags::RESOLVING) {
             self.pending_hash = hasher.hash(event.pending_id.get());
-            books.pendings.prefetch(self.pending_hash);
+            lines.add(books.pendings.bucket(self.pending_hash), 1);
             return;
         }
         if event.flags().has(TransferFlags::PENDING) {
-            books.pendings.prefetch(self.id_hash);
+            lines.add(books.pendings.bucket(self.id_hash), 1);
         }
         self.debit_hash = hasher.hash(event.debit_account_id.get());
         self.credit_hash = hasher.hash(event.credit_account_id.get());
@@ -61,14 +73,14 @@ impl Ahead {
         books.accounts.prefetch_index(self.credit_hash);
     }
 
-    /// Guesses the rows of the event's accounts, or prefetches the slot of its pending transfer.
+    /// Guesses the rows of the event's accounts, or the slot of its pending transfer.
     #[inline(always)]
-    pub(super) fn guess(&mut self, books: &Books, event: &Transfer) {
+    pub(super) fn guess(&mut self, books: &Books, event: &Transfer, lines: &mut Lines) {
         books
             .transfers
             .prefetch_entries(event.id.get(), self.sifted);
         if event.flags().has(TransferFlags::RESOLVING) {
-            books.pendings.prefetch_slot(self.pending_hash);
+            self.slot = books.pendings.guess(self.pending_hash, lines);
             self.debit = None;
             return;
         }

@@ -297,7 +297,7 @@ impl Tasks {
             let owner = self.look(|state| state.owner);
             self.cache
                 .lock()
-                .put((owner, file), 0, piece.pages.drain(..));
+                .put((owner, file), 0, core::mem::take(&mut piece.pages));
         }
     }
 

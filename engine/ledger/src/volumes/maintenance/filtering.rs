@@ -7,6 +7,7 @@ use core::convert::Infallible;
 use std::sync::Arc;
 
 use foundation::executor::{Procedure, Shared, try_join_all};
+use rows::widest;
 
 use super::files::{Lack, files_of};
 use super::progress::Part;
@@ -15,9 +16,6 @@ use crate::volumes::head::Head;
 use crate::volumes::id_filter::IdFilter;
 use crate::volumes::pages::PAGE_BYTES;
 use crate::volumes::table;
-
-/// The number of keys by which the prefetching of blocks runs ahead.
-const AHEAD: usize = 16;
 
 /// The number of file reads whose keys are added in one pass of the event loop. They hold several
 /// times as many ids as one pass can create, so the filter catches up under any load.
@@ -96,10 +94,10 @@ impl Tasks {
 }
 
 fn add_pages(filter: &mut IdFilter, pages: &[u8]) {
-    let mut entries = Vec::new();
-    table::read_entries(pages, (0, u64::MAX), 0, &mut entries);
-    for (at, (key, _)) in entries.iter().enumerate() {
-        filter.prefetch(entries.get(at + AHEAD).map_or(0, |later| later.0));
-        filter.add(*key);
-    }
+    // The keys are sorted, so the processor prefetches their blocks by itself.
+    widest!(for page in pages.as_chunks().0 {
+        for key in table::keys_in(page) {
+            filter.add(key);
+        }
+    });
 }
