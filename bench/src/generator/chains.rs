@@ -235,7 +235,7 @@ impl Chains {
         let ended = self.running.remove(&sequence).expect("it has not ended");
         let (now, results) = (shared.clock.now(), ended.coordinator.results());
         let created = CreateTransferStatus::Created.number();
-        let statuses = results.iter().flatten().map(|result| result.status.get());
+        let statuses = results.iter().map(|result| result.status.get());
         let refused: Vec<u32> = statuses.filter(|&status| status != created).collect();
         let is_created = refused.is_empty();
         self.log.fates[sequence as usize] = match is_created {

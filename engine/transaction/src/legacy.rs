@@ -42,11 +42,11 @@ impl ChainCoordinator {
         }
     }
 
-    /// Returns the results of each chain.
-    pub fn results(&self) -> Vec<Vec<CreateResult>> {
+    /// Returns the results of all chains' events, in one list.
+    pub fn results(&self) -> Vec<CreateResult> {
         match self {
-            Self::Intents(sequence) => sequence.results(),
-            Self::Reservations(carrier) => carrier.results(),
+            Self::Intents(sequence) => sequence.event_results(),
+            Self::Reservations(carrier) => carrier.results().concat(),
         }
     }
 }

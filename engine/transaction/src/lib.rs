@@ -40,6 +40,8 @@ pub mod numbers;
 mod part;
 pub mod reconcile;
 pub mod regions;
+#[doc(hidden)]
+pub mod request_chains;
 pub mod resolver;
 mod round;
 pub mod routes;

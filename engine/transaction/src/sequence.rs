@@ -19,21 +19,19 @@
 
 use ledger::instruction::operation::CHECK_ACCOUNT_IDS;
 use ledger::status::CreateResult;
-use ledger::transaction::{Context, ID_EXISTS};
-use ledger::transfer::{Transfer, TransferFlags};
+use ledger::transaction::ID_EXISTS;
 
-use crate::attempt::{Backoff, CommitAttempt, CommitStep, IntentState};
+use crate::attempt::{Backoff, CommitAttempt, CommitStep};
 use crate::carrier::Chain;
 use crate::mutants::{Mutant, is_planted};
+use crate::request_chains::{ChainSpan, RequestEvents};
 use crate::resolver::PATIENCE_NS;
 use crate::round::{Round, overflows, put};
 use crate::routes::Routes;
-use crate::{Ask, Garbled, address, numbers};
+use crate::{Ask, Garbled, address};
 
 pub use self::IntentCoordinator as Sequence;
 
-/// The smallest number of chains for which it pays to first try them all as one transaction.
-const COMBINED_CHAINS_MIN: usize = 8;
 /// The smallest number of events that are worth the round trips of splitting a request. Tests split
 /// small requests too.
 const SPLIT_EVENTS_MIN: usize = if cfg!(debug_assertions) { 12 } else { 256 };
@@ -73,58 +71,11 @@ impl From<Chain> for Member {
     }
 }
 
-impl Member {
-    fn intent_state(&self) -> IntentState {
-        let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
-        // Accounts have this flag at the same offset.
-        let is_linked = |(_, last): &(u64, Transfer)| last.flags().has(TransferFlags::LINKED);
-        IntentState {
-            flags: flag(self.has_accounts, Context::ACCOUNTS)
-                | flag(self.imports, Context::IMPORTS),
-            is_open_ended: self.chain.events[1..].last().is_some_and(is_linked),
-            ..IntentState::default()
-        }
-    }
-
-    fn attempt(&self) -> CommitAttempt {
-        let (chain, intents) = (&self.chain, self.intent_state());
-        let (groups, events): (Vec<u64>, Vec<Transfer>) = chain.events.iter().copied().unzip();
-        let groups = &groups[..groups.len() - usize::from(intents.is_open_ended)];
-        CommitAttempt::new(chain.number, events, groups, chain.across).with_intents(intents)
-    }
-}
-
-/// Returns the transaction that has the events of all chains, if they allow one. A payment between
-/// regions stays a transaction of its own, because a reconciliation repairs each one separately.
-fn combined_attempt(members: &[Member]) -> Option<CommitAttempt> {
-    let first = members
-        .first()
-        .filter(|_| members.len() >= COMBINED_CHAINS_MIN)?;
-    let count = members.iter().map(|one| one.chain.events.len()).sum();
-    let (mut groups, mut events) = (Vec::with_capacity(count), Vec::with_capacity(count));
-    let flags = first.intent_state().flags;
-    for member in members {
-        let intents = member.intent_state();
-        if member.chain.across.is_some() || intents.is_open_ended || intents.flags != flags {
-            return None;
-        }
-        groups.extend(member.chain.events.iter().map(|(group, _)| *group));
-        events.extend(member.chain.events.iter().map(|(_, event)| *event));
-    }
-    let number = numbers::next(first.chain.number, numbers::fingerprint_of(&events));
-    Some(
-        CommitAttempt::new(number, events, &groups, None).with_intents(IntentState {
-            flags,
-            is_combined: true,
-            ..IntentState::default()
-        }),
-    )
-}
-
 /// The two-phase commit coordinator for the chains of one request, from level 5 on. It does no I/O:
 /// the caller sends the requests from `asks` and passes the replies to `answered`.
 pub struct IntentCoordinator {
-    members: Vec<Member>,
+    request: RequestEvents,
+    members: Vec<ChainSpan>,
     /// Either one attempt that combines all chains, or one attempt for each chain.
     chains: Vec<CommitAttempt>,
     is_combined: bool,
@@ -158,9 +109,10 @@ pub struct IntentCoordinator {
     splits: Option<usize>,
     /// The runs of chains that follow `members`, last run first. Each is executed like a request of
     /// its own.
-    postponed: Vec<Vec<Member>>,
-    /// The results of the chains before `members`.
-    earlier_results: Vec<Vec<CreateResult>>,
+    postponed: Vec<Vec<ChainSpan>>,
+    /// The chains before `members`, and the results of their events.
+    earlier: Vec<ChainSpan>,
+    earlier_results: Vec<CreateResult>,
     round: Round,
     news: Vec<Ask>,
 }
@@ -175,18 +127,45 @@ impl IntentCoordinator {
     /// closed does not count.
     #[must_use]
     pub fn new(members: Vec<Member>, after: u64, deciders: &[u64]) -> Self {
-        let combined_attempt = combined_attempt(&members);
+        let mut request = RequestEvents::default();
+        let span = |member: Member| {
+            let (first, events) = (request.events.len(), member.chain.events);
+            request.groups.extend(events.iter().map(|(group, _)| group));
+            request.events.extend(events.iter().map(|(_, event)| event));
+            ChainSpan {
+                events: first..request.events.len(),
+                number: Some(member.chain.number),
+                across: member.chain.across,
+                has_accounts: member.has_accounts,
+                imports: member.imports,
+            }
+        };
+        let members = members.into_iter().map(span).collect();
+        Self::of_request(request, members, after, deciders)
+    }
+
+    /// Acts as [`Self::new`] for chains that are ranges of a request's events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_request(
+        request: RequestEvents,
+        members: Vec<ChainSpan>,
+        after: u64,
+        deciders: &[u64],
+    ) -> Self {
+        let combined_attempt = request.combined_attempt(&members);
         let mut round = Round::new(after);
         round.deciders = deciders.to_vec();
-        let across = members.iter().find_map(|member| member.chain.across);
+        let across = members.iter().find_map(|member| member.across);
         Self {
             local_cluster: across.map_or(0, |across| across.home),
             is_combined: combined_attempt.is_some(),
             chains: match combined_attempt {
                 Some(combined_attempt) => vec![combined_attempt],
-                None => members.iter().map(Member::attempt).collect(),
+                None => request.attempts(&members),
             },
             window: members.len(),
+            request,
             members,
             first: 0,
             contended_at: None,
@@ -201,6 +180,7 @@ impl IntentCoordinator {
             is_alone: false,
             splits: None,
             postponed: Vec::new(),
+            earlier: Vec::new(),
             earlier_results: Vec::new(),
             round,
             news: Vec::new(),
@@ -325,10 +305,12 @@ impl IntentCoordinator {
     }
 
     /// Begins the next run of postponed chains, after all earlier chains have ended.
-    fn continue_with(&mut self, members: Vec<Member>) {
-        let mut next = Self::new(members, self.round.after, &[]);
-        next.earlier_results = std::mem::take(&mut self.earlier_results);
-        next.earlier_results.extend(self.results());
+    fn continue_with(&mut self, members: Vec<ChainSpan>) {
+        let request = std::mem::take(&mut self.request);
+        let mut next = Self::of_request(request, members, self.round.after, &[]);
+        next.earlier_results = self.event_results();
+        next.earlier = std::mem::take(&mut self.earlier);
+        next.earlier.append(&mut self.members);
         next.postponed = std::mem::take(&mut self.postponed);
         if self.groups > 0 {
             next = next.unique_among(self.groups, false);
@@ -544,9 +526,9 @@ impl IntentCoordinator {
     /// Returns the number of chains up to and including the one that has the event with this index.
     fn chains_up_to(&self, event: usize) -> usize {
         let mut events = 0;
-        let is_begun = |member: &&Member| {
+        let is_begun = |member: &&ChainSpan| {
             let first = events;
-            events += member.chain.events.len();
+            events += member.events.len();
             first <= event
         };
         self.members.iter().take_while(is_begun).count()
@@ -554,7 +536,7 @@ impl IntentCoordinator {
 
     /// Stops running all chains as one transaction, and continues with one transaction per chain.
     fn end_combined_attempt(&mut self) {
-        self.chains = self.members.iter().map(Member::attempt).collect();
+        self.chains = self.request.attempts(&self.members);
         if self.groups > 0 {
             self.chains.iter_mut().for_each(CommitAttempt::check_ids);
         }
@@ -604,16 +586,19 @@ impl IntentCoordinator {
     /// Returns the results of each chain. Call it once `asks` returns no more requests.
     #[must_use]
     pub fn results(&self) -> Vec<Vec<CreateResult>> {
-        let earlier = self.earlier_results.iter().cloned();
-        if !self.is_combined {
-            return earlier
-                .chain(self.chains.iter().map(CommitAttempt::results))
-                .collect();
-        }
-        let mut all = self.chains[0].results().into_iter();
-        let sizes = self.members.iter().map(|one| one.chain.events.len());
-        earlier
-            .chain(sizes.map(|size| all.by_ref().take(size).collect()))
+        let mut all = self.event_results().into_iter();
+        let chains = self.earlier.iter().chain(&self.members);
+        chains
+            .map(|chain| all.by_ref().take(chain.events.len()).collect())
             .collect()
+    }
+
+    /// Returns the results of all chains' events, in one list.
+    pub(crate) fn event_results(&self) -> Vec<CreateResult> {
+        let mut all = self.earlier_results.clone();
+        self.chains
+            .iter()
+            .for_each(|chain| all.extend(chain.results()));
+        all
     }
 }

@@ -246,7 +246,7 @@ impl Carriers {
     }
 
     fn record_results(&mut self, done: &Carrying, world: &World) -> Result<(), String> {
-        let results = done.carrier.results().remove(0);
+        let results = done.carrier.results();
         check_results(world, &self.chains[done.chain], &results)?;
         let reported = self.reported.entry(done.number);
         let (chain, reported) = reported.or_insert((done.chain, results.clone()));

@@ -20,13 +20,14 @@ use ledger::credit_limit::CreditLimit;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 use transaction::address;
 use transaction::mutants::{Mutant, is_planted};
+use transaction::request_chains::ChainSpan;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::service::gateway::coordinator::withdrawal::NOT_BEGUN;
-use crate::service::gateway::route::crossing::{Crossing, Refusal};
+use crate::service::gateway::route::crossing::Refusal;
 pub use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
 };
@@ -131,9 +132,10 @@ pub struct Spread {
     /// The number of events in each batch.
     counts: Vec<u16>,
     /// The request's chains that run as transactions.
-    pub(crate) crossings: Vec<Crossing>,
-    /// For each of those chains, whether the first event of its batch is imported.
-    pub(crate) imports: Vec<bool>,
+    pub(crate) crossings: Vec<ChainSpan>,
+    /// The request's body, and the group of each of its events.
+    body: Bytes,
+    pub(crate) groups: Vec<u64>,
 }
 
 /// A group's part of a request.
@@ -151,9 +153,8 @@ enum Source {
     In(usize),
     /// The event was refused with this status during routing.
     Refused(u32),
-    /// The event belongs to a cross-group chain. The fields are the chain's index and the event's
-    /// index in the chain.
-    Crossing(usize, usize),
+    /// The event's result is the next one of the chains that run as transactions.
+    Crossing,
 }
 
 /// Returns the ids of the pending transfers that must be looked up, because an event posts or voids
@@ -329,7 +330,8 @@ fn spread<T: Event>(
             sources: vec![Source::In(0); events.len()],
             counts,
             crossings: Vec::new(),
-            imports: Vec::new(),
+            body: body.clone(),
+            groups: of,
         };
     }
     let mut spreading = Spreading::default();
@@ -349,7 +351,8 @@ fn spread<T: Event>(
             let (own, groups) = (&events[chain.clone()], &of[chain.clone()]);
             let only = groups[0];
             let must_wait = !has_parts
-                || ledgers.has_intents && (is_mixed || spreading.crossed.contains(&only));
+                || ledgers.has_intents
+                    && (is_mixed || spreading.crossed.binary_search(&only).is_ok());
             if hands_back && is_mixed {
                 // The whole batch goes back to the client unexecuted, because its first event
                 // determines whether the batch is an import.
@@ -361,15 +364,15 @@ fn spread<T: Event>(
             } else if let Some(statuses) = T::refusal(own, groups, ledgers.has_intents) {
                 spreading.refuse(statuses);
             } else if hands_back {
-                spreading.crossed.extend(groups);
+                spreading.note_crossed(groups);
                 spreading.refuse(repeat_n(NOT_BEGUN, own.len()));
             } else {
-                spreading.cross(chain.start, view(own.as_bytes()), groups, imports);
+                spreading.cross(chain, groups, imports);
             }
         }
         start = end;
     }
-    spreading.close(size_of::<T>(), counts)
+    spreading.close(size_of::<T>(), counts, body.clone(), of)
 }
 
 /// Returns the index ranges of a batch's chains. A chain is a run of linked events plus the event
@@ -392,10 +395,9 @@ struct Spreading {
     bodies: Vec<Vec<u8>>,
     counts: Vec<Vec<u16>>,
     sources: Vec<Source>,
-    crossings: Vec<Crossing>,
-    imports: Vec<bool>,
-    /// The groups in which a transaction has events so far.
-    crossed: FxHashSet<u64>,
+    crossings: Vec<ChainSpan>,
+    /// The groups in which a transaction has events so far, in ascending order.
+    crossed: Vec<u64>,
 }
 
 impl Spreading {
@@ -417,17 +419,32 @@ impl Spreading {
             .extend(statuses.into_iter().map(Source::Refused));
     }
 
-    fn cross(&mut self, first: usize, events: &[Transfer], groups: &[u64], imports: bool) {
-        let number = self.crossings.len();
-        let sources = (0..events.len()).map(|event| Source::Crossing(number, event));
-        self.sources.extend(sources);
-        self.crossed.extend(groups);
-        let events = groups.iter().copied().zip(events.iter().copied()).collect();
-        self.crossings.push(Crossing { first, events });
-        self.imports.push(imports);
+    fn note_crossed(&mut self, groups: &[u64]) {
+        for group in groups {
+            if let Err(at) = self.crossed.binary_search(group) {
+                self.crossed.insert(at, *group);
+            }
+        }
     }
 
-    fn close(self, element_bytes: usize, counts: Vec<u16>) -> Spread {
+    fn cross(&mut self, events: Range<usize>, groups: &[u64], imports: bool) {
+        self.sources
+            .extend(repeat_n(Source::Crossing, events.len()));
+        self.note_crossed(groups);
+        self.crossings.push(ChainSpan {
+            events,
+            imports,
+            ..ChainSpan::default()
+        });
+    }
+
+    fn close(
+        self,
+        element_bytes: usize,
+        counts: Vec<u16>,
+        body: Bytes,
+        groups: Vec<u64>,
+    ) -> Spread {
         let part = |((group, mut body), counts): ((u64, Vec<u8>), Vec<u16>)| {
             batches::close(&mut body, 0, &counts, element_bytes);
             let body = body.into();
@@ -439,7 +456,8 @@ impl Spreading {
             sources: self.sources,
             counts,
             crossings: self.crossings,
-            imports: self.imports,
+            body,
+            groups,
         }
     }
 }
@@ -451,11 +469,16 @@ impl Spread {
         self.join_all(answers, &[])
     }
 
+    /// Returns the events of a request that has chains to run as transactions.
+    pub(crate) fn events(&self) -> &[Transfer] {
+        &view(&self.body)[..self.groups.len()]
+    }
+
     /// Returns the statuses of the events that were refused during routing.
     pub(crate) fn refusals(&self) -> impl Iterator<Item = u32> {
         self.sources.iter().filter_map(|source| match source {
             Source::Refused(status) => Some(*status),
-            Source::In(_) | Source::Crossing(..) => None,
+            Source::In(_) | Source::Crossing => None,
         })
     }
 
@@ -463,7 +486,7 @@ impl Spread {
     pub(crate) fn join_all(
         &self,
         answers: &[Bytes],
-        crossings: &[Vec<CreateResult>],
+        mut crossings: &[CreateResult],
     ) -> Option<Bytes> {
         if self.parts.len() == 1 && self.sources.iter().all(|source| *source == Source::In(0)) {
             let results = Batches::parse(&answers[0], RESULT_BYTES).ok()?;
@@ -482,9 +505,7 @@ impl Spread {
         for source in &self.sources {
             match *source {
                 Source::In(part) => body.extend_from_slice(parsed[part].next()?),
-                Source::Crossing(chain, event) => {
-                    body.extend_from_slice(crossings.get(chain)?.get(event)?.as_bytes());
-                }
+                Source::Crossing => body.extend_from_slice(crossings.split_off_first()?.as_bytes()),
                 Source::Refused(status) => {
                     body.extend_from_slice(CreateResult::new(0, status).as_bytes());
                 }

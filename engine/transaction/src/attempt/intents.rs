@@ -70,6 +70,13 @@ impl CommitAttempt {
         self.with_outgoing()
     }
 
+    /// Gives a combined attempt another number than its first chain has when it runs alone.
+    pub(crate) fn renumbered(mut self) -> Self {
+        let fingerprint = self.intents.map_or(0, |intents| intents.fingerprint);
+        self.number = numbers::next(self.number, fingerprint);
+        self
+    }
+
     /// Gives the chain's first local group the events for other regions, to check against its
     /// rules.
     fn with_outgoing(mut self) -> Self {

@@ -12,14 +12,15 @@ use ledger::transaction::number;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use shard::sessions;
 use transaction::carrier::{Chain, ReservationCoordinator};
-use transaction::sequence::{IntentCoordinator, Member};
-use transaction::{ChainCoordinator, address, numbers};
+use transaction::request_chains::{ChainSpan, RequestEvents};
+use transaction::sequence::IntentCoordinator;
+use transaction::{ChainCoordinator, address};
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
 use crate::service::gateway::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
-use crate::service::gateway::route::crossing::Crossing;
+use crate::service::gateway::route::crossing::leaving;
 use crate::service::gateway::route::{self, Spread};
 use crate::service::region::remote::RemoteRegions;
 
@@ -49,7 +50,9 @@ impl Crossings {
     /// Returns the reply that refuses the chains because a group does not support them yet. The
     /// transaction resolvers release what other groups have reserved.
     pub(super) fn refusal(&self) -> Option<Bytes> {
-        let results = Vec::from_iter(self.spread.crossings.iter().map(Crossing::not_yet));
+        let refused = |chain: &ChainSpan| leaving(&self.spread.groups[chain.events.clone()]);
+        let statuses = self.spread.crossings.iter().filter_map(refused).flatten();
+        let results = Vec::from_iter(statuses.map(|status| CreateResult::new(0, status)));
         self.spread.join_all(&self.answers, &results)
     }
 }
@@ -104,13 +107,16 @@ impl ClientRequest {
             in_tigerbeetles_terms(&mut results, self.request.operation);
         }
         let spread = &crossings.spread;
-        let chains = spread.crossings.iter().zip(&results);
-        let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
+        let mut rest = &results[..];
+        let spanning = spread.crossings.iter().filter_map(|chain| {
+            let groups = &spread.groups[chain.events.clone()];
+            (rest.split_off(..groups.len())).filter(|_| groups.iter().any(|one| *one != groups[0]))
+        });
         // Do not log this status as a mistake in a cross-group chain, because a group would refuse
         // the same flags outside of a chain too.
         let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
         let statuses = spanning
-            .flat_map(|(_, all)| all)
+            .flatten()
             .map(|one| one.status.get())
             .filter(|status| *status != flags);
         self.note_mistake(spread.refusals().chain(statuses), routing, notes);
@@ -141,15 +147,12 @@ impl ClientRequest {
 
 /// Replaces Quorate's statuses for a full table, because TigerBeetle's clients abort on a status that they do
 /// not know. The replacement also means that nothing was booked and that the id is still usable.
-fn in_tigerbeetles_terms(results: &mut [Vec<CreateResult>], operation: u8) {
+fn in_tigerbeetles_terms(results: &mut [CreateResult], operation: u8) {
     let status = match operation {
         CREATE_TRANSFERS => CreateTransferStatus::PendingTransferExpired.number(),
         _ => CreateAccountStatus::LinkedEventFailed.number(),
     };
-    let own = results
-        .iter_mut()
-        .flatten()
-        .filter(|result| route::is_ours(result));
+    let own = results.iter_mut().filter(|result| route::is_ours(result));
     own.for_each(|result| result.status.set(status));
 }
 
@@ -162,50 +165,42 @@ fn coordinator_of(
     let (layout, remote) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, remote.map(RemoteRegions::across));
-    let chain = |crossing: &Crossing| {
-        let (mut events, first) = (crossing.events.clone(), crossing.first as u16);
-        let leaves = events
-            .iter()
-            .any(|(group, _)| address::cluster(*group) != 0);
-        if let Some(remote) = remote.filter(|_| leaves) {
-            let groups = events.iter_mut().map(|(group, _)| group);
-            groups.for_each(|group| *group = remote.seen_from_elsewhere(*group));
+    let (mut chains, mut groups) = (spread.crossings.clone(), spread.groups.clone());
+    for chain in &mut chains {
+        chain.has_accounts = in_flight.request.operation == CREATE_ACCOUNTS;
+        let groups = &mut groups[chain.events.clone()];
+        if let Some(remote) = remote
+            && groups.iter().any(|group| address::cluster(*group) != 0)
+        {
+            chain.across = across;
+            (groups.iter_mut()).for_each(|group| *group = remote.seen_from_elsewhere(*group));
         }
-        let number = match in_flight.has_intents() {
-            true => {
-                let (client, request) =
-                    (in_flight.request.client, sessions::number(session, request));
-                let events = events.iter().map(|(_, one)| one);
-                numbers::first(cluster, client, request, first, events)
-            }
+    }
+    let events = spread.events();
+    if !in_flight.has_intents() {
+        let chain = |chain: ChainSpan| Chain {
             // Use the older numbering, because a gateway of an older version may be executing the
             // same request.
-            false => number(cluster, session, request, first),
+            number: number(cluster, session, request, chain.events.start as u16),
+            events: chain.events.map(|at| (groups[at], events[at])).collect(),
+            across: chain.across,
         };
-        Chain {
-            number,
-            events,
-            across: across.filter(|_| leaves),
-        }
-    };
-    let chains = spread.crossings.iter().map(chain);
-    if !in_flight.has_intents() {
-        return ChainCoordinator::Reservations(ReservationCoordinator::new(
-            chains.collect(),
-            in_flight.time,
-        ));
+        let chains = chains.into_iter().map(chain).collect();
+        return ChainCoordinator::Reservations(ReservationCoordinator::new(chains, in_flight.time));
     }
-    let member = |(chain, imports): (Chain, &bool)| {
-        let mut member = Member::from(chain);
-        member.has_accounts = in_flight.request.operation == CREATE_ACCOUNTS;
-        member.imports = *imports;
-        member
+    let events = RequestEvents {
+        events: events.to_vec(),
+        groups,
+        origin: (
+            cluster,
+            in_flight.request.client,
+            sessions::number(session, request),
+        ),
     };
-    let members = chains.zip(&spread.imports).map(member).collect();
     let deciders = remote.map(RemoteRegions::deciders).unwrap_or_default();
     let routes = remote.map(RemoteRegions::routes).unwrap_or_default();
     let mut sequence =
-        IntentCoordinator::new(members, in_flight.time, &deciders).by_routes(&routes);
+        IntentCoordinator::of_request(events, chains, in_flight.time, &deciders).by_routes(&routes);
     if in_flight.features().last_agent {
         sequence = sequence.with_last_agent();
     }

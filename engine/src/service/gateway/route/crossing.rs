@@ -1,11 +1,12 @@
 //! Chains that run as transactions, because they span groups or follow a chain that does.
 
-use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::status::CreateTransferStatus;
 use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::service::gateway::route::{CHAIN_ACROSS_GROUPS, is_remote};
 
 /// A chain of linked transfers that spans several groups.
+#[deprecated(since = "0.1.3", note = "no function takes or returns it")]
 #[derive(Clone, Debug)]
 pub struct Crossing {
     /// The index of the chain's first event in the request.
@@ -42,7 +43,7 @@ pub(super) fn is_plain(event: &Transfer) -> bool {
 }
 
 /// Refuses a chain at the first event that leaves its group.
-pub(super) fn leaving(groups: &[u64]) -> Refusal {
+pub(crate) fn leaving(groups: &[u64]) -> Refusal {
     let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
     Some(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))
 }
@@ -55,24 +56,4 @@ pub(super) fn refused(events: usize, broken: Option<usize>, status: u32) -> Vec<
         statuses[broken] = status;
     }
     statuses
-}
-
-impl Crossing {
-    /// Returns the index of the first event that is not in the group of the chain's first event.
-    pub(crate) fn first_elsewhere(&self) -> Option<usize> {
-        let mut groups = self.events.iter().map(|(group, _)| *group);
-        groups.position(|group| group != self.events[0].0)
-    }
-
-    /// Returns the results that refuse this chain because a group does not support cross-group
-    /// chains yet, as when one of its nodes runs version 1.
-    pub(crate) fn not_yet(&self) -> Vec<CreateResult> {
-        let statuses = refused(
-            self.events.len(),
-            self.first_elsewhere(),
-            CHAIN_ACROSS_GROUPS,
-        );
-        let results = statuses.into_iter();
-        results.map(|status| CreateResult::new(0, status)).collect()
-    }
 }

@@ -110,16 +110,14 @@ fn a_chain_over_several_groups_is_taken_out_and_put_back() {
     let [crossing] = &spread.crossings[..] else {
         panic!("one chain: {:?}", spread.crossings);
     };
-    assert_eq!(crossing.first, 2);
-    let events = crossing.events.iter();
-    let events: Vec<(u64, u128)> = events
-        .map(|(group, event)| (*group, event.id.get()))
-        .collect();
+    assert_eq!(crossing.events.start, 2);
+    let event = |at: usize| (spread.groups[at], spread.events()[at].id.get());
+    let events = Vec::from_iter(crossing.events.clone().map(event));
     assert_eq!(events, [(1, 3), (0, 4), (1, 5)]);
     let answers: Vec<Bytes> = spread.parts.iter().map(|part| answer(&part.body)).collect();
     let results = [7, 8, 9].map(|at| CreateResult::new(at, OK)).to_vec();
     let joined = spread
-        .join_all(&answers, &[results])
+        .join_all(&answers, &results)
         .expect("answers to these");
     let joined = Batches::parse(&joined, 16).expect("a body");
     let joined = <[CreateResult]>::ref_from_bytes(joined.elements()).expect("results");

@@ -1,0 +1,101 @@
+//! The chains of one request, as ranges of its events.
+//!
+//! A request may have thousands of chains, which usually run as one combined attempt. A chain therefore
+//! has no memory of its own, and its number is computed only if it runs alone.
+
+use std::ops::Range;
+
+use ledger::transaction::Context;
+use ledger::transfer::{Transfer, TransferFlags};
+
+use crate::attempt::{CommitAttempt, IntentState};
+use crate::carrier::Across;
+use crate::numbers;
+
+/// The smallest number of chains for which it pays to first try them all as one transaction.
+const COMBINED_CHAINS_MIN: usize = 8;
+
+/// The events of a request.
+#[derive(Debug, Default)]
+pub struct RequestEvents {
+    /// The transfers, or the accounts, which have the same size.
+    pub events: Vec<Transfer>,
+    /// The group of each event.
+    pub groups: Vec<u64>,
+    /// The cluster, the client and the request, as [`numbers::first`] takes them.
+    pub origin: (u64, u128, u64),
+}
+
+/// One chain of a request. The fields mean what they do in [`crate::sequence::Member`].
+#[derive(Clone, Debug, Default)]
+pub struct ChainSpan {
+    pub events: Range<usize>,
+    /// The number of the first attempt, or `None` if it follows from the request's origin.
+    pub number: Option<u128>,
+    pub across: Option<Across>,
+    pub has_accounts: bool,
+    pub imports: bool,
+}
+
+impl RequestEvents {
+    fn number(&self, chain: &ChainSpan) -> u128 {
+        let ((cluster, client, request), first) = (self.origin, chain.events.start as u16);
+        let events = self.events[chain.events.clone()].iter();
+        (chain.number).unwrap_or_else(|| numbers::first(cluster, client, request, first, events))
+    }
+
+    #[inline]
+    fn intent_state(&self, chain: &ChainSpan) -> IntentState {
+        let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
+        // Accounts have this flag at the same offset.
+        let is_linked = |last: &Transfer| last.flags().has(TransferFlags::LINKED);
+        IntentState {
+            flags: flag(chain.has_accounts, Context::ACCOUNTS)
+                | flag(chain.imports, Context::IMPORTS),
+            is_open_ended: self.events[chain.events.clone()][1..]
+                .last()
+                .is_some_and(is_linked),
+            ..IntentState::default()
+        }
+    }
+
+    /// Returns a transaction for each chain.
+    pub(crate) fn attempts(&self, chains: &[ChainSpan]) -> Vec<CommitAttempt> {
+        let attempt = |chain: &ChainSpan| {
+            let (Range { start, end }, intents) = (chain.events.clone(), self.intent_state(chain));
+            let groups = &self.groups[start..end - usize::from(intents.is_open_ended)];
+            let events = self.events[start..end].to_vec();
+            CommitAttempt::new(self.number(chain), events, groups, chain.across)
+                .with_intents(intents)
+        };
+        chains.iter().map(attempt).collect()
+    }
+
+    /// Returns the transaction that has the events of all chains, if they allow one. A payment between
+    /// regions stays a transaction of its own, because a reconciliation repairs each one separately.
+    pub(crate) fn combined_attempt(&self, chains: &[ChainSpan]) -> Option<CommitAttempt> {
+        let first = chains
+            .first()
+            .filter(|_| chains.len() >= COMBINED_CHAINS_MIN)?;
+        let flags = self.intent_state(first).flags;
+        let fits = |chain: &ChainSpan| {
+            let intents = self.intent_state(chain);
+            chain.across.is_none() && !intents.is_open_ended && intents.flags == flags
+        };
+        chains.iter().all(fits).then_some(())?;
+        let count = chains.iter().map(|chain| chain.events.len()).sum();
+        let (mut groups, mut events) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        for run in chains.chunk_by(|one, next| one.events.end == next.events.start) {
+            let run = run[0].events.start..run[run.len() - 1].events.end;
+            groups.extend_from_slice(&self.groups[run.clone()]);
+            events.extend_from_slice(&self.events[run]);
+        }
+        let intents = IntentState {
+            flags,
+            is_combined: true,
+            ..IntentState::default()
+        };
+        let attempt = CommitAttempt::new(self.number(first), events, &groups, None);
+        Some(attempt.with_intents(intents).renumbered())
+    }
+}
