@@ -616,6 +616,30 @@ fn a_wait_ends_when_the_waker_rings() {
 }
 
 #[test]
+fn a_wake_up_that_a_poll_has_consumed_still_forbids_the_next_sleep() {
+    let mut nodes = Nodes::start(1, |_| ());
+    let transport = &mut nodes.transports[0];
+    transport.poll(&mut Vec::new());
+    let (mut sender, receiver) = std::os::unix::net::UnixStream::pair().expect("descriptors");
+    for end in [&sender, &receiver] {
+        end.set_nonblocking(true).expect("it is a socket");
+    }
+    transport.wake_on(receiver).expect("it can be polled");
+    // These are more wake-ups than a socket holds.
+    for round in 0..2_000 {
+        transport.poll(&mut Vec::new());
+        assert!(transport.rest().is_some());
+        let woken = match round % 2 {
+            0 => transport.waker().wake(),
+            _ => sender.write_all(&[1]),
+        };
+        woken.expect("there is room");
+        transport.poll(&mut Vec::new());
+        assert_eq!(transport.rest(), None);
+    }
+}
+
+#[test]
 fn transports_and_clients_may_be_moved_between_threads() {
     fn moves<T: Send>() {}
     moves::<TcpTransport>();

@@ -35,6 +35,8 @@ use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
+use crate::runtime::driver::busy_poll::BusyPoll;
+use crate::runtime::driver::contention::Contention;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 #[doc(hidden)]
 #[allow(deprecated, reason = "for programs that use former names")]
@@ -45,6 +47,9 @@ use crate::runtime::driver::wake::Wake;
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
+
+/// The deadline of a core that has none.
+const NEVER: Time = Time(u64::MAX);
 
 /// The work that a driver runs on a core, normally a shard.
 pub trait Turn {
@@ -89,31 +94,38 @@ fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     EngineError::LogFailed { core }
 }
 
-/// The progress of a core's shutdown.
-enum Course {
-    /// No stop has been requested.
-    Stays,
-    /// The core is shutting down, and needs its next turn by this time.
-    Leaves(Time),
-    /// The core has finished shutting down.
-    Ends,
-}
-
-impl Course {
-    /// Checks the stop flag and, if it is set, advances the shard's shutdown. Call this before
-    /// every turn.
-    fn of(shard: &mut impl Turn, stop: &AtomicBool) -> Self {
-        if !stop.load(Ordering::Acquire) {
-            return Self::Stays;
+/// Runs turns until the core should sleep. Returns the time at which it must wake up, or `None` if
+/// it has shut down.
+fn run_turns(
+    shard: &mut impl Turn,
+    busy_poll: &mut BusyPoll,
+    contention: &mut Contention,
+    stop: &AtomicBool,
+    core: u16,
+) -> Result<Option<Time>, EngineError> {
+    loop {
+        let latest = match stop.load(Ordering::Acquire) {
+            true => shard.leave(SystemClock),
+            false => Some(NEVER),
+        };
+        let Some(latest) = latest else {
+            return Ok(None);
+        };
+        let next = shard.turn(SystemClock);
+        if shard.has_stirred() {
+            let now = SystemClock.now();
+            busy_poll.stirred(now);
+            contention.look(now);
         }
-        shard.leave(SystemClock).map_or(Self::Ends, Self::Leaves)
-    }
-
-    /// Returns the earlier of `wanted` and the deadline of the shutdown.
-    fn at_latest(&self, wanted: Option<Time>) -> Option<Time> {
-        match *self {
-            Self::Leaves(at) => Some(wanted.map_or(at, |wanted| wanted.min(at))),
-            Self::Stays | Self::Ends => wanted,
+        match next {
+            NextTurn::Stop => return Err(stopped(shard, core)),
+            NextTurn::Again => BusyPoll::give_way(),
+            NextTurn::Wait(until) => {
+                let until = Some(until.unwrap_or(NEVER).min(latest));
+                if !busy_poll.looks_again(until) {
+                    return Ok(until);
+                }
+            }
         }
     }
 }

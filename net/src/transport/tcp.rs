@@ -20,7 +20,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mio::net::{TcpListener, TcpStream};
+use mio::net::{TcpListener, TcpStream, UnixStream};
 use mio::{Events, Interest, Poll, Token, Waker};
 use socket2::{SockRef, TcpKeepalive};
 use thiserror::Error;
@@ -77,6 +77,7 @@ pub struct TcpTransport {
     poll: Poll,
     polled: Events,
     waker: Arc<Waker>,
+    wake_socket: Option<UnixStream>,
     listener: TcpListener,
     local_addr: SocketAddr,
     /// The sockets, indexed by the slot of their connection.
@@ -93,6 +94,9 @@ pub struct TcpTransport {
     /// True if `wait` has just collected readiness events, so that the next poll can skip that
     /// system call.
     is_fresh: bool,
+    /// True if the last poll has consumed a trigger of the waker. The caller may have looked for the
+    /// reason too early, so it must not sleep.
+    is_woken: bool,
     /// The TLS settings, or `None` if the transport does not use TLS.
     security: Option<Security>,
 }
@@ -157,6 +161,7 @@ impl TcpTransport {
             poll,
             polled: Events::with_capacity(EVENTS),
             waker,
+            wake_socket: None,
             listener,
             local_addr,
             sockets: Vec::new(),
@@ -166,6 +171,7 @@ impl TcpTransport {
             is_acceptable: true,
             retry_at: None,
             is_fresh: false,
+            is_woken: false,
             security: None,
         })
     }
@@ -178,6 +184,13 @@ impl TcpTransport {
     /// Returns a waker with which any thread can interrupt `wait`.
     pub fn waker(&self) -> Arc<Waker> {
         self.waker.clone()
+    }
+
+    /// Makes every byte that arrives on this non-blocking socket act like a trigger of the waker.
+    #[doc(hidden)]
+    pub fn wake_on(&mut self, socket: std::os::unix::net::UnixStream) -> io::Result<()> {
+        let socket = self.wake_socket.insert(UnixStream::from_std(socket));
+        (self.poll.registry()).register(socket, WAKER, Interest::READABLE)
     }
 
     /// Flushes, and then sleeps until a socket is ready, the waker is triggered, a timer is due, or
@@ -193,7 +206,7 @@ impl TcpTransport {
             }
         };
         self.look(sleep)?;
-        self.is_fresh = true;
+        (self.is_fresh, self.is_woken) = (true, false);
         Ok(())
     }
 
@@ -207,7 +220,7 @@ impl TcpTransport {
     fn flush_and_rest(&mut self, now: u64) -> Option<u64> {
         self.execute_commands(now);
         let can_accept = self.is_acceptable && self.retry_at.is_none();
-        if can_accept || !self.readable.is_empty() || self.endpoint.has_events() {
+        if self.is_woken || can_accept || !self.readable.is_empty() || self.endpoint.has_events() {
             return None;
         }
         let retry_at = self.retry_at.unwrap_or(u64::MAX);
@@ -260,7 +273,11 @@ impl TcpTransport {
         for event in &self.polled {
             match event.token() {
                 LISTENER => self.is_acceptable = true,
-                WAKER => {}
+                WAKER => {
+                    self.is_woken = true;
+                    // A full socket would take no further byte, and so cause no further event.
+                    _ = (self.wake_socket.as_mut()).map(|socket| socket.read(&mut [0; 512]));
+                }
                 Token(id) => {
                     let id = ConnectionId(id as u64);
                     let Some(socket) = socket_of(&mut self.sockets, id) else {
@@ -493,6 +510,7 @@ impl Transport for TcpTransport {
 
     fn poll(&mut self, events: &mut Vec<Event>) {
         if !std::mem::take(&mut self.is_fresh) {
+            self.is_woken = false;
             // `look` already handles signals. Any other error means an invalid epoll descriptor,
             // which is a bug.
             self.look(Some(Duration::ZERO))

@@ -62,6 +62,11 @@ impl BusyPoll {
         };
     }
 
+    #[cfg(feature = "glommio")]
+    pub(crate) const fn last_event(&self) -> Time {
+        self.last
+    }
+
     /// Yields to other threads between two turns of a busy thread, because they may produce what it
     /// waits for.
     pub(crate) fn give_way() {

@@ -89,6 +89,12 @@ impl Sockets {
         self.tcp.borrow().waker()
     }
 
+    /// Makes new bytes on this socket interrupt `wait` too.
+    #[cfg(feature = "glommio")]
+    pub(super) fn wake_on(&self, socket: std::os::fd::OwnedFd) -> io::Result<()> {
+        self.tcp.borrow_mut().wake_on(socket.into())
+    }
+
     /// Sleeps until an event arrives or the timeout passes.
     pub(super) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
         let timeout = if self.may_sleep() {

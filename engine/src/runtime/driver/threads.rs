@@ -16,7 +16,7 @@ use crate::runtime::driver::busy_poll::BusyPoll;
 use crate::runtime::driver::contention::Contention;
 use crate::runtime::driver::sockets::Sockets;
 use crate::runtime::driver::wake::Wake;
-use crate::runtime::driver::{Build, CoreConfig, CoreIo, Course, NextTurn, Turn, stopped};
+use crate::runtime::driver::{Build, CoreConfig, CoreIo, NEVER, run_turns};
 
 /// Runs a core until `stop` is set and the core is woken.
 pub(crate) fn run<B: Build>(
@@ -47,32 +47,9 @@ pub(crate) fn run<B: Build>(
         wake: wake.clone(),
     })?;
     started(wake);
-    loop {
-        let course = Course::of(&mut shard, stop);
-        if matches!(course, Course::Ends) {
-            break;
-        }
-        let next = match shard.turn(SystemClock) {
-            NextTurn::Wait(until) => NextTurn::Wait(course.at_latest(until)),
-            next => next,
-        };
-        if shard.has_stirred() {
-            let now = SystemClock.now();
-            busy_poll.stirred(now);
-            contention.look(now);
-        }
-        let timeout = match next {
-            NextTurn::Stop => return Err(stopped(&mut shard, core)),
-            NextTurn::Again => {
-                BusyPoll::give_way();
-                continue;
-            }
-            NextTurn::Wait(until) if busy_poll.looks_again(until) => continue,
-            NextTurn::Wait(None) => None,
-            NextTurn::Wait(Some(until)) => {
-                Some(Duration::from_nanos(until.since(SystemClock.now())))
-            }
-        };
+    while let Some(until) = run_turns(&mut shard, &mut busy_poll, &mut contention, stop, core)? {
+        let timeout =
+            (until != NEVER).then(|| Duration::from_nanos(until.since(SystemClock.now())));
         sockets
             .wait(timeout)
             .map_err(|source| EngineError::Start { core, source })?;

@@ -1,5 +1,5 @@
-//! Polls a descriptor while the executor sleeps, on a ring of its own, and writes to the core's
-//! wake fd when it is ready.
+//! Polls a descriptor while the executor sleeps, on a ring of its own, and writes to the
+//! executor's wake fd when it is ready.
 //!
 //! - Armed before the core sleeps: a running core polls itself, without interruptions.
 //! - The poll is hard-linked to a write of one byte to the wake fd; what was ready before it was
