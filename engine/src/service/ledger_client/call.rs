@@ -13,7 +13,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::service::gateway::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::gateway::limits::{PAUSE_NS_MAX, PAUSE_NS_MIN};
 use crate::service::ledger_client::LedgerClientError;
-use crate::service::ledger_client::slot::{Pending, Slot};
+use crate::service::ledger_client::slot::{Filled, Pending, Slot};
 
 /// A call's operation and the id of its first event. This key finds the call that a new one may repeat,
 /// without hashing all events.
@@ -104,6 +104,19 @@ impl QueuedCall {
         (call, pending)
     }
 
+    /// Returns whether both calls may be in one request, if it has room for them.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let kind = |call: &Self| {
+            (
+                call.operation,
+                call.calls_max,
+                call.caller,
+                call.read_option,
+            )
+        };
+        kind(self) == kind(other)
+    }
+
     pub(super) fn writes(&self) -> bool {
         Operation::find(self.operation).is_some_and(|row| row.writes)
     }
@@ -153,14 +166,14 @@ impl QueuedCall {
 
     /// Delivers the call's result. `Refused` promises that nothing was executed, so it is replaced
     /// by `Forgotten` (outcome unknown) if some events already were.
-    pub(super) fn end(mut self, result: Result<Vec<u8>, LedgerClientError>) {
+    pub(super) fn end(mut self, result: Result<Vec<u8>, LedgerClientError>) -> Filled {
         self.charge = None;
         self.slot.put(result.map_err(|error| match error {
             LedgerClientError::Refused(_) if !self.results.iter().all(is_open) => {
                 LedgerClientError::Forgotten
             }
             error => error,
-        }));
+        }))
     }
 
     /// Plans the next attempt, after this many calls of one request came back unexecuted.

@@ -33,6 +33,7 @@ use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
 use crate::service::ledger_client::sessionless::Sessionless;
+use crate::service::ledger_client::slot::Filled;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
 
 /// The number of sessions.
@@ -95,6 +96,8 @@ pub struct Dispatcher {
     reads_need_session: bool,
     /// The last client id that was used. Each session and each request without one gets its own.
     identity: u128,
+    /// The number of calls that have got their results since [`Self::take_answered`].
+    answered: usize,
 }
 
 impl Dispatcher {
@@ -111,6 +114,7 @@ impl Dispatcher {
             originals: BTreeMap::new(),
             reads_need_session: false,
             identity,
+            answered: 0,
         };
         dispatcher.sessions = (0..SESSIONS).map(|_| dispatcher.new_session()).collect();
         dispatcher
@@ -168,7 +172,7 @@ impl Dispatcher {
         Some(call)
     }
 
-    fn end(&mut self, call: QueuedCall, result: Result<Vec<u8>, LedgerClientError>) {
+    fn end(&mut self, call: QueuedCall, result: Result<Vec<u8>, LedgerClientError>) -> Filled {
         if call.is_original
             && let Some((.., repetitions)) = self.originals.remove(&call.key)
         {
@@ -177,7 +181,7 @@ impl Dispatcher {
                 .for_each(|one| one.slot.set_repetition(false));
             self.queue.extend(repetitions);
         }
-        call.end(result);
+        call.end(result)
     }
 
     /// Returns true if no request is in flight.
@@ -189,6 +193,14 @@ impl Dispatcher {
                 .all(|session| session.sent_at.is_none())
     }
 
+    pub(super) fn take_answered(&mut self) -> usize {
+        std::mem::take(&mut self.answered)
+    }
+
+    pub(super) fn has_idle_session(&self) -> bool {
+        (self.sessions.iter()).any(|session| session.sent_at.is_none())
+    }
+
     /// Returns the time at which the oldest request in flight was sent.
     pub(super) fn oldest_sent_at(&self) -> Option<Time> {
         let sessions = self.sessions.iter().filter_map(|session| session.sent_at);
@@ -198,15 +210,11 @@ impl Dispatcher {
     /// Returns the time at which [`Self::next_request`] has a request, unless a reply comes earlier.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
-        let has_idle_session = self
-            .sessions
-            .iter()
-            .any(|session| session.sent_at.is_none());
         let queued = (!self.queue.is_empty())
             .then_some(Time(0))
             .or_else(|| self.next_held_until());
         queued
-            .filter(|_| has_idle_session)
+            .filter(|_| self.has_idle_session())
             .into_iter()
             .chain(self.sessionless.next_due())
             .min()
@@ -292,15 +300,7 @@ impl Dispatcher {
                     <= BODY_BYTES_MAX
                 && (results + more) * shape.result_bytes + trailer(shape.result_bytes)
                     <= BODY_BYTES_MAX;
-            let kind = |call: &QueuedCall| {
-                (
-                    call.operation,
-                    call.calls_max,
-                    call.caller,
-                    call.read_option,
-                )
-            };
-            let same = calls.first().is_none_or(|first| kind(first) == kind(next));
+            let same = calls.first().is_none_or(|first| first.is_like(next));
             if !(calls.is_empty() || fits && same && calls.len() < next.calls_max) {
                 break;
             }
@@ -362,10 +362,11 @@ impl Dispatcher {
         let Some(results) = results.filter(|results| results.len() == calls.len()) else {
             return self.fail(calls, || LedgerClientError::Forgotten);
         };
-        let mut withdrawn = Vec::new();
+        // The callers are woken together, when all have their results.
+        let (mut withdrawn, mut filled) = (Vec::new(), Vec::with_capacity(calls.len()));
         for (mut call, rows) in calls.into_iter().zip(results.iter()) {
             match call.answer(rows) {
-                Progress::Done(results) => self.end(call, Ok(results)),
+                Progress::Done(results) => filled.push(self.end(call, Ok(results))),
                 Progress::Withdrawn => withdrawn.push(call),
                 Progress::HasChains => {
                     let call = self.charged(call);
@@ -375,6 +376,7 @@ impl Dispatcher {
                 }
             }
         }
+        self.answered += filled.len();
         let count = withdrawn.len();
         withdrawn.iter_mut().for_each(|call| call.split(count, now));
         if count > 1 {

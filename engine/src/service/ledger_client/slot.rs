@@ -1,11 +1,13 @@
 //! The pending result of a call, which a thread can block on or any async runtime can await.
 //!
-//! A result is stored once and taken once.
+//! - A result is stored once and taken once.
+//! - Calls that are likely to share a request also share a [`Signal`], so that one system call wakes
+//!   all their threads.
 
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -17,7 +19,34 @@ use crate::service::ledger_client::LedgerClientError;
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     state: Mutex<SlotState>,
+    signal: OnceLock<Arc<Signal>>,
+}
+
+/// Wakes the threads that block on any of several slots.
+#[derive(Debug, Default)]
+struct Signal {
+    has_sleepers: Mutex<bool>,
     filled: Condvar,
+}
+
+impl Signal {
+    fn has_sleepers(&self) -> MutexGuard<'_, bool> {
+        (self.has_sleepers.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A slot that has its result. Dropping this value wakes the caller.
+#[derive(Debug)]
+pub(super) struct Filled(Arc<Slot>, Option<Waker>);
+
+impl Drop for Filled {
+    fn drop(&mut self) {
+        let signal = self.0.signal();
+        if std::mem::take(&mut *signal.has_sleepers()) {
+            signal.filled.notify_all();
+        }
+        self.1.take().into_iter().for_each(Waker::wake);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,15 +66,33 @@ impl Slot {
         self.state().is_repetition = is_repetition;
     }
 
-    pub(super) fn put(&self, result: Result<Vec<u8>, LedgerClientError>) {
+    fn signal(&self) -> &Arc<Signal> {
+        self.signal.get_or_init(Arc::default)
+    }
+
+    /// Makes a new slot use the signal of another.
+    pub(super) fn share_signal(&self, other: &Self) {
+        self.signal.get_or_init(|| Arc::clone(other.signal()));
+    }
+
+    pub(super) fn put(self: Arc<Self>, result: Result<Vec<u8>, LedgerClientError>) -> Filled {
         let mut state = self.state();
         state.result = Some(result);
         let waker = state.waker.take();
         drop(state);
-        self.filled.notify_all();
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        Filled(self, waker)
+    }
+
+    /// Blocks until the slot has its result, or for at most `time`.
+    fn take(&self, time: Duration) -> Result<Vec<u8>, LedgerClientError> {
+        let (signal, mut result) = (self.signal(), None);
+        let sleeps = |has_sleepers: &mut bool| {
+            result = self.state().result.take();
+            *has_sleepers |= result.is_none();
+            result.is_none()
+        };
+        drop((signal.filled).wait_timeout_while(signal.has_sleepers(), time, sleeps));
+        result.ok_or(LedgerClientError::TimedOut)?
     }
 }
 
@@ -64,11 +111,7 @@ impl<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone> Pending<R> {
     /// # Errors
     /// Returns `Forgotten`, `Refused`, `NoNode` or `Closed`.
     pub fn wait(self) -> Result<Vec<R>, LedgerClientError> {
-        let state = self.slot.state();
-        let is_empty = |state: &mut SlotState| state.result.is_none();
-        let waited = self.slot.filled.wait_while(state, is_empty);
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
-        results(state.result.take().expect("it was waited for"))
+        self.wait_for(Duration::MAX)
     }
 
     /// Waits for the result, at most this long.
@@ -76,11 +119,7 @@ impl<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone> Pending<R> {
     /// # Errors
     /// As `wait`, and `TimedOut`.
     pub fn wait_for(self, time: Duration) -> Result<Vec<R>, LedgerClientError> {
-        let state = self.slot.state();
-        let is_empty = |state: &mut SlotState| state.result.is_none();
-        let waited = self.slot.filled.wait_timeout_while(state, time, is_empty);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        results(state.result.take().ok_or(LedgerClientError::TimedOut)?)
+        results(self.slot.take(time))
     }
 }
 
@@ -129,4 +168,24 @@ where
     let bytes = result?;
     let rows = <[R]>::ref_from_bytes(&bytes).map_err(|_| LedgerClientError::Closed)?;
     Ok(rows.to_vec())
+}
+
+#[test]
+fn callers_that_share_a_signal_get_their_own_results_one_by_one() {
+    let slots: [Arc<Slot>; 9] = Default::default();
+    slots[1..]
+        .iter()
+        .for_each(|slot| slot.share_signal(&slots[0]));
+    let wait = |slot: &Arc<Slot>| {
+        let pending = Pending::<u8>::of(Arc::clone(slot));
+        std::thread::spawn(|| pending.wait())
+    };
+    let threads = Vec::from_iter(slots[1..].iter().map(wait));
+    for ((slot, thread), number) in slots[1..].iter().zip(threads).zip(0..) {
+        // A caller that gives up must not make the others miss their wake-up.
+        let early = slots[0].take(Duration::from_millis(1));
+        assert!(matches!(early, Err(LedgerClientError::TimedOut)));
+        Arc::clone(slot).put(Ok(vec![number]));
+        assert_eq!(thread.join().unwrap().unwrap(), [number]);
+    }
 }

@@ -36,6 +36,14 @@ const EVENTS: usize = 256;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
 
+/// The most calls that share a signal, and the most bytes of each. Every reply wakes all of them, so they
+/// should fit into one request.
+const SHARING_CALLS_MAX: usize = 64;
+const SHARING_BYTES_MAX: usize = 4 << 10;
+
+/// The number of answered calls from which the worker yields to their callers.
+const YIELD_CALLS_MIN: usize = 8;
+
 /// How a worker's requests reach their groups.
 pub(super) enum Route {
     /// Requests go directly to the groups' leaders.
@@ -50,6 +58,8 @@ pub(super) enum Route {
 #[derive(Debug, Default)]
 struct Queue {
     calls: Vec<QueuedCall>,
+    /// True while the worker sleeps and could send a call at once.
+    awaits_call: bool,
     closed: bool,
 }
 
@@ -114,10 +124,17 @@ impl Worker {
             return Err(LedgerClientError::Busy);
         }
         call.charge = Some(Charge::new(&self.shared.queued, call.elements.len()));
+        if let Some(previous) = queue.calls.last()
+            && previous.is_like(&call)
+            && call.elements.len() <= SHARING_BYTES_MAX
+            && !queue.calls.len().is_multiple_of(SHARING_CALLS_MAX)
+        {
+            call.slot.share_signal(&previous.slot);
+        }
         queue.calls.push(call);
-        let first = queue.calls.len() == 1;
+        let wakes = std::mem::take(&mut queue.awaits_call);
         drop(queue);
-        if first {
+        if wakes {
             // An error means that the counter in the kernel is full: then the thread wakes in any
             // case.
             let _ = self.waker.wake();
@@ -216,7 +233,8 @@ impl Work {
     fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS);
         while !self.shared.stop.load(Ordering::Acquire) {
-            let polled = self.poll.poll(&mut events, self.timeout());
+            let polled = self.poll.poll(&mut events, self.prepare_sleep());
+            self.shared.queue().awaits_call = false;
             if polled.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {
                 break;
             }
@@ -227,6 +245,7 @@ impl Work {
                     self.read(upstream, now);
                 }
             }
+            self.yield_to_callers();
             let calls = std::mem::take(&mut self.shared.queue().calls);
             calls
                 .into_iter()
@@ -247,6 +266,20 @@ impl Work {
         }
         self.dispatcher.fail_all(|| LedgerClientError::Closed);
         close(&self.shared);
+    }
+
+    /// Lets the callers that have just got their results run first, for as long as they make new calls.
+    /// These then share one request. A processor without other work returns at once.
+    fn yield_to_callers(&mut self) {
+        let answered = self.dispatcher.take_answered();
+        let mut queued = self.shared.queue().calls.len();
+        while answered >= YIELD_CALLS_MIN && queued < answered {
+            thread::yield_now();
+            match self.shared.queue().calls.len() {
+                more if more > queued => queued = more,
+                _ => break,
+            }
+        }
     }
 
     fn sweep(&mut self, now: Time) {
@@ -298,7 +331,15 @@ impl Work {
         }
     }
 
-    fn timeout(&self) -> Option<Duration> {
+    /// Returns how long the worker may sleep. A new call wakes it only if a session is free.
+    fn prepare_sleep(&self) -> Option<Duration> {
+        if self.dispatcher.has_idle_session() {
+            let mut queue = self.shared.queue();
+            queue.awaits_call = queue.calls.is_empty();
+            if !queue.awaits_call {
+                return Some(Duration::ZERO);
+            }
+        }
         let due = self.dispatcher.next_due();
         if self.dispatcher.is_idle() && due.is_none() {
             return None;
