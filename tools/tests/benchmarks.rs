@@ -81,13 +81,25 @@ fn a_bank_with_refusals_is_verified_with_tls_keys_a_backup_and_rules() {
 }
 
 #[test]
-fn transfers_through_the_http_api_are_verified() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let flags = "--replicas 1 --protocol http --clients 4 --batch 2 --duration 1s";
-    let report = report(base.path(), &format!("{SMALL} {flags}"));
-    assert_eq!(report["passed"], true, "{report}");
-    assert!(report["correctness"]["verified"].as_u64() > Some(0));
-    assert_contains!(report["details"]["threads"].to_string(), "http-0");
+fn a_bank_is_verified_and_timed_where_its_requests_enter_the_node() {
+    for (protocol, front_end) in [("http", "http"), ("tigerbeetle", "gateway")] {
+        let base = tempfile::tempdir().expect("a temporary folder");
+        let flags = "--replicas 1 --workload bank --clients 4 --batch 50 --duration 2s";
+        let report = report(
+            base.path(),
+            &format!("{SMALL} {flags} --protocol {protocol}"),
+        );
+        assert_eq!(report["passed"], true, "{report}");
+        assert!(report["correctness"]["verified"].as_u64() > Some(0));
+        assert_contains!(
+            report["details"]["threads"].to_string(),
+            &format!("{front_end}-0")
+        );
+        for kind in ["write", "read"] {
+            let stage = &report["latency"]["stages"][format!("{front_end}.{kind}")];
+            assert!(stage["count"].as_u64() > Some(0), "{report}");
+        }
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::generator::snapshot::STALL_NS;
 use crate::measurement::report::{Prepared, Report, StageSummary, Summary};
 use crate::measurement::stages::{CHAIN, CLIENT_E2E, CLIENT_OUTSIDE, SERVER_E2E, are_enough};
 use crate::throughput::details::Details;
+use engine::monitor::front_ends::RequestKind;
 use std::fmt::{self, Display, Write};
 
 impl Report {
@@ -98,6 +99,13 @@ impl Report {
         for (name, summary) in &details.reads {
             percentiles(out, name, summary, None)?;
         }
+        let front_ends = RequestKind::ALL.map(RequestKind::name);
+        for (name, stage) in front_ends
+            .iter()
+            .filter_map(|name| latency.stages.get_key_value(*name))
+        {
+            percentiles(out, name, &stage.summary, None)?;
+        }
         if let Some(server) = &latency.server_e2e {
             percentiles(out, SERVER_E2E, server, Some(100.0))?;
         }
@@ -111,7 +119,9 @@ impl Report {
             None => writeln!(out, "  the servers gave no stages to add up")?,
         }
         let others = |(name, _): &(&String, &StageSummary)| {
-            !CHAIN.contains(&name.as_str()) && name.as_str() != SERVER_E2E
+            ![&front_ends[..], &[SERVER_E2E], &CHAIN]
+                .concat()
+                .contains(&name.as_str())
         };
         for (name, stage) in latency.stages.iter().filter(others) {
             percentiles(out, name, &stage.summary, None)?;

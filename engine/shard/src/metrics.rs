@@ -52,6 +52,8 @@ pub(crate) struct Metrics {
     /// The callback that adds the status of components outside the core to the core's own.
     pub(crate) status_extension: Option<StatusExtension>,
     pub(crate) status_annex: Option<StatusAnnex>,
+    /// The callback that encodes the histograms of components outside the core.
+    pub(crate) other_histograms: Option<StatusAnnex>,
 }
 
 impl Metrics {
@@ -68,6 +70,7 @@ impl Metrics {
             incidents: Vec::new(),
             status_extension: None,
             status_annex: None,
+            other_histograms: None,
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::ids::Time;
 use shard::metrics::slow::{KEPT_NS, Span};
-use shard::stopwatch::Buckets;
+use shard::stopwatch::{Buckets, Durations};
 
 /// The number of slow requests of each kind that are kept for each one that is listed.
 const KEPT_PER_LISTED: usize = 32;
@@ -149,7 +149,7 @@ pub struct FrontEnds(Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>);
 /// The times of one kind of request.
 #[derive(Debug, Default)]
 struct Recorded {
-    buckets: Buckets,
+    durations: Durations,
     /// The slowest recent requests, slowest first.
     slowest: Vec<TimedRequest>,
     /// The number of those that are listed.
@@ -173,7 +173,7 @@ impl FrontEnds {
     /// Adds a request to its histogram, and keeps it if it is among the slowest.
     pub fn record(&self, request: TimedRequest) {
         let (recorded, took) = (&mut *self.of(request.kind), request.took());
-        recorded.buckets.record(took);
+        recorded.durations.record(took);
         if request.ended.since(recorded.purged_at) >= PURGE_NS {
             recorded.purged_at = request.ended;
             (recorded.slowest).retain(|old| request.ended.since(old.ended) <= KEPT_NS);
@@ -189,7 +189,17 @@ impl FrontEnds {
     /// Returns the histogram of each of [`RequestKind::ALL`].
     #[must_use]
     pub fn buckets(&self) -> [Buckets; RequestKind::ALL.len()] {
-        RequestKind::ALL.map(|kind| self.of(kind).buckets)
+        RequestKind::ALL.map(|kind| self.of(kind).durations.buckets)
+    }
+
+    /// Returns the precise histograms, encoded as those of a core are.
+    pub(crate) fn histograms(&self) -> Vec<u8> {
+        let mut encoded = Vec::new();
+        for kind in RequestKind::ALL {
+            let durations = self.of(kind).durations.clone();
+            durations.encode(kind.name(), &mut encoded);
+        }
+        encoded
     }
 
     /// Returns the slowest recent requests of each kind, or all kept ones that have this trace id.

@@ -103,34 +103,35 @@ impl HttpSession {
     ) -> Result<Vec<R>, BenchError> {
         let status = self.exchange(line).map_err(failed)?;
         let elements: Option<Vec<Element>> = serde_json::from_slice(&self.body).ok();
-        let elements = elements.filter(|_| status.starts_with("HTTP/1.1 200"));
+        let elements = elements.filter(|_| status == 200);
         let converted = elements.and_then(|all| all.iter().map(convert).collect());
         converted.ok_or_else(|| {
             let start = String::from_utf8_lossy(&self.body[..self.body.len().min(500)]);
-            failed(format!("{line} was answered {}: {start}", status.trim()))
+            failed(format!("{line} was answered {status}: {start}"))
         })
     }
 
-    /// Sends a request, and returns the status line of its reply.
-    fn exchange(&mut self, line: &str) -> io::Result<String> {
+    /// Sends a request, and returns the status code of its reply.
+    fn exchange(&mut self, line: &str) -> io::Result<u16> {
         let head = format!(
             "{line} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
             self.body.len()
         );
         (self.stream.get_mut()).write_all(&[head.as_bytes(), &self.body].concat())?;
-        let (mut status, mut header, mut length) = (String::new(), String::new(), 0);
-        self.stream.read_line(&mut status)?;
-        while header != "\r\n" {
-            header.clear();
-            if self.stream.read_line(&mut header)? == 0 {
+        self.body.clear();
+        while !self.body.ends_with(b"\r\n\r\n") {
+            if self.stream.read_until(b'\n', &mut self.body)? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            if let Some((name, value)) = header.split_once(':')
-                && name.eq_ignore_ascii_case("content-length")
-            {
-                length = value.trim().parse().map_err(io::Error::other)?;
-            }
         }
+        let mut headers = [httparse::EMPTY_HEADER; 32];
+        let mut reply = httparse::Response::new(&mut headers);
+        reply.parse(&self.body).map_err(io::Error::other)?;
+        let length =
+            (reply.headers.iter()).find(|one| one.name.eq_ignore_ascii_case("content-length"));
+        let length = length.and_then(|one| str::from_utf8(one.value).ok()?.parse().ok());
+        let (status, length) =
+            (reply.code.zip(length)).ok_or_else(|| io::Error::other("the reply has no length"))?;
         self.body.resize(length, 0);
         self.stream.read_exact(&mut self.body)?;
         Ok(status)

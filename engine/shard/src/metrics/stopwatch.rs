@@ -4,6 +4,7 @@
 //! on this server, and no time between them goes unmeasured. A batch counts as one request.
 
 use hdrhistogram::Histogram;
+use hdrhistogram::serialization::{Serializer, V2Serializer};
 
 /// A measured interval, which is usually one stage of a request on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,11 +82,47 @@ pub struct Buckets {
 
 impl Buckets {
     /// Counts one duration.
-    #[doc(hidden)]
     #[inline]
-    pub fn record(&mut self, nanos: u64) {
+    fn record(&mut self, nanos: u64) {
         self.counts[BUCKET_BOUNDS_NS.partition_point(|bound| *bound < nanos)] += 1;
         self.sum_ns = self.sum_ns.wrapping_add(nanos);
+    }
+}
+
+/// Appends a histogram with its name to the answer to an inspection.
+pub(crate) fn encode(name: &str, histogram: &Histogram<u32>, out: &mut Vec<u8>) {
+    let mut encoded = Vec::new();
+    (V2Serializer::new().serialize(histogram, &mut encoded)).expect("it is written to memory");
+    out.extend_from_slice(&(name.len() as u16).to_le_bytes());
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
+    out.extend_from_slice(&encoded);
+}
+
+fn empty_histogram(longest: u64, digits: u8) -> Histogram<u32> {
+    Histogram::new_with_bounds(1, longest, digits).expect("constant bounds that the type accepts")
+}
+
+/// The coarse and the precise histogram of an interval that is measured outside the cores.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Durations {
+    pub buckets: Buckets,
+    precise: Option<Histogram<u32>>,
+}
+
+impl Durations {
+    pub fn record(&mut self, nanos: u64) {
+        let precise = (self.precise).get_or_insert_with(|| empty_histogram(LONGEST_NS, 3));
+        precise.saturating_record(nanos.max(1));
+        self.buckets.record(nanos);
+    }
+
+    /// Appends the precise histogram to the answer to an inspection, unless it is empty.
+    pub fn encode(&self, name: &str, out: &mut Vec<u8>) {
+        self.precise
+            .iter()
+            .for_each(|precise| encode(name, precise, out));
     }
 }
 
@@ -128,12 +165,11 @@ impl Stopwatch {
     #[must_use]
     pub fn new(on: bool) -> Self {
         let (longest, digits) = if on { (LONGEST_NS, 3) } else { (2, 0) };
-        let empty = || {
-            Histogram::new_with_bounds(1, longest, digits)
-                .expect("constant bounds that the type accepts")
-        };
         Self {
-            stages: STAGES.iter().map(|_| empty()).collect(),
+            stages: STAGES
+                .iter()
+                .map(|_| empty_histogram(longest, digits))
+                .collect(),
             buckets: Default::default(),
             on,
         }

@@ -33,6 +33,12 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.status_annex = Some(annex);
     }
 
+    /// Sets the callback whose encoded histograms follow the core's own in an inspection.
+    #[doc(hidden)]
+    pub fn set_other_histograms(&mut self, encode: crate::metrics::StatusAnnex) {
+        self.shared.metrics.other_histograms = Some(encode);
+    }
+
     /// Sets the address of core 0 of each node, in the order of the layout, for clients that know
     /// only one node.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {

@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use hdrhistogram::serialization::{Serializer, V2Serializer};
 use net::frame::Kind;
 use net::inspect::{InspectHead, ReportHead, Topic};
 use net::request;
@@ -20,7 +19,7 @@ use serde::Serialize;
 use crate::group::chapter_list::ChapterList;
 use crate::group::replica::Replica;
 use crate::metrics::places::Places;
-use crate::metrics::stopwatch::STAGES;
+use crate::metrics::stopwatch::{self, STAGES};
 use crate::setup::Setup;
 use crate::shard::status::document::{
     Counters, DamageStatus, PeerStatus, ReplicaStatus, StatusDocument,
@@ -284,17 +283,15 @@ fn role_name(role: Role) -> &'static str {
 /// Encodes the histograms of all stages, each as `name_len u16, name, len u32, HdrHistogram V2`.
 fn histograms<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut serializer = V2Serializer::new();
     for stage in STAGES {
-        let mut encoded = Vec::new();
-        serializer
-            .serialize(shard.metrics.watch.histogram(stage), &mut encoded)
-            .expect("a histogram serializes into memory");
-        let name = stage.name().as_bytes();
-        out.extend_from_slice(&(name.len() as u16).to_le_bytes());
-        out.extend_from_slice(name);
-        out.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
-        out.extend_from_slice(&encoded);
+        stopwatch::encode(stage.name(), shard.metrics.watch.histogram(stage), &mut out);
     }
+    out.extend(
+        shard
+            .metrics
+            .other_histograms
+            .iter()
+            .flat_map(|encode| encode()),
+    );
     out
 }
