@@ -361,6 +361,11 @@ mod list {
             &[10_000_000],
         ),
         (
+            "stack-last-agent-overrules-a-refusal",
+            Chains(X::LastAgentOverrules),
+            &[10_000_000],
+        ),
+        (
             "stack-lets-chains-overtake",
             Chains(X::ChainsOvertake),
             &[10_000_000],

@@ -235,7 +235,9 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
         // which hides the bug.
         Chains(X::HolderNotAwaited) => ((2, 1, 0, Faults::None), &[]),
         Books(B::IntentTakesNothing | B::RefusedForAnIntent | B::EveryObjectionSpends)
-        | Chains(X::ChainsOvertake | X::PostsOutOfOrder) => ((1, 2, 0, Faults::None), &[]),
+        | Chains(X::ChainsOvertake | X::PostsOutOfOrder | X::LastAgentOverrules) => {
+            ((1, 2, 0, Faults::None), &[])
+        }
         Turn(shard::mutants::Mutant::AnyReplicaRefuses) => ((1, 3, 0, Faults::Storm), &[]),
         Backup(K::IdleGroupUnconfirmed) => ((1, 4, 0, Faults::Storm), &[]),
         Backup(K::CutByEntryClock) => ((1, 3, 0, Faults::Clocks), &[Action::TrialRestore]),
