@@ -10,8 +10,9 @@
 //!    all rows at once would fill the processor's queue of cache misses, and stall the processor.
 //!
 //! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
-//! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too. The loop does not
-//! allocate, log or lock.
+//! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too, and the buckets of
+//! such ids are loaded for [`WARMED`] events at a time. The loop does not log or lock, and allocates only
+//! when an index needs room.
 //!
 //! - Guesses stay valid because this command does not change the account index. Reads from the
 //!   transfer indexes in stages 1 and 2 are only hints.

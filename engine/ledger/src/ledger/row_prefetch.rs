@@ -64,11 +64,6 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             need(Need::Timestamp(event.timestamp.get()));
         }
     }
-    if books.rules.exists() {
-        refusal_keys(request, |subject, id| {
-            need(Need::Id(refusal_key(subject, id.get())))
-        });
-    }
     match request {
         Write::AmendAccounts(events) => events
             .iter()
@@ -114,6 +109,12 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::PutRules(_)
         | Write::AdoptRules(_)
         | Write::MarkPartnerPayments(_) => {}
+    }
+    // These come last, so that the other needs keep their positions if rules appear during a search.
+    if books.rules.exists() {
+        refusal_keys(request, |subject, id| {
+            need(Need::Id(refusal_key(subject, id.get())))
+        });
     }
 }
 
