@@ -19,9 +19,10 @@ mod symbols;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, TryLockError};
 use std::time::Duration;
-use std::{fs, io};
+use std::{fs, io, thread};
 
 pub use self::flame_graph::flame_graph;
 #[doc(hidden)]
@@ -40,18 +41,49 @@ pub const SECONDS_MAX: u64 = 120;
 /// # Errors
 /// Returns `WouldBlock` while another profile is taken, or the error with which the system refuses.
 pub fn take(time: Duration) -> io::Result<String> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    let alone = ALONE.try_lock();
-    if let Err(TryLockError::WouldBlock) = alone {
-        return Err(io::Error::new(
-            io::ErrorKind::WouldBlock,
-            "another profile is being taken",
-        ));
+    static PROFILER: Mutex<Option<ProfilerThread>> = Mutex::new(None);
+    let mut idle = match PROFILER.try_lock() {
+        Ok(idle) => idle,
+        Err(TryLockError::Poisoned(idle)) => idle.into_inner(),
+        Err(TryLockError::WouldBlock) => {
+            let cause = "another profile is being taken";
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, cause));
+        }
+    };
+    let profiler = idle.take().map_or_else(ProfilerThread::start, Ok)?;
+    profiler.times.send(time).map_err(io::Error::other)?;
+    let profile = profiler.profiles.recv().map_err(io::Error::other)?;
+    *idle = Some(profiler);
+    profile
+}
+
+/// The one thread that takes all profiles. glibc may keep freed memory at the end of a thread's arena, so
+/// profiles on changing threads would leave a copy of the symbols in every arena.
+struct ProfilerThread {
+    times: Sender<Duration>,
+    profiles: Receiver<io::Result<String>>,
+}
+
+impl ProfilerThread {
+    fn start() -> io::Result<Self> {
+        let ((times, requested), (taken, profiles)) = (channel(), channel());
+        let serve = move || {
+            requested
+                .iter()
+                .try_for_each(|time| taken.send(sample(time)))
+        };
+        thread::Builder::new()
+            .name("profiler".to_owned())
+            .spawn(serve)?;
+        Ok(Self { times, profiles })
     }
+}
+
+fn sample(time: Duration) -> io::Result<String> {
     let threads = threads()?;
     let sampling = Sampling::start(threads.iter().map(|(id, _)| *id))?;
     // Nothing is ever sent. Unlike a park, this wait does not end early.
-    let (_sender, nothing) = std::sync::mpsc::channel::<()>();
+    let (_sender, nothing) = channel::<()>();
     let _ = nothing.recv_timeout(time);
     let folded = fold(sampling, &threads);
     symbols::return_free_memory();
