@@ -162,7 +162,6 @@ impl NodeBuilder {
             machine: machine(),
             reception: reception.clone(),
             report: (core == 0).then(|| report.clone()),
-            front_ends: all.front_ends.clone(),
             reporter: monitor.map(|monitor| monitor.of_core(core, folder, addresses, report)),
             notices: notices.clone(),
             lookup: lookup.of_core(core),

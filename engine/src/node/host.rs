@@ -36,7 +36,6 @@ use crate::storage::log;
 use crate::storage::offload_thread::OffloadThread;
 use crate::storage::set_aside::set_aside;
 use crate::telemetry::backup::BackupAge;
-use crate::telemetry::front_ends::FrontEnds;
 use crate::telemetry::notices::{Notices, Severity};
 
 /// Makes the empty state machine of a group.
@@ -83,7 +82,6 @@ pub(crate) struct Host<M> {
     pub(crate) report: Option<SecurityReport>,
     /// The handle through which the core publishes its reports, if the node has a monitor.
     pub(crate) reporter: Option<Reporter>,
-    pub(crate) front_ends: FrontEnds,
     /// The handle for reporting events to the node's log.
     pub(crate) notices: Notices,
     /// The handle to the thread that resolves the host names of peers.
@@ -390,7 +388,7 @@ impl<M: StateMachine + 'static> Host<M> {
             }));
         }
         if core == 0 {
-            shard.set_other_histograms(Box::new(move || self.front_ends.histograms()));
+            shard.set_other_histograms(Box::new(move || self.gateway.histograms()));
         }
         if let Some(reporter) = self.reporter.filter(|_| core == 0) {
             shard.set_status_extension(Box::new(move || reporter.beside()));

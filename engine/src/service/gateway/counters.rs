@@ -68,6 +68,13 @@ impl Counters {
         })
     }
 
+    /// Returns the encoded histograms of the node's front ends.
+    pub(crate) fn histograms(&self) -> Vec<u8> {
+        self.front_ends
+            .as_ref()
+            .map_or_else(Vec::new, FrontEnds::histograms)
+    }
+
     /// Counts a reply, and records the time of its request if that is one of the ledger's.
     pub(crate) fn replied(&self, timed: impl FnOnce() -> Option<TimedRequest>) {
         self.replies.add(1);
