@@ -17,20 +17,12 @@ use crate::shard::background::Background;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::{Sites, relay};
 use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
-use crate::turn::{Turn, apply, decide};
+use crate::turn::{apply, decide};
 
 /// The sending side of one shard's replication.
 #[derive(Default)]
 pub(crate) struct Replication {
     pub(super) catch_up: CatchUp,
-    /// True if the last turn has left its messages to this one.
-    has_postponed: bool,
-}
-
-/// Returns whether this turn will apply entries, and has nothing but commit indexes to send.
-fn only_announces_commits(turn: &Turn) -> bool {
-    let has_no_entries = |(.., message): &(NodeId, u32, Message)| matches!(&message.body, Body::Append(append) if append.entries().is_none() && !append.reply);
-    !turn.ready.is_empty() && !turn.outbound.is_empty() && turn.outbound.iter().all(has_no_entries)
 }
 
 impl Replication {
@@ -85,12 +77,7 @@ impl Replication {
         sites: &mut Sites,
         now: Time,
     ) {
-        // The clients learn of a commit before the followers do, because only the clients wait for it.
-        self.has_postponed = !self.has_postponed && only_announces_commits(&shared.turn);
-        let mut outbound = match self.has_postponed {
-            true => Vec::new(),
-            false => std::mem::take(&mut shared.turn.outbound),
-        };
+        let mut outbound = std::mem::take(&mut shared.turn.outbound);
         outbound.retain(|(to, slot, message)| !sites.withholds(shared, *to, *slot, message, now));
         relay::pack_relayed(shared, &mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {

@@ -150,10 +150,11 @@ impl Transport for Sockets {
     }
 
     fn flush(&mut self) {
-        self.tcp.borrow_mut().flush();
+        // The gateway goes first, so that it works during the system calls for the sockets.
         if let Some(core_end) = &self.core_end {
             core_end.borrow_mut().flush(|| SystemClock.now());
         }
+        self.tcp.borrow_mut().flush();
     }
 
     fn close(&mut self, connection: ConnectionId) {
