@@ -140,13 +140,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let prefetches = background.prefetch(shared, io, has_room, clock);
         shared.metrics.slow.has_done(Activity::Decide, clock);
         persist(&mut shared.groups, &mut shared.turn, &mut io.wal, now);
-        let may_wait = shared.turn.only_announces_commits();
         (self.replication).send(shared, io, background, &mut self.sites, now);
-        // Flush now, so that the peers work while this core applies entries. A mere commit index
-        // leaves with the replies, which it would otherwise delay.
-        if !may_wait {
-            io.transport.flush();
-        }
+        // Flush now, so that the peers work while this core applies entries.
+        io.transport.flush();
         shared.metrics.slow.has_done(Activity::Persist, clock);
         let left = self.apply(clock);
         let (shared, transport) = (&mut self.shared, &mut self.io.transport);

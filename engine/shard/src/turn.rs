@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use net::transport::Event;
 use raft::effects::{Effects, Install};
 use raft::ids::{NodeId, Time};
-use raft::message::{Body, Message};
+use raft::message::Message;
 use wal::Lsn;
 
 use crate::clock::Clock;
@@ -133,16 +133,6 @@ impl Turn {
             && self.ready.is_empty()
             && self.installs.is_empty()
             && self.replies.is_clear()
-    }
-
-    /// Returns whether the groups have messages for their peers, but only to pass on commit indexes.
-    pub(crate) fn only_announces_commits(&self) -> bool {
-        let is_announcement = |body: &Body| matches!(body, Body::Append(append) if append.entries().is_none() && !append.reply);
-        !self.outbound.is_empty()
-            && self
-                .outbound
-                .iter()
-                .all(|(.., message)| is_announcement(&message.body))
     }
 
     /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, or a

@@ -150,11 +150,10 @@ impl Transport for Sockets {
     }
 
     fn flush(&mut self) {
-        // The gateway goes first, so that it works during the system calls for the sockets.
+        self.tcp.borrow_mut().flush();
         if let Some(core_end) = &self.core_end {
             core_end.borrow_mut().flush(|| SystemClock.now());
         }
-        self.tcp.borrow_mut().flush();
     }
 
     fn close(&mut self, connection: ConnectionId) {
