@@ -245,6 +245,14 @@ impl Payments {
         let mut events = payments.iter().flat_map(|number| &self.all[*number].events);
         let awaits_failovers =
             self.has_dead_decider && events.any(|(_, event)| event.flags().has(exclusive));
+        // Likewise, a request waits for the other sessions that have sent one of its payments.
+        let sessions = payments
+            .iter()
+            .map(|number| self.all[*number].attempts.len() as u64);
+        let sessions = sessions
+            .max()
+            .filter(|_| self.has_dead_decider)
+            .unwrap_or(1);
         for &number in payments {
             let own = results
                 .split_off(..self.all[number].events.len())
@@ -267,7 +275,7 @@ impl Payments {
             let attempt = attempt.expect("the payer has sent it");
             attempt.answer = Some(answer);
             let sent_at = attempt.sent_at;
-            let is_late = world.now - sent_at > FAILOVER_NS && !awaits_failovers;
+            let is_late = world.now - sent_at > sessions.min(2) * FAILOVER_NS && !awaits_failovers;
             let is_untrue = answer == PaymentAnswer::Refused
                 && attempt.had_happened
                 && !world.plan.has_reservations();
