@@ -6,6 +6,8 @@
 //! - A write is durable on a quorum before it is answered.
 //! - The client remembers each group's leader. An unresponsive node uses up only a part of the
 //!   timeout before another is tried, and later requests try it last.
+//! - Every handshake names the node's number of cores. If a core cannot be reached, the node may
+//!   have fewer than before, so the next request goes to its core 0.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
 mod amendments;
@@ -70,6 +72,8 @@ pub struct Client {
     number: u64,
     timeout: Duration,
     connections: BTreeMap<(NodeId, u16), ClientConnection>,
+    /// The number of cores that each node is taken to have, where that is not the layout's.
+    cores: BTreeMap<NodeId, u16>,
     leaders: Leaders,
     search: Search,
     /// The time from which the current request is overdue.
@@ -98,6 +102,7 @@ impl Client {
             number: 0,
             timeout: TIMEOUT_DEFAULT,
             connections: BTreeMap::new(),
+            cores: BTreeMap::new(),
             leaders: Leaders::default(),
         }
     }
@@ -240,6 +245,8 @@ impl Client {
     /// Returns what a node's reply, or the lack of one, says about the leader.
     fn outcome_of(&mut self, node: NodeId, reply: Option<&(ReplyHead, Bytes)>) -> Outcome {
         match reply.map(|(head, _)| (head.status, NodeId(head.leader))) {
+            // The handshake has corrected the node's number of cores meanwhile.
+            Some((Status::WrongCore, _)) => Outcome::Elsewhere(Some(node)),
             None => Outcome::Failed(SystemClock.now()),
             Some((Status::Ok, _)) => Outcome::Served,
             Some((status, leader)) if is_passing(status) => {
@@ -294,7 +301,7 @@ impl Client {
         deadline: Time,
         latest: Time,
     ) -> Result<(ReplyHead, Bytes), ConnectionError> {
-        let core = self.layout.core_of(GroupId(head.group));
+        let core = self.core_of(node, head.group);
         let address = self.layout.address_of(node, core);
         let timeout = left(deadline)?.min(Duration::from_nanos(self.attempt_nanos()));
         let mut connection = self.take_connection(node, core, timeout)?;
@@ -336,6 +343,12 @@ impl Client {
         Ok(reply)
     }
 
+    /// Returns the number of the core that runs a group on a node, as far as the client knows.
+    fn core_of(&self, node: NodeId, group: u64) -> u16 {
+        let cores = self.cores.get(&node).unwrap_or(&self.layout.cores);
+        net::placement::core_of(group, *cores)
+    }
+
     /// Removes and returns the open connection to a core, or opens one.
     fn take_connection(
         &mut self,
@@ -343,17 +356,34 @@ impl Client {
         core: u16,
         timeout: Duration,
     ) -> Result<ClientConnection, ConnectionError> {
-        if let Some(connection) = self.connections.remove(&(node, core)) {
-            return Ok(connection);
-        }
-        let address = self.layout.address_of(node, core);
-        let address = address.ok_or(io::Error::from(ErrorKind::AddrNotAvailable))?;
-        connect(
+        let connection = match self.connections.remove(&(node, core)) {
+            Some(connection) => Ok(connection),
+            None => self.connect_to(node, core, timeout),
+        };
+        let cores = connection.as_ref().map_or(1, |open| open.welcome().cores);
+        self.cores.insert(node, cores.max(1));
+        connection
+    }
+
+    fn connect_to(
+        &self,
+        node: NodeId,
+        core: u16,
+        timeout: Duration,
+    ) -> Result<ClientConnection, ConnectionError> {
+        let unavailable = || io::Error::from(ErrorKind::AddrNotAvailable);
+        let address = self.layout.address_of(node, core).ok_or_else(unavailable)?;
+        let connection = connect(
             address,
             self.layout.cluster,
             timeout,
             self.search.tls.as_ref(),
-        )
+        )?;
+        // Another node may listen on a port that this one has given up.
+        if core > 0 && connection.welcome().core != core {
+            return Err(unavailable().into());
+        }
+        Ok(connection)
     }
 }
 
@@ -390,6 +420,10 @@ fn left(deadline: Time) -> Result<Duration, ConnectionError> {
 pub(crate) const fn is_passing(status: Status) -> bool {
     matches!(
         status,
-        Status::NotLeader | Status::Busy | Status::Unavailable | Status::ShuttingDown
+        Status::NotLeader
+            | Status::WrongCore
+            | Status::Busy
+            | Status::Unavailable
+            | Status::ShuttingDown
     )
 }

@@ -3,8 +3,9 @@
 //!
 //! - A `Layout` is the same on every node, and is fixed when the data folders are formatted. Nodes
 //!   compare its digest in the handshake, so nodes with different layouts never exchange a message.
-//! - Group `g` runs on core `g % cores` of every node. Core `k` of a node listens on the node's
-//!   base port + `k`.
+//! - Group `g` runs on core `g % cores`. Core `k` of a node listens on the node's base port + `k`.
+//! - A node may change its number of cores. The layout of its folder and of its running process then
+//!   has the new number, whereas the digest keeps the one with which the cluster was founded.
 //! - A group prefers its leaders in the order of the node list rotated by `g`, which spreads
 //!   leaders evenly.
 //! - Unknown keys, bad units and overlapping port ranges are errors. Errors in the text report
@@ -117,7 +118,7 @@ impl Default for Limits {
 pub struct Layout {
     /// The cluster's number: frames and folders of another cluster are refused.
     pub cluster: u64,
-    /// The number of cores that every node uses.
+    /// The number of cores with which every node is formatted, or that one node has now.
     pub cores: u16,
     /// The number of Raft groups in the cluster.
     pub groups: u64,
@@ -443,6 +444,16 @@ impl Layout {
         Ok(())
     }
 
+    /// Checks the ports of a node whose number of cores may differ from that of the others.
+    pub(crate) fn check_ports_of(&self, node: NodeId) -> Result<(), ConfigError> {
+        within("cores", u64::from(self.cores), 1, u64::from(CORES_MAX))?;
+        let own = self.nodes.iter().find(|own| own.id == node.0);
+        self.nodes.iter().try_for_each(|other| {
+            let is_below = |own: &&NodeAddress| own.address.port() < other.address.port();
+            self.check_node(other, own.filter(is_below).copied().as_slice())
+        })
+    }
+
     fn check_node(&self, node: &NodeAddress, before: &[NodeAddress]) -> Result<(), ConfigError> {
         within("node id", u64::from(node.id), 1, u64::from(u32::MAX))?;
         let (id, port, cores) = (node.id, node.address.port(), self.cores);
@@ -492,7 +503,7 @@ impl Layout {
         hash.digest()
     }
 
-    /// Returns the core that runs a group, which is the same on every node.
+    /// Returns the core that runs a group on a node with this layout's number of cores.
     #[must_use]
     pub fn core_of(&self, group: GroupId) -> u16 {
         placement::core_of(group.0, self.cores)

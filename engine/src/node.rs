@@ -64,6 +64,7 @@ impl Node {
             addresses: Addresses::default(),
             losses: Losses::default(),
             security: Security::default(),
+            cores: None,
             monitor: None,
             cold_keys: None,
             backup: None,
@@ -119,7 +120,12 @@ impl Node {
         self.folder.node()
     }
 
-    /// Returns the cluster's layout, with the address overrides of this start applied.
+    /// Returns the number of cores with which the cluster was founded.
+    pub(crate) const fn founding_cores(&self) -> u16 {
+        self.folder.founding_cores
+    }
+
+    /// Returns the cluster's layout, with this node's cores and the address overrides of this start.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.layout
@@ -204,7 +210,15 @@ impl Start<'_> {
         let (node, notices) = (folder.node(), writer.notices());
         counters.log_to(notices.clone());
         writer.is_of(node);
-        let plan = Plan::new(dir, folder.layout(), node, options, addresses, &security)?;
+        let plan = Plan::new(
+            dir,
+            folder.layout(),
+            folder.founding_cores,
+            node,
+            options,
+            addresses,
+            &security,
+        )?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
         log_start(&notices, layout, listen, options, dir);

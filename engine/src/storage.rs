@@ -1,5 +1,6 @@
 //! A node's data folder, its logs and encryption keys, and its uploads to the object store.
 
+pub(crate) mod core_change;
 pub mod folder;
 pub mod keys;
 pub(crate) mod known_store;

@@ -19,7 +19,7 @@ pub struct TransportConfig {
     pub node: u32,
     /// The core's number on its node.
     pub core: u16,
-    /// The number of cores of the node, which is the same on all nodes.
+    /// The number of cores of this node.
     pub cores: u16,
     /// A random number that is chosen at every start of the process. It also seeds the jitter of
     /// reconnection attempts.
@@ -31,7 +31,7 @@ pub struct TransportConfig {
     /// The address on which this core listens.
     pub listen: SocketAddr,
     /// The ids of the other nodes, each with the address of its core that has the same number as
-    /// this one.
+    /// this one, whether or not it has that many.
     pub peers: Vec<(u32, SocketAddr)>,
     /// The limits on connections, buffers and timeouts.
     pub limits: Limits,

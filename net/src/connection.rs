@@ -13,6 +13,7 @@ use crate::handshake::{Demands, Hello, Identity, LEVEL_MAX, LEVEL_OF_NAMES, Role
 use crate::inbound::Inbound;
 use crate::limits::{FrameLimits, HOARD_IDLE_NS, HOARD_NS, Limits};
 use crate::outbound::Outbound;
+use crate::placement::NodeCore;
 use crate::pool::Pool;
 use crate::refusal::Refusal;
 use crate::tls::fault::Fault;
@@ -78,6 +79,10 @@ pub struct Connection {
     pass: Option<Pass>,
     /// The highest format level that both sides support.
     pub(crate) level: u16,
+    /// The number of the core that was dialled, if the connection is outgoing.
+    pub(crate) dialled_core: u16,
+    /// The core at the other end, once the handshake has shown it to be a peer.
+    pub(crate) peer_core: Option<NodeCore>,
     began_at: u64,
     /// The time at which the send queue was last empty or last made progress.
     moved_at: u64,
@@ -145,6 +150,8 @@ impl Connection {
             stage,
             pass: None,
             level: 0,
+            dialled_core: context.identity.core,
+            peer_core: None,
             began_at: now,
             moved_at: now,
         }
@@ -225,7 +232,11 @@ impl Connection {
                     ..hello
                 };
                 welcome.check(&hello).map_err(End::Refused)?;
-                self.level = welcome.version;
+                if welcome.core != self.dialled_core {
+                    let (core, cores) = (hello.core, hello.cores);
+                    return Err(End::Refused(Refusal::WrongCore { core, cores }));
+                }
+                (self.level, self.peer_core) = (welcome.version, Some(welcome.node_core()));
                 let checked = self
                     .pass
                     .map_or(Ok(()), |pass| pass.check_node(welcome.node));
@@ -296,6 +307,7 @@ impl Connection {
             }
             Role::Client => (Remote::Client, FrameLimits::CLIENT, client_queue_bytes_max),
             Role::Peer => {
+                self.peer_core = Some(hello.node_core());
                 let remote = Remote::Peer {
                     node: hello.node,
                     incarnation: hello.incarnation,

@@ -1,26 +1,32 @@
-//! Remembers the certificates of removed connections until their last frames have been handled.
+//! Remembers who was behind removed connections until their last frames have been handled.
 //!
 //! A connection may end before the shard sees its last requests. Those requests must still count as
 //! the certificate holder's, and not as requests of a connection without TLS, on which everything
-//! is allowed.
+//! is allowed. Likewise, the last frames of a peer must count as those of the right core.
 
 use std::collections::BTreeMap;
 
+use crate::placement::NodeCore;
 use crate::tls::name::Holder;
 use crate::transport::ConnectionId;
 
-/// The certificate holders of the connections that were removed recently.
+/// The certificate holder of a connection, and the core of its peer.
+type OtherEnd = (Option<Holder>, Option<NodeCore>);
+
+/// The other ends of the connections that were removed recently.
 #[derive(Debug, Default)]
 pub(crate) struct Departed {
     /// The connections that were removed since the events were last drained.
-    new: BTreeMap<ConnectionId, Holder>,
+    new: BTreeMap<ConnectionId, OtherEnd>,
     /// The connections whose final events were handed out by the latest drain.
-    drained: BTreeMap<ConnectionId, Holder>,
+    drained: BTreeMap<ConnectionId, OtherEnd>,
 }
 
 impl Departed {
-    pub(crate) fn add(&mut self, id: ConnectionId, holder: Option<Holder>) {
-        self.new.extend(holder.map(|holder| (id, holder)));
+    pub(crate) fn add(&mut self, id: ConnectionId, holder: Option<Holder>, core: Option<NodeCore>) {
+        if holder.is_some() || core.is_some() {
+            self.new.insert(id, (holder, core));
+        }
     }
 
     /// Records that the events were drained, and forgets the connections of the previous drain.
@@ -29,17 +35,25 @@ impl Departed {
     }
 
     pub(crate) fn holder(&self, id: ConnectionId) -> Option<Holder> {
-        self.new.get(&id).or_else(|| self.drained.get(&id)).copied()
+        self.other_end(id)?.0
+    }
+
+    pub(crate) fn peer_core(&self, id: ConnectionId) -> Option<NodeCore> {
+        self.other_end(id)?.1
+    }
+
+    fn other_end(&self, id: ConnectionId) -> Option<&OtherEnd> {
+        self.new.get(&id).or_else(|| self.drained.get(&id))
     }
 }
 
 #[test]
-fn a_holder_is_known_until_its_last_events_were_handled() {
+fn the_other_end_is_known_until_its_last_events_were_handled() {
     let (mut departed, id) = (Departed::default(), ConnectionId(7));
-    departed.add(id, Some(Holder::Node(2)));
-    assert_eq!(departed.holder(id), Some(Holder::Node(2)));
-    departed.drained();
-    assert_eq!(departed.holder(id), Some(Holder::Node(2)));
-    departed.drained();
-    assert_eq!(departed.holder(id), None);
+    let (holder, core) = (Some(Holder::Node(2)), Some(NodeCore { core: 1, cores: 3 }));
+    departed.add(id, holder, core);
+    for expected in [(holder, core), (holder, core), (None, None)] {
+        assert_eq!((departed.holder(id), departed.peer_core(id)), expected);
+        departed.drained();
+    }
 }

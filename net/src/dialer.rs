@@ -2,8 +2,11 @@
 //!
 //! - The node with the lower id dials the one with the higher id, so that a pair of cores has one
 //!   connection.
+//! - That holds for cores with the same number. If two nodes differ in their number of cores, a core
+//!   has *further* peers on the other node. The node with fewer cores dials these, because each of
+//!   its cores has learnt the other node's number of cores from the peer with its own number.
 //! - A peer that is added at run time may not know this node, so it is dialled regardless of the
-//!   ids. If its id is lower, it gets some time to connect first.
+//!   ids and the cores. If it should dial itself, it gets some time to connect first.
 //! - Retries use exponential backoff with jitter, up to a limit. A successful handshake resets the
 //!   backoff.
 //! - The seed and the time are arguments, so the same calls always give the same results.
@@ -14,6 +17,9 @@ use crate::dice::Dice;
 use crate::handshake::dials;
 use crate::limits::Limits;
 use crate::refusal::Refusal;
+
+/// A node, and the number of one of its cores unless that is the dialling core's own number.
+pub(crate) type TargetId = (u32, Option<u16>);
 
 /// The schedule of connection attempts to the peers of one core.
 #[derive(Debug)]
@@ -27,6 +33,8 @@ pub struct Dialer {
 #[derive(Debug)]
 struct Target {
     node: u32,
+    /// The core's number, if this is a further peer.
+    further: Option<u16>,
     address: SocketAddr,
     /// The time of the next attempt, or `None` while a connection is open or being opened.
     due_at: Option<u64>,
@@ -69,6 +77,7 @@ impl Dialer {
             .filter(|(node, _)| dials(own, *node))
             .map(|&(node, address)| Target {
                 node,
+                further: None,
                 address,
                 due_at: Some(now),
                 failures: 0,
@@ -89,12 +98,17 @@ impl Dialer {
     /// Returns a peer that is due to be dialled, if there is one. That peer is not due again until
     /// `lost` is called.
     pub fn next_due(&mut self, now: u64) -> Option<(u32, SocketAddr)> {
+        let ((node, _), address) = self.next_due_target(now)?;
+        Some((node, address))
+    }
+
+    pub(crate) fn next_due_target(&mut self, now: u64) -> Option<(TargetId, SocketAddr)> {
         let target = self
             .targets
             .iter_mut()
             .find(|target| target.due_at.is_some_and(|due| due <= now))?;
         target.due_at = None;
-        Some((target.node, target.address))
+        Some(((target.node, target.further), target.address))
     }
 
     /// Returns the time at which the next attempt is due.
@@ -104,7 +118,11 @@ impl Dialer {
 
     /// Records a successful handshake with `node`, which resets its backoff.
     pub fn opened(&mut self, node: u32) {
-        if let Some(target) = self.target(node) {
+        self.target_opened((node, None));
+    }
+
+    pub(crate) fn target_opened(&mut self, id: TargetId) {
+        if let Some(target) = self.target(id) {
             target.failures = 0;
             target.refusal = None;
         }
@@ -112,7 +130,11 @@ impl Dialer {
 
     /// Records why the handshake with `node` was refused, by either side.
     pub fn refused(&mut self, node: u32, refusal: Refusal) {
-        if let Some(target) = self.target(node) {
+        self.target_refused((node, None), refusal);
+    }
+
+    pub(crate) fn target_refused(&mut self, id: TargetId, refusal: Refusal) {
+        if let Some(target) = self.target(id) {
             target.refusal = Some(refusal);
         }
     }
@@ -120,9 +142,13 @@ impl Dialer {
     /// Schedules the next attempt after a backoff, because the connection to `node` has closed or
     /// could not be opened.
     pub fn lost(&mut self, node: u32, now: u64) {
+        self.target_lost((node, None), now);
+    }
+
+    pub(crate) fn target_lost(&mut self, id: TargetId, now: u64) {
         let (pause_min, pause_max) = (self.pause_min, self.pause_max);
         let chance = self.random.roll();
-        let Some(target) = self.target(node) else {
+        let Some(target) = self.target(id) else {
             return;
         };
         let doubled = 1u64
@@ -138,7 +164,7 @@ impl Dialer {
 
     /// Adds `node` as a peer to dial, even if its id is lower than `own`.
     pub(crate) fn meet(&mut self, own: u32, node: u32, address: SocketAddr, now: u64) {
-        if let Some(target) = self.target(node) {
+        if let Some(target) = self.target((node, None)) {
             (target.address, target.is_met) = (address, true);
             return;
         }
@@ -149,6 +175,7 @@ impl Dialer {
         };
         self.targets.push(Target {
             node,
+            further: None,
             address,
             due_at: Some(now.saturating_add(courtesy)),
             failures: 0,
@@ -159,18 +186,53 @@ impl Dialer {
         });
     }
 
+    /// Replaces the further peers that are dialled on `node` by these cores, each with its address.
+    /// `is_second` says that they should dial themselves.
+    pub(crate) fn set_further(
+        &mut self,
+        node: u32,
+        cores: &[(u16, SocketAddr)],
+        is_second: bool,
+        now: u64,
+    ) {
+        let courtesy = u64::from(is_second) * (self.pause_max / 2);
+        let is_wanted = |further: u16| cores.iter().any(|(core, _)| *core == further);
+        (self.targets).retain(|target| target.node != node || target.further.is_none_or(is_wanted));
+        for &(core, address) in cores {
+            match self.target((node, Some(core))) {
+                Some(target) => (target.address, target.courtesy) = (address, courtesy),
+                None => self.targets.push(Target {
+                    node,
+                    further: Some(core),
+                    address,
+                    due_at: Some(now.saturating_add(courtesy)),
+                    failures: 0,
+                    refusal: None,
+                    courtesy,
+                    is_met: true,
+                    is_put_off: false,
+                }),
+            }
+        }
+    }
+
     /// Starts dialling the core's own address, without the extra delay that applies to peers with a
     /// lower id.
     pub(crate) fn dial_self(&mut self, own: u32, address: SocketAddr, now: u64) {
         self.meet(own, own, address, now);
-        if let Some(target) = self.target(own) {
+        if let Some(target) = self.target((own, None)) {
             (target.due_at, target.courtesy) = (Some(now), 0);
         }
     }
 
-    /// Returns whether `node` was added at run time, and so may not know this node.
-    pub(crate) fn is_met(&mut self, node: u32) -> bool {
-        self.target(node).is_some_and(|target| target.is_met)
+    /// Returns whether a peer was added at run time, and so may not know this node.
+    pub(crate) fn is_met(&mut self, id: TargetId) -> bool {
+        self.target(id).is_some_and(|target| target.is_met)
+    }
+
+    /// Returns how many attempts to reach a peer have failed since the last handshake.
+    pub(crate) fn failures(&mut self, id: TargetId) -> u32 {
+        self.target(id).map_or(0, |target| target.failures)
     }
 
     /// Stops dialling `node`.
@@ -178,24 +240,27 @@ impl Dialer {
         self.targets.retain(|target| target.node != node);
     }
 
-    /// Skips the attempt that is due, because `node` is already connected.
-    pub(crate) fn put_off(&mut self, node: u32) {
-        if let Some(target) = self.target(node) {
+    /// Skips the attempt that is due, because the peer is already connected or does not exist.
+    pub(crate) fn put_off(&mut self, id: TargetId) {
+        if let Some(target) = self.target(id) {
             target.is_put_off = true;
         }
     }
 
-    /// Schedules the attempt that `put_off` skipped, because the connection with `node` has ended.
+    /// Schedules the attempts that `put_off` skipped, because a connection with `node` has ended.
     pub(crate) fn resume(&mut self, node: u32, now: u64) {
-        let was_put_off = |target: &mut Target| std::mem::take(&mut target.is_put_off);
-        if self.target(node).is_some_and(was_put_off) {
-            self.lost(node, now);
+        let was_put_off = |target: &mut Target| {
+            let is_resumed = target.node == node && std::mem::take(&mut target.is_put_off);
+            is_resumed.then_some((node, target.further))
+        };
+        for id in Vec::from_iter(self.targets.iter_mut().filter_map(was_put_off)) {
+            self.target_lost(id, now);
         }
     }
 
     /// Sets the address that later attempts use for `node`.
     pub fn moved(&mut self, node: u32, address: SocketAddr) {
-        if let Some(target) = self.target(node) {
+        if let Some(target) = self.target((node, None)) {
             target.address = address;
         }
     }
@@ -218,8 +283,8 @@ impl Dialer {
         )
     }
 
-    fn target(&mut self, node: u32) -> Option<&mut Target> {
-        self.targets.iter_mut().find(|target| target.node == node)
+    fn target(&mut self, id: TargetId) -> Option<&mut Target> {
+        (self.targets.iter_mut()).find(|target| (target.node, target.further) == id)
     }
 }
 

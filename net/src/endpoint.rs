@@ -19,6 +19,8 @@
 //! Each core has one endpoint. It is on the hot path, and allocates nothing per frame in steady
 //! state.
 
+mod peer_cores;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
 use std::net::{IpAddr, SocketAddr};
@@ -36,6 +38,7 @@ use crate::handshake::{Demands, Identity, LEVEL_OF_MEMBERS};
 use crate::inbound::Lent;
 use crate::incumbent::Incumbent;
 use crate::limits::KIB;
+use crate::placement::NodeCore;
 use crate::pool::{Pool, PoolExhausted};
 use crate::refusal::Refusal;
 use crate::slots::Slots;
@@ -72,11 +75,15 @@ pub enum Order {
 #[derive(Debug)]
 pub struct Endpoint {
     context: EndpointContext,
-    peer_addresses: Vec<(u32, IpAddr)>,
+    /// For each other node, the address of its core that has this core's number.
+    peer_addresses: Vec<(u32, SocketAddr)>,
     slots: Slots<Entry>,
     dialer: Dialer,
     demands: Demands,
-    peers: BTreeMap<u32, ConnectionId>,
+    /// The open connections to peers, by node and core number.
+    peers: BTreeMap<(u32, u16), ConnectionId>,
+    /// The number of cores that each node has named in its last handshake.
+    node_cores: BTreeMap<u32, u16>,
     /// The silence in nanoseconds after which another process may replace a peer's connection; see
     /// [`PeerChange::KeepIncumbents`].
     incumbent_timeout_ns: Option<u64>,
@@ -158,14 +165,12 @@ impl Endpoint {
         };
         Ok(Endpoint {
             context,
-            peer_addresses: peers
-                .iter()
-                .map(|&(node, address)| (node, address.ip().to_canonical()))
-                .collect(),
+            peer_addresses: peers,
             slots: Slots::new(),
             demands: Demands::default(),
             dialer,
             peers: BTreeMap::new(),
+            node_cores: BTreeMap::new(),
             incumbent_timeout_ns: None,
             own_address: OwnAddress::Accepted,
             dials_self: false,
@@ -196,7 +201,7 @@ impl Endpoint {
         self.counters.accepted += 1;
         let is_peer_address = from.is_some_and(|from| {
             let mut known = self.peer_addresses.iter();
-            known.any(|known| known.1 == from.to_canonical())
+            known.any(|known| known.1.ip().to_canonical() == from.to_canonical())
         });
         let most = self.context.limits.handshakes_max;
         let most = if is_peer_address {
@@ -319,9 +324,10 @@ impl Endpoint {
     pub fn moved(&mut self, node: u32, address: SocketAddr) {
         let known = self.peer_addresses.iter_mut().find(|one| one.0 == node);
         if let Some(known) = known {
-            known.1 = address.ip().to_canonical();
+            known.1 = address;
         }
         self.dialer.moved(node, address);
+        self.dial_further_peers(node);
     }
 
     /// Applies a change to the set of peers, or to the conditions under which they are accepted.
@@ -342,13 +348,13 @@ impl Endpoint {
             }
             PeerChange::Meet(node, address) => {
                 self.peer_addresses.retain(|known| known.0 != node);
-                self.peer_addresses
-                    .push((node, address.ip().to_canonical()));
+                self.peer_addresses.push((node, address));
                 if let Err(at) = self.context.members.binary_search(&node) {
                     self.context.members.insert(at, node);
                 }
                 let own = self.context.identity.node;
                 self.dialer.meet(own, node, address, self.now);
+                self.dial_further_peers(node);
             }
             PeerChange::Forget(node) => {
                 self.peer_addresses.retain(|known| known.0 != node);
@@ -362,7 +368,7 @@ impl Endpoint {
                 // Also close client connections with the node's certificate, such as its gateway's.
                 let is_his = |entry: &Entry| entry.connection.holder() == Some(Holder::Node(node));
                 let his = self.slots.iter().filter(|(_, entry)| is_his(entry));
-                let his: Vec<_> = his.map(|(id, _)| id).chain(self.peer(node)).collect();
+                let his: Vec<_> = his.map(|(id, _)| id).chain(self.peers_on(node)).collect();
                 for id in his {
                     self.close(id, Refusal::UnknownNode(node));
                 }
@@ -559,22 +565,22 @@ impl Endpoint {
     /// Closes stalled connections and dials peers that are due.
     pub fn tick(&mut self, now: u64) {
         self.now = now;
-        while let Some((node, address)) = self.dialer.next_due(now) {
-            if self.peers.contains_key(&node) {
-                self.dialer.put_off(node);
+        while let Some((target, address)) = self.dialer.next_due_target(now) {
+            let (node, core) = (target.0, target.1.unwrap_or(self.context.identity.core));
+            if !self.lacks_peer(node, core) {
+                self.dialer.put_off(target);
                 continue;
             }
             if self.own_address != OwnAddress::Accepted && node != self.context.identity.node {
-                self.dialer.lost(node, now);
+                self.dialer.target_lost(target, now);
                 continue;
             }
-            let least = u8::from(self.dialer.is_met(node)) * LEVEL_OF_MEMBERS;
+            let least = u8::from(self.dialer.is_met(target)) * LEVEL_OF_MEMBERS;
             self.counters.dialled += 1;
-            let id = self.insert(
-                Connection::dialled_at(&self.context, node, least.max(self.demands.level), now),
-                Some(node),
-                None,
-            );
+            let mut connection =
+                Connection::dialled_at(&self.context, node, least.max(self.demands.level), now);
+            connection.dialled_core = core;
+            let id = self.insert(connection, Some(node), None);
             self.commands.push_back(Order::Dial(id, address));
         }
         if now < self.next_tick_at {
@@ -669,9 +675,19 @@ impl Endpoint {
         self.ended.pop_front()
     }
 
-    /// Returns the open connection to a peer, if there is one.
+    /// Returns the open connection to a node, if there is one. Of several, it returns the one to the
+    /// lowest core.
     pub fn peer(&self, node: u32) -> Option<ConnectionId> {
-        self.peers.get(&node).copied()
+        self.peers_on(node).next()
+    }
+
+    /// Implements [`crate::transport::Transport::peer_core`].
+    #[doc(hidden)]
+    pub fn peer_core(&self, id: ConnectionId) -> Option<NodeCore> {
+        match self.slots.get(id) {
+            Some(entry) => entry.connection.peer_core,
+            None => self.departed.peer_core(id),
+        }
     }
 
     /// Returns the result of [`PeerChange::CheckOwnAddress`] so far.
@@ -730,11 +746,16 @@ impl Endpoint {
         let Some(entry) = self.slots.remove(id) else {
             return;
         };
-        self.departed.add(id, entry.connection.holder());
+        let connection = &entry.connection;
+        (self.departed).add(id, connection.holder(), connection.peer_core);
         match entry.dialled {
             // Schedule the next attempt only once the old socket is gone, so that dialling a peer
             // never takes more than one slot.
-            Some(node) => self.dialer.lost(node, self.now),
+            Some(node) => {
+                let target = self.context.target_id(node, connection.dialled_core);
+                self.dialer.target_lost(target, self.now);
+                self.dial_further_peers(node);
+            }
             // An incoming connection counts in `handshakes` while it closes, even if it was open
             // before.
             None => self.stranger_left(entry.from),
@@ -800,9 +821,13 @@ impl Endpoint {
     /// Records that another process has claimed a connected peer's node id. Returns true if both
     /// processes are certainly alive.
     fn challenge(&mut self, node: u32) -> bool {
-        let entry = self.peer(node).and_then(|id| self.slots.get_mut(id));
-        (entry.zip(self.incumbent_timeout_ns))
-            .is_some_and(|(entry, timeout)| entry.incumbent.challenged(timeout, self.now))
+        let mut are_both_alive = false;
+        for id in Vec::from_iter(self.peers_on(node)) {
+            if let Some((entry, timeout)) = self.slots.get_mut(id).zip(self.incumbent_timeout_ns) {
+                are_both_alive |= entry.incumbent.challenged(timeout, self.now);
+            }
+        }
+        are_both_alive
     }
 
     fn opened(&mut self, id: ConnectionId, remote: Remote) {
@@ -820,18 +845,14 @@ impl Endpoint {
                 self.client_counts.add(client_identity);
                 self.counters.clients_opened += 1;
             }
-            Remote::Peer { node, .. } => {
+            Remote::Peer { node, incarnation } => {
                 if self.own_address == OwnAddress::Unverified {
                     // A peer has dialled this process, so an operator has given that peer this
                     // address.
                     self.own_address = OwnAddress::Accepted;
                 }
-                self.dialer.opened(node);
                 self.counters.peers_opened += 1;
-                if let Some(older) = self.peers.get(&node).copied() {
-                    self.end(older, End::Refused(Refusal::Superseded));
-                }
-                self.peers.insert(node, id);
+                self.add_peer(id, node, incarnation);
             }
         }
         self.events.push(Event::Opened(id, remote));
@@ -872,7 +893,8 @@ impl Endpoint {
             End::Insecure(_) => self.counters.insecure += 1,
         }
         if let (Some(node), End::Refused(refusal) | End::Told(refusal)) = (entry.dialled, end) {
-            self.dialer.refused(node, refusal);
+            let target = self.context.target_id(node, entry.connection.dialled_core);
+            self.dialer.target_refused(target, refusal);
         }
         entry.connection.part(&self.context, end, self.now);
         if matches!(end, End::Insecure(_)) && !is_ended_by_remote {
@@ -882,6 +904,7 @@ impl Endpoint {
         } else {
             queue_write(id, entry, &mut self.commands);
         }
+        dialled.inspect(|node| self.note_refusal(*node, end));
         self.note_end(from, dialled, holder, end);
     }
 
@@ -902,7 +925,12 @@ impl Endpoint {
         // that address back to the node.
         let is_failed_check = dialled == Some(self.context.identity.node)
             && !matches!(why, End::Told(refusal) if refusal.duplicate_node().is_some());
-        if self.ended.len() < ENDED_MAX && !ended.is_everyday() && !is_failed_check {
+        // A core that looks for its peers on a node is refused by that node's core 0 as a matter of course.
+        let is_search = matches!(why, End::Refused(Refusal::WrongCore { core: 0, .. }))
+            && dialled.is_none()
+            || matches!(why, End::Told(Refusal::WrongCore { core: 0, .. }))
+                && dialled.is_some_and(|node| self.dialer.is_met((node, None)));
+        if self.ended.len() < ENDED_MAX && !ended.is_everyday() && !is_failed_check && !is_search {
             self.ended.push_back(ended);
         }
     }
@@ -924,7 +952,7 @@ impl Endpoint {
                 self.client_counts.remove(client_identity);
             }
             Remote::Peer { node, .. } => {
-                self.peers.remove(&node);
+                self.peers.retain(|_, open| *open != id);
                 self.dialer.resume(node, self.now);
             }
         }

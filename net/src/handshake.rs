@@ -20,6 +20,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::frame::{BadHead, Codec, Kind, VERSION_MAX, VERSION_MIN};
 use crate::limits::HANDSHAKE_HEAD_BYTES_MAX;
+use crate::placement::NodeCore;
 use crate::refusal::Refusal;
 use crate::transport::Outgoing;
 
@@ -34,6 +35,14 @@ pub const LEVEL_OF_MEMBERS: u8 = 2;
 /// The first format level whose nodes accept a caller's name after the head of a request. A client
 /// offers this level as its newest version, and learns from the WELCOME if the node supports it.
 pub const LEVEL_OF_NAMES: u8 = 5;
+
+/// The first format level whose nodes may differ in their number of cores.
+const LEVEL_OF_OWN_CORES: u8 = 6;
+
+/// Returns whether two cores that have agreed on this version may be connected as peers.
+fn may_be_peers(own: NodeCore, other: NodeCore, version: u16) -> bool {
+    own == other || version >= LEVEL_OF_OWN_CORES.into() && own.is_peer_of(other)
+}
 
 /// The conditions for accepting a peer that change while a core runs.
 #[derive(Clone, Debug, Default)]
@@ -161,7 +170,19 @@ const _: () =
     assert!(size_of::<WireHello>() == 48 && size_of::<WireHello>() <= HANDSHAKE_HEAD_BYTES_MAX);
 const _: () = assert!(size_of::<WireWelcome>() == 40);
 
+impl Identity {
+    pub(crate) const fn node_core(&self) -> NodeCore {
+        let (core, cores) = (self.core, self.cores);
+        NodeCore { core, cores }
+    }
+}
+
 impl Hello {
+    pub(crate) const fn node_core(&self) -> NodeCore {
+        let (core, cores) = (self.core, self.cores);
+        NodeCore { core, cores }
+    }
+
     /// Returns the HELLO that the core `identity` sends when it dials `node`.
     pub fn from_peer(identity: &Identity, node: u32) -> Hello {
         Hello {
@@ -289,7 +310,7 @@ impl Hello {
             {
                 return Err(Refusal::NotExpected(own.node));
             }
-            if (self.core, self.cores) != (own.core, own.cores) {
+            if !may_be_peers(own.node_core(), self.node_core(), version) {
                 return Err(Refusal::WrongCore {
                     core: own.core,
                     cores: own.cores,
@@ -325,6 +346,11 @@ pub const fn dials(from: u32, to: u32) -> bool {
 }
 
 impl Welcome {
+    pub(crate) const fn node_core(&self) -> NodeCore {
+        let (core, cores) = (self.core, self.cores);
+        NodeCore { core, cores }
+    }
+
     /// Encodes the WELCOME as a frame.
     pub fn encode(&self) -> Outgoing {
         let wire = WireWelcome {
@@ -383,7 +409,7 @@ impl Welcome {
         if self.node != hello.expected {
             return Err(Refusal::NotExpected(hello.node));
         }
-        if (self.core, self.cores) != (hello.core, hello.cores) {
+        if !may_be_peers(hello.node_core(), self.node_core(), self.version) {
             return Err(Refusal::WrongCore {
                 core: hello.core,
                 cores: hello.cores,
@@ -471,6 +497,30 @@ mod tests {
             Refusal::SelfConnection,
         );
         check(|it| it.node = 2, Refusal::duplicate(2));
+    }
+
+    #[test]
+    fn nodes_with_different_numbers_of_cores_connect_the_cores_that_share_groups_from_level_6_on() {
+        for (core, cores, level, is_accepted) in [
+            (1, 2, 6, true),
+            (2, 3, 6, true),
+            (0, 2, 6, false),
+            (1, 2, 5, false),
+            (0, 0, 6, false),
+        ] {
+            let hello = Hello {
+                core,
+                cores,
+                version_max: level,
+                ..hello()
+            };
+            let welcome = hello.answer_demanding(&own(), |_| true, 1, LEVEL_MAX.into());
+            assert_eq!(
+                welcome.and_then(|welcome| welcome.check(&hello)).is_ok(),
+                is_accepted,
+                "{hello:?}"
+            );
+        }
     }
 
     #[test]

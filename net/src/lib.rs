@@ -1,7 +1,7 @@
 //! Delivers complete, verified frames to peers and clients over any byte stream.
 //!
 //! A frame has a fixed header, a small *head* with the fields of a message, and a *bulk* with its
-//! payload. A *peer* is the core with the same number on another node.
+//! payload. A *peer* is a core of another node that runs some of the same groups.
 //!
 //! ```text
 //! transport/tcp   transport/memory       sockets or simulated wires, which only move bytes

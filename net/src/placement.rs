@@ -1,9 +1,47 @@
 //! The assignment of groups to cores and nodes, which every node and every client computes in the
 //! same way.
 //!
-//! - A group runs on the same core of every node.
+//! - On a node with `n` cores, group `g` runs on core `g mod n`. Nodes may differ in `n`.
 //! - The preferred order of the nodes rotates from group to group, so that leaders are spread over
 //!   the nodes.
+
+/// One of a node's cores. Its number and the node's number of cores determine its groups.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NodeCore {
+    /// The core's number.
+    pub core: u16,
+    /// The number of cores of its node, which is at least 1.
+    pub cores: u16,
+}
+
+impl NodeCore {
+    /// Returns whether this core runs the group.
+    #[must_use]
+    pub fn runs(self, group: u64) -> bool {
+        core_of(group, self.cores) == self.core
+    }
+
+    /// Returns whether a core of another node is a peer of this one, because some group number maps
+    /// to both. By the Chinese remainder theorem, their numbers are then congruent modulo the
+    /// greatest common divisor of the two numbers of cores.
+    #[must_use]
+    pub const fn is_peer_of(self, other: Self) -> bool {
+        let (mut divisor, mut rest) = (self.cores, other.cores);
+        while rest > 0 {
+            (divisor, rest) = (rest, divisor % rest);
+        }
+        self.core < self.cores
+            && other.core < other.cores
+            && self.core % divisor == other.core % divisor
+    }
+
+    /// Returns this core's peers on a node with this many cores, in ascending order.
+    pub fn peers_among(self, cores: u16) -> impl Iterator<Item = Self> {
+        let all = (0..cores).map(move |core| Self { core, cores });
+        all.filter(move |other| self.is_peer_of(*other))
+    }
+}
 
 /// Returns the core that runs `group`.
 ///
@@ -33,6 +71,17 @@ pub fn ranks_of(group: u64, nodes: usize) -> impl Iterator<Item = usize> + use<>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_cores_are_peers_exactly_if_a_group_can_run_on_both() {
+        let all = || (1..=9).flat_map(|cores| (0..cores).map(move |core| NodeCore { core, cores }));
+        for (one, other) in all().flat_map(|one| all().map(move |other| (one, other))) {
+            let is_shared = (0..81).any(|group| one.runs(group) && other.runs(group));
+            assert_eq!(one.is_peer_of(other), is_shared, "{one:?}, {other:?}");
+        }
+        let beyond = |cores| NodeCore { core: cores, cores };
+        assert!(all().all(|one| !one.is_peer_of(beyond(0)) && !one.is_peer_of(beyond(1))));
+    }
 
     #[test]
     fn each_group_has_one_core_and_all_nodes() {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::counters::Counters;
 use crate::ended::Ended;
+use crate::placement::NodeCore;
 use crate::tls::name::Holder;
 
 /// The id of one connection of a core, to a peer or a client. The core never reuses it.
@@ -24,7 +25,7 @@ pub struct ConnectionId(pub u64);
 /// The other side of a connection, as the handshake identified it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remote {
-    /// The same core of another node of this cluster.
+    /// A core of another node of this cluster.
     Peer {
         /// The peer's node id.
         node: u32,
@@ -172,6 +173,13 @@ pub trait Transport {
     /// without TLS. It is known for every event of the last `poll`, even if the connection has
     /// ended since.
     fn holder(&self, _connection: ConnectionId) -> Option<Holder> {
+        None
+    }
+
+    /// Returns the core behind a peer's connection, for every event of the last `poll`. `None` stands
+    /// for the core with this core's number on a node with equally many cores.
+    #[doc(hidden)]
+    fn peer_core(&self, _connection: ConnectionId) -> Option<NodeCore> {
         None
     }
 

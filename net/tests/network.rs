@@ -212,6 +212,18 @@ fn one_seed_one_story() {
 }
 
 #[test]
+fn a_dialer_refuses_another_core_than_the_one_that_it_has_dialled() {
+    let mut world = World::new(1, 0);
+    let mut second = config(2, 2);
+    (second.core, second.cores) = (1, 2);
+    world.add(config(1, 2));
+    world.add(second);
+    world.run(100 * MILLISECOND);
+    let refusal = Refusal::WrongCore { core: 0, cores: 1 };
+    assert_eq!(first_report(&mut world).refusal, Some(refusal));
+}
+
+#[test]
 fn nodes_that_do_not_belong_together_tell_each_other_why() {
     let check = |change: &dyn Fn(&mut TransportConfig), refusal: Refusal| {
         let mut world = World::new(1, 0);
@@ -234,10 +246,6 @@ fn nodes_that_do_not_belong_together_tell_each_other_why() {
     check(
         &|config| config.layout_digest = 9,
         Refusal::LayoutDiffers(9),
-    );
-    check(
-        &|config| config.cores = 2,
-        Refusal::WrongCore { core: 0, cores: 2 },
     );
     check(&|config| config.node = 3, Refusal::NotExpected(3));
     check(&|config| config.peers[0].0 = 4, Refusal::UnknownNode(1));

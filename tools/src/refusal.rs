@@ -4,6 +4,7 @@ use std::io;
 
 use bench::BenchError;
 use engine::error::{EngineError, OpenError};
+use engine::folder::{CHANGE_CORES, CoreChangeError};
 use engine::keys::KeysError;
 use wal::inspect::InspectError;
 use wal::{DeviceError, WalError};
@@ -43,6 +44,10 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
             &disk::IDENTITY_DAMAGED
         }
         EngineError::WrongCluster { .. } => &disk::FOLDER_OF_ANOTHER,
+        EngineError::File {
+            action: CHANGE_CORES,
+            ..
+        } => &disk::CORES_UNCHANGED,
         EngineError::File { source, .. } => of_io(source),
         EngineError::Listen { .. } => &cluster::CANNOT_LISTEN,
         EngineError::Network { .. } => &usage::CONFIGURATION,
@@ -66,6 +71,23 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::Region { source, .. } => failure.with_fix(vec![source.remedy()]),
         EngineError::Config(engine::config::ConfigError::CpusMismatch { .. }) => {
             failure.also_at("--cpus")
+        }
+        EngineError::File {
+            action: CHANGE_CORES,
+            source,
+            ..
+        } => {
+            let remedy = match source.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(CoreChangeError::Level(_)) => "run `quorate cluster upgrade`",
+                Some(CoreChangeError::Damaged(_) | CoreChangeError::Copied(_)) => {
+                    "wait until `quorate status` is healthy"
+                }
+                _ => return failure.also_at("--cores"),
+            };
+            let steps = format!(
+                "start the node without --cores, {remedy}, and then restart it with --cores"
+            );
+            failure.with_fix(vec![steps]).also_at("--cores")
         }
         EngineError::WrongCluster { .. } => failure.also_at("--cluster"),
         _ => failure,

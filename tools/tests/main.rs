@@ -21,6 +21,7 @@ mod changes;
 mod cluster;
 mod cold_store;
 mod command_line;
+mod cores;
 mod corruption;
 mod crossing;
 mod damaged;

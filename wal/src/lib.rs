@@ -22,6 +22,7 @@
 //! | `recovery`, `damage` | opens a log, and reports what survived and what is damaged |
 //! | `marks` | the watermarks: a separate file that records how far the log was durable |
 //! | `scrub`, `inspect` | find corruption in a running log and in a stopped log |
+//! | `offline` | reads a stopped log and writes a new one, with blocking calls |
 //! | `repair` | rewrites corrupt blocks in place |
 //! | `device` | the disk interface, implemented with io_uring, with threads and in memory |
 //! | `archive` | immutable files next to the log: snapshots, chapters and sealed segments |
@@ -48,6 +49,8 @@ pub mod marks;
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]
 mod mutants;
+#[doc(hidden)]
+pub mod offline;
 pub mod record;
 pub mod recovery;
 pub mod segment;

@@ -15,7 +15,7 @@ mod layout;
 
 use self::layout::{
     GROUPS_AT, LOG_AT, MAGIC, PEERS_AT, WATERMARK_BYTES, WireGroup, WireLog, WirePeer, checked,
-    signed,
+    inverted, signed,
 };
 use crate::block::tally::Tally;
 
@@ -158,6 +158,10 @@ pub(crate) struct Watermarks {
     incarnation: u32,
     epoch: u128,
     groups: usize,
+    /// The offset at which the groups' watermarks end, once space for them was reserved.
+    groups_end: Option<usize>,
+    /// The lowest creation time that a new log may get.
+    pub(crate) birth_min: u64,
     /// The copy of the log's watermark that is overwritten next. The two copies alternate.
     turn: usize,
     /// True if the log is known to hold all acknowledged records.
@@ -227,7 +231,8 @@ impl Watermarks {
     }
 
     pub(crate) fn birth(&self, now_ns: u64) -> u64 {
-        (self.store.as_ref()).map_or(now_ns, |store| store.birth(now_ns))
+        let birth = (self.store.as_ref()).map_or(now_ns, |store| store.birth(now_ns));
+        birth.max(self.birth_min)
     }
 
     /// Returns whether the watermark covers all acknowledgements. That is certain if the machine
@@ -285,11 +290,17 @@ impl Watermarks {
     /// Reserves space for the watermarks of this many groups.
     pub(crate) fn reserve_groups(&mut self, groups: usize) {
         let bytes = GROUPS_AT + groups * WATERMARK_BYTES;
+        self.groups_end = Some(bytes);
         let has_room = |store: &mut Box<dyn MarkStore>| store.reserve(bytes);
         self.groups = match self.store.as_mut().is_some_and(has_room) {
             true => groups,
             false => 0,
         };
+    }
+
+    /// Selects the log whose group watermarks [`Self::group`] returns, without storing anything.
+    pub(crate) const fn select(&mut self, birth: u64) {
+        self.birth = birth;
     }
 
     /// Returns the group watermark that was found at index `index`, if it belongs to this group and
@@ -336,18 +347,21 @@ impl Watermarks {
 
     /// Returns the other nodes' reports that were found when the log was opened.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
-        (0..PEER_MARKS_MAX).filter_map(|index| {
-            let wire: WirePeer = checked(&self.found, PEERS_AT + index * WATERMARK_BYTES)?;
-            Some(PeerMark {
-                node: wire.node.get(),
-                birth: wire.birth.get(),
-                lsn: wire.lsn.get(),
-            })
+        let first = (0..PEER_MARKS_MAX)
+            .filter_map(|index| checked(&self.found, PEERS_AT + index * WATERMARK_BYTES));
+        let (rest, _) = self.found.get(GROUPS_AT..).unwrap_or_default().as_chunks();
+        let rest = rest
+            .iter()
+            .filter_map(|bytes| checked(&inverted(*bytes), 0));
+        first.chain(rest).map(|wire: WirePeer| PeerMark {
+            node: wire.node.get(),
+            birth: wire.birth.get(),
+            lsn: wire.lsn.get(),
         })
     }
 
     pub(crate) fn put_peer(&mut self, index: usize, watermark: &PeerMark) {
-        let Some(store) = self.store.as_mut().filter(|_| index < PEER_MARKS_MAX) else {
+        let Some(store) = &mut self.store else {
             return;
         };
         let wire = WirePeer {
@@ -358,10 +372,14 @@ impl Watermarks {
             lsn: watermark.lsn.into(),
             reserved_too: [0; 32],
         };
-        store.store(
-            PEERS_AT + index * WATERMARK_BYTES,
-            &signed(zerocopy::transmute!(wire)),
-        );
+        let bytes = signed(zerocopy::transmute!(wire));
+        match (index.checked_sub(PEER_MARKS_MAX), self.groups_end) {
+            (None, _) => store.store(PEERS_AT + index * WATERMARK_BYTES, &bytes),
+            (Some(beyond), Some(end)) if store.reserve(end + (beyond + 1) * WATERMARK_BYTES) => {
+                store.store(end + beyond * WATERMARK_BYTES, &inverted(bytes));
+            }
+            _ => return,
+        }
         self.is_dirty = true;
     }
 
@@ -381,6 +399,11 @@ impl Watermarks {
             (self.is_dirty, self.written_back_at) = (false, now_ns);
             store.write_back();
         }
+    }
+
+    /// Starts a write-back at once.
+    pub(crate) fn write_back_now(&mut self) {
+        self.store.iter_mut().for_each(|store| store.write_back());
     }
 
     /// Records that the log holds all acknowledged records, and declares copied watermarks to be

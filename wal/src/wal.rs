@@ -81,7 +81,7 @@ pub struct Wal<D: Device> {
     latencies: Vec<u64>,
     completions: Vec<Completion>,
     relocating: Vec<u32>,
-    watermarks: Watermarks,
+    pub(crate) watermarks: Watermarks,
     /// The counts, by kind, of all durable records.
     durable_tally: Tally,
     pub(crate) stats: Stats,
@@ -131,13 +131,25 @@ impl<D: Device> Wal<D> {
     /// # Errors
     /// The same as for [`Wal::open`].
     pub fn open_with(
+        device: D,
+        options: Options,
+        now_ns: u64,
+        visit: &mut dyn Visit,
+    ) -> Result<(Self, Opening), WalError> {
+        Self::open_born_from(0, device, options, now_ns, visit)
+    }
+
+    /// Opens the log like [`Wal::open_with`]. A new log gets a creation time of at least `birth_min`.
+    pub(crate) fn open_born_from(
+        birth_min: u64,
         mut device: D,
         options: Options,
         now_ns: u64,
         visit: &mut dyn Visit,
     ) -> Result<(Self, Opening), WalError> {
         check_sizes(device.segment_bytes(), &options)?;
-        let watermarks = Watermarks::open(device.marks());
+        let mut watermarks = Watermarks::open(device.marks());
+        watermarks.birth_min = birth_min;
         let keys = device.keys();
         let recovered = recovery::recover(&mut device, &options, now_ns, &watermarks, keys, visit)?;
         if recovered.cipher.lacks_key {

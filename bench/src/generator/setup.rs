@@ -15,6 +15,8 @@ use crate::nodes::target::Target;
 use ledger::instruction::operation::CREATE_ACCOUNTS;
 use ledger::status::{CreateAccountStatus, CreateResult};
 use net::request::{Consistency, Status};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 use zerocopy::FromBytes;
 
@@ -42,18 +44,16 @@ pub(crate) enum Sight {
 /// A cache of control connections, with at most one to each core of each node.
 pub(crate) struct Observers<'a> {
     target: Access<'a>,
-    connections: Vec<Option<Control>>,
+    connections: BTreeMap<(usize, u32), Control>,
     pub(crate) sight: Sight,
 }
 
 impl<'a> Observers<'a> {
     /// Creates the cache without opening any connection.
     pub(crate) fn new(target: impl Into<Access<'a>>) -> Self {
-        let target = target.into();
-        let count = target.nodes.len() * target.cores as usize;
         Self {
-            target,
-            connections: (0..count).map(|_| None).collect(),
+            target: target.into(),
+            connections: BTreeMap::new(),
             sight: Sight::Needed,
         }
     }
@@ -64,11 +64,15 @@ impl<'a> Observers<'a> {
         node: usize,
         core: u32,
     ) -> Result<&mut Control, BenchError> {
-        let slot = &mut self.connections[node * self.target.cores as usize + core as usize];
-        match slot {
-            Some(control) => Ok(control),
-            None => Ok(slot.insert(Control::connect(self.target, node, core)?)),
-        }
+        Ok(match self.connections.entry((node, core)) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(slot) => slot.insert(Control::connect(self.target, node, core)?),
+        })
+    }
+
+    /// Returns the number of cores of the node with this index, which may differ from the others'.
+    pub(crate) fn cores(&mut self, node: usize) -> Result<u32, BenchError> {
+        Ok(self.connection(node, 0)?.cores())
     }
 
     /// Calls `with_connection` with the connection to a core. After an error it drops the connection, so that
@@ -81,14 +85,14 @@ impl<'a> Observers<'a> {
     ) -> Result<T, BenchError> {
         let answer = self.connection(node, core).and_then(with_connection);
         if answer.is_err() {
-            self.connections[node * self.target.cores as usize + core as usize] = None;
+            self.connections.remove(&(node, core));
         }
         answer
     }
 
     /// Requests the status of each core of the node with this index.
     pub(crate) fn statuses(&mut self, node: usize) -> Result<Vec<status::Status>, BenchError> {
-        (0..self.target.cores)
+        (0..self.cores(node)?)
             .map(|core| self.with_connection(node, core, Control::status))
             .collect()
     }

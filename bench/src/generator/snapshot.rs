@@ -86,7 +86,7 @@ impl Snapshot {
             return Ok(snapshot);
         }
         let without_servers = snapshot.clone();
-        match snapshot.query_servers(target, observers) {
+        match snapshot.query_servers(observers) {
             Err(_) if observers.sight == Sight::Optional => {
                 observers.sight = Sight::None;
                 Ok(without_servers)
@@ -95,14 +95,10 @@ impl Snapshot {
         }
     }
 
-    fn query_servers(
-        &mut self,
-        target: &Target,
-        observers: &mut Observers,
-    ) -> Result<(), BenchError> {
+    fn query_servers(&mut self, observers: &mut Observers) -> Result<(), BenchError> {
         for (position, node) in self.nodes.iter_mut().enumerate() {
             node.note(&observers.statuses(position)?);
-            for core in 0..target.cores {
+            for core in 0..observers.cores(position)? {
                 let stages = observers.with_connection(position, core, Control::stages)?;
                 node.long_turns.push(stages.get(TURN).map(long_turns));
                 self.stages.merge(&stages);

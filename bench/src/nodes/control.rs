@@ -89,6 +89,11 @@ impl Control {
         })
     }
 
+    /// Returns the number of cores of the node.
+    pub(crate) fn cores(&self) -> u32 {
+        self.connection.welcome().cores.into()
+    }
+
     pub(crate) fn node(&self) -> u32 {
         self.node
     }

@@ -32,6 +32,8 @@ use zerocopy::IntoBytes;
 
 /// The time that a process has to exit after SIGTERM before it is killed, in nanoseconds.
 const STOP_TIMEOUT_NS: u64 = 5_000_000_000;
+/// The fewest ports that are left free for a node, so that it can restart with more cores.
+const PORTS_MIN: u32 = 4;
 /// The time that a core has to answer a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -95,7 +97,7 @@ impl Cluster {
 
     /// Chooses addresses for one more node, and returns that of its first core.
     pub fn add(&mut self) -> Result<SocketAddr, BenchError> {
-        let (port, _) = free_ports(self.target.cores)?;
+        let (port, _) = free_ports(self.target.cores.max(PORTS_MIN))?;
         let (id, base) = (self.count() as u32 + 1, loopback(port));
         let pid = None;
         self.target.nodes.push(Node { id, base, pid });

@@ -9,7 +9,8 @@ use raft::config::Damage;
 use raft::effects::HardState;
 use shard::group::hard_state::{Base, HardStateRecord};
 use shard::group::manifest::Manifest;
-use wal::{Device, DeviceError, Failure, Kind, Options, Record, Wal, WalError};
+use wal::offline::NewLog;
+use wal::{Device, Kind, Options, Record, WalError};
 
 /// Creates the log on an empty device, for the groups with these manifests. Blocks until the log is
 /// durable. `now_ns` is the time of the log's creation.
@@ -19,10 +20,10 @@ use wal::{Device, DeviceError, Failure, Kind, Options, Record, Wal, WalError};
 pub fn found<'a, D: Device>(
     device: D,
     options: Options,
-    mut now_ns: u64,
+    now_ns: u64,
     manifests: impl IntoIterator<Item = &'a Manifest>,
 ) -> Result<(), WalError> {
-    let (mut wal, _) = Wal::open(device, options, now_ns, &mut |_| {})?;
+    let mut log = NewLog::create(device, options, now_ns, 0)?;
     for manifest in manifests {
         let head = hard_state(manifest);
         let record = Record {
@@ -34,17 +35,9 @@ pub fn found<'a, D: Device>(
             payload: &[],
             payload_crc: 0,
         };
-        if wal.append(&record).is_err() {
-            flush(&mut wal, &mut now_ns)?;
-            wal.append(&record).map_err(|_| DeviceError::Full)?;
-        }
+        log.append(&record)?;
     }
-    flush(&mut wal, &mut now_ns)?;
-    // Without the end marker, a start would take damage in the last block for a torn write.
-    wal.write_end_marker();
-    flush(&mut wal, &mut now_ns)?;
-    wal.settle_marks();
-    Ok(())
+    Ok(log.finish()?)
 }
 
 fn hard_state(manifest: &Manifest) -> Vec<u8> {
@@ -64,20 +57,4 @@ fn hard_state(manifest: &Manifest) -> Vec<u8> {
     };
     record.encode(&mut head);
     head
-}
-
-fn flush<D: Device>(wal: &mut Wal<D>, now_ns: &mut u64) -> Result<(), DeviceError> {
-    while !wal.idle() {
-        wal.submit(*now_ns);
-        wal.wait();
-        // A real device ignores this time, but a simulated one needs it to make progress.
-        *now_ns += 1_000;
-        let progress = wal.poll(*now_ns);
-        match progress.failed {
-            Some(Failure::Write(error)) => return Err(error),
-            None if !progress.storage_full => {}
-            _ => return Err(DeviceError::Full),
-        }
-    }
-    Ok(())
 }

@@ -164,6 +164,15 @@ impl Expectation {
         origin != before.0 || is_surveyed && !before.1 && !is_complete
     }
 
+    /// Records an origin that another node has reported, unless one is known. Returns true if the store
+    /// must be checked again.
+    pub(crate) fn adopt_origin(&self, origin: Option<u64>) -> bool {
+        let mut known = self.known();
+        let is_new = known.origin.is_none() && origin.is_some();
+        known.origin = known.origin.or(origin);
+        is_new
+    }
+
     /// Returns whether the last check of the store, by any of the node's threads, is too old.
     pub(crate) fn is_check_due(&self, now: u64) -> bool {
         let known = self.known();
@@ -194,6 +203,7 @@ impl Expectation {
             }
             Ok(Found::Identified(identity)) => {
                 (standing.is_own, standing.identity) = (true, Some(identity.to_string().into()));
+                standing.origin = Some(identity.origin);
             }
             Ok(found) => {
                 standing.is_own = *found == Found::Owned && known.remembered == Found::Owned;
@@ -205,6 +215,7 @@ impl Expectation {
                 standing.identity = has_settled.then(|| text.into());
             }
             Err(error) => {
+                standing.lacks_origin = has_settled && *error == ClaimError::OriginUnknown;
                 standing.fault =
                     (has_settled || error.is_final()).then(|| error.to_string().into());
             }

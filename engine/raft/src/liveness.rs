@@ -128,6 +128,16 @@ impl Liveness {
         }
     }
 
+    /// Replaces the time at which a node was last heard from, and its grace period. A shard that
+    /// hears from several cores of a node calls this with the values of the core that runs a group,
+    /// before it passes the table to that group.
+    #[doc(hidden)]
+    pub fn replace(&mut self, node: NodeId, heard_at: Time, grace: Grace) {
+        if let Ok(at) = self.find(node) {
+            (self.nodes[at].at, self.nodes[at].grace) = (heard_at, grace);
+        }
+    }
+
     /// Returns the grace period that was last set for a node.
     #[must_use]
     pub fn grace(&self, node: NodeId) -> Grace {

@@ -44,10 +44,13 @@ pub(crate) struct Context<'a, I: Interfaces> {
 }
 
 impl<I: Interfaces> Context<'_, I> {
-    /// Returns the next connected peer after `from` in round-robin order, or `from` itself if no
-    /// peer is connected.
+    /// Returns the next connected node after `from` in round-robin order, or `from` itself if no
+    /// node is connected.
     pub(crate) fn other_peer(&self, from: NodeId) -> NodeId {
-        let connected = || self.cluster.peers.connected();
+        let connected = || {
+            let peers = self.cluster.peers.iter();
+            (peers.filter(|peer| peer.connection.is_some())).map(|peer| peer.node)
+        };
         let after = connected().find(|node| *node > from);
         after.or_else(|| connected().next()).unwrap_or(from)
     }
@@ -73,7 +76,11 @@ impl<I: Interfaces> Context<'_, I> {
         offset: u64,
         bytes: usize,
     ) -> Option<u64> {
-        let connection = self.cluster.peers.get_mut(to)?.connection?;
+        let connection = self
+            .cluster
+            .peers
+            .of_group(self.groups[slot].group, to)?
+            .connection?;
         let head = FetchHead {
             id: self.cluster.peer_fetch.next_id(),
             group: self.groups[slot].group.0,

@@ -10,6 +10,7 @@ mod barriers;
 pub mod merge;
 pub mod offload;
 pub mod orders;
+mod origin;
 pub(crate) mod reader;
 pub(crate) mod retention;
 pub(crate) mod sealing;

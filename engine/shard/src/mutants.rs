@@ -103,6 +103,11 @@ pub enum Mutant {
     /// A link's usual stalls do not extend the election timeout, and a leader hands over even if
     /// its links stall only one at a time. The released versions behave like this.
     JitterIgnored,
+    /// A peer's reply leaves out the positions of the logs that a node had with another number of
+    /// cores.
+    OtherCoresForgotten,
+    /// A change of cores copies the entries, but neither the hard states nor the groups' watermarks.
+    CoreChangeForgetsVotes,
 }
 
 foundation::mutant_switch!(pub(crate));

@@ -1,8 +1,10 @@
-//! The peers of a core, which are the cores with the same number on the other nodes.
+//! The peers of a core, which are the cores of other nodes that can have a group in common with it.
 //!
 //! Each peer has a connection, a liveness state and a queue of outgoing envelopes.
 //!
-//! - Liveness is tracked per pair of nodes, not per group. Every envelope carries a heartbeat, and
+//! - A node with equally many cores has one peer, which is the core with the same number. Any other
+//!   node may have several, and each group of this core runs on exactly one of them.
+//! - Liveness is tracked per peer, not per group. Every envelope carries a heartbeat, and
 //!   an empty envelope is sent when there is nothing else to send.
 //! - On one connection, envelopes arrive in order or not at all. Messages that were lost with a
 //!   connection are sent again on the next one.
@@ -30,8 +32,10 @@ pub(crate) mod standing;
 use std::collections::VecDeque;
 
 use net::envelope::{EnvelopeBuilder, Fitness, Heartbeat};
+use net::placement::NodeCore;
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
-use raft::ids::{NodeId, Time};
+use raft::ids::{GroupId, NodeId, Time};
+use raft::liveness::{Grace, Liveness};
 
 use crate::limits;
 use crate::metrics::notice::Notice;
@@ -42,11 +46,18 @@ use crate::peers::stalls::Stalls;
 const FAILURES: usize = 3;
 const FAILURES_NS: u64 = 15_000_000_000;
 
-/// The connection to one other node, and what this core knows about that node.
+/// The connection to a core of another node, and what this core knows about that one.
 #[derive(Debug)]
 pub struct Peer {
     /// The id of the node.
     pub node: NodeId,
+    /// The peer's core. Until the node has connected, one peer without a core stands for all.
+    pub(crate) core: Option<NodeCore>,
+    /// False if the peer's node has several peers, and this one runs none of this core's groups as a
+    /// member. It may then never connect.
+    pub(crate) is_needed: bool,
+    /// The grace period that the stalls of the link justify.
+    pub(crate) grace: Grace,
     /// The connection to the peer, if one is open.
     pub connection: Option<ConnectionId>,
     /// The incarnation of the peer's process, which changes with every restart.
@@ -100,10 +111,12 @@ pub struct Peer {
     echo_at: Time,
 }
 
-/// All peers of one shard.
+/// All peers of one shard. Those of one node are adjacent.
 #[derive(Debug)]
 pub struct Peers {
     peers: Vec<Peer>,
+    /// True once any node has had more than one peer.
+    has_further: bool,
 }
 
 impl Peers {
@@ -113,6 +126,9 @@ impl Peers {
         let peers = nodes
             .map(|node| Peer {
                 node,
+                core: None,
+                is_needed: true,
+                grace: Grace::default(),
                 connection: None,
                 incarnation: 0,
                 level: 0,
@@ -144,7 +160,10 @@ impl Peers {
                 echo_at: Time(0),
             })
             .collect();
-        Self { peers }
+        Self {
+            peers,
+            has_further: false,
+        }
     }
 
     /// Adds a node that is not a peer yet.
@@ -157,12 +176,82 @@ impl Peers {
         self.peers.retain(|peer| peer.node != node);
     }
 
-    /// Returns the peer with this id for modification.
+    /// Returns the peer for a core whose connection has opened. If its node has another number of cores
+    /// than before, the node's peers are replaced, and the first keeps the record of the link.
+    pub(crate) fn at_core(
+        &mut self,
+        node: NodeId,
+        own: NodeCore,
+        core: NodeCore,
+    ) -> Option<&mut Peer> {
+        let first = self.peers.iter().position(|peer| peer.node == node)?;
+        if self.peers[first]
+            .core
+            .is_none_or(|known| known.cores != core.cores)
+        {
+            let end = first + self.on(node).count();
+            let mut cores = own.peers_among(core.cores);
+            self.peers[first].core = cores.next();
+            let cores = Vec::from_iter(cores);
+            let mut further = Self::new(cores.iter().map(|_| node)).peers;
+            (further.iter_mut().zip(cores)).for_each(|(peer, core)| peer.core = Some(core));
+            self.has_further |= !further.is_empty();
+            self.peers[first].is_needed = true;
+            self.peers.splice(first + 1..end, further);
+        }
+        (self.peers.iter_mut()).find(|peer| peer.node == node && peer.core == Some(core))
+    }
+
+    /// Iterates over the peers on one node.
+    pub(crate) fn on(&self, node: NodeId) -> impl Iterator<Item = &Peer> + Clone {
+        self.peers.iter().filter(move |peer| peer.node == node)
+    }
+
+    /// Returns one peer for each other node, which shows the state of the link to that node. It is the
+    /// worst of the needed peers, or the best peer if none is needed.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Peer> {
+        let health = |peer: &&Peer| (peer.connection.is_some(), peer.alive, peer.is_reachable());
+        let nodes = self.peers.chunk_by(|one, next| one.node == next.node);
+        nodes.filter_map(move |peers| {
+            let needed = peers.iter().filter(|peer| peer.is_needed);
+            (needed.min_by_key(health)).or_else(|| peers.iter().max_by_key(health))
+        })
+    }
+
+    /// Decides for each node with several peers which of them are needed.
+    pub(crate) fn find_needed(&mut self, is_needed: impl Fn(&Peer) -> bool) {
+        let nodes = self.peers.chunk_by_mut(|one, next| one.node == next.node);
+        for peer in nodes.filter(|peers| peers.len() > 1).flatten() {
+            peer.is_needed = is_needed(peer);
+        }
+    }
+
+    /// Iterates over the peers that run a group, of which each node has one.
+    pub(crate) fn running(&self, group: GroupId) -> impl Iterator<Item = &Peer> {
+        self.peers.iter().filter(move |peer| peer.runs(group))
+    }
+
+    /// Returns the peer that runs a group on a node.
+    pub(crate) fn of_group(&self, group: GroupId, node: NodeId) -> Option<&Peer> {
+        self.on(node).find(|peer| peer.runs(group))
+    }
+
+    /// Makes the failure detector's table describe the peers that run a group.
+    #[inline]
+    pub(crate) fn show_liveness(&self, group: GroupId, liveness: &mut Liveness) {
+        if self.has_further {
+            for peer in self.running(group) {
+                liveness.replace(peer.node, peer.quiet_since, peer.grace);
+            }
+        }
+    }
+
+    /// Returns the first peer on a node for modification.
     pub fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
         self.peers.iter_mut().find(|peer| peer.node == node)
     }
 
-    /// Returns the peer with this id.
+    /// Returns the first peer on a node.
     #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.node == node)
@@ -182,15 +271,18 @@ impl Peers {
         let steady = |peer: &Peer| {
             peer.is_reachable() && now.since(peer.alive_since) >= steady && !peer.is_unsteady(now)
         };
-        self.get(node).is_some_and(steady)
+        self.nodes().any(|peer| peer.node == node && steady(peer))
     }
 
-    pub(crate) fn connected_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
-        self.get_mut(node).filter(|peer| peer.connection.is_some())
+    /// Returns the peer that runs a group on a node, if it is connected.
+    pub(crate) fn connected_mut(&mut self, group: GroupId, node: NodeId) -> Option<&mut Peer> {
+        let is_it = |peer: &&mut Peer| peer.node == node && peer.runs(group);
+        (self.peers.iter_mut().find(is_it)).filter(|peer| peer.connection.is_some())
     }
 
-    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
-        let peers = self.iter().filter(|peer| peer.connection.is_some());
+    /// Iterates over the nodes on which the peer that runs a group is connected.
+    pub(crate) fn connected(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
+        let peers = self.running(group).filter(|peer| peer.connection.is_some());
         peers.map(|peer| peer.node)
     }
 
@@ -206,6 +298,10 @@ impl Peers {
 }
 
 impl Peer {
+    pub(crate) fn runs(&self, group: GroupId) -> bool {
+        self.core.is_none_or(|core| core.runs(group.0))
+    }
+
     /// Records a new connection to the peer, and discards everything that was queued for the
     /// previous one.
     pub fn opened(&mut self, connection: ConnectionId, incarnation: u64) {
@@ -379,6 +475,27 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_group_has_one_peer_on_a_node_whatever_its_cores() {
+        let (own, node) = (NodeCore { core: 1, cores: 2 }, NodeId(3));
+        let mut peers = Peers::new([2, 3, 4].map(NodeId).into_iter());
+        for (cores, count) in [(2, 1), (3, 3), (1, 1), (8, 4), (2, 1)] {
+            let last = own.peers_among(cores).last().expect("every node has one");
+            assert!(peers.at_core(node, own, last).is_some());
+            assert_eq!((peers.on(node).count(), peers.nodes().count()), (count, 3));
+            for group in (1..48).step_by(2) {
+                assert_eq!(peers.running(GroupId(group)).count(), 3);
+                let core = peers
+                    .of_group(GroupId(group), node)
+                    .and_then(|peer| peer.core);
+                assert_eq!(
+                    core.map(|core| u64::from(core.core)),
+                    Some(group % u64::from(cores))
+                );
+            }
+        }
+    }
 
     #[test]
     fn a_peer_is_silent_from_its_connection_on_and_not_without_one() {

@@ -1,6 +1,6 @@
 //! The configuration of a shard: its node and core, its groups, and its limits.
 
-use net::placement;
+use net::placement::{self, NodeCore};
 use raft::ids::{GroupId, NodeId};
 use raft::membership::{Membership, MembershipError};
 
@@ -65,7 +65,7 @@ pub struct Setup {
     pub node: NodeId,
     /// This core's number.
     pub core: u16,
-    /// The number of cores, which is the same on every node of the cluster.
+    /// The number of cores of this node.
     pub cores: u16,
     /// The cluster's nodes, including this one, in the order of the layout. A running shard updates
     /// its own copy when the membership changes, and `founders` then counts the nodes that may
@@ -74,7 +74,7 @@ pub struct Setup {
     /// The number of nodes at the front of `nodes` that are the initial voters of every group. The
     /// others are spares until a group's configuration names them.
     pub founders: usize,
-    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of every node.
+    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of this node.
     pub groups: u64,
     /// The time in nanoseconds without a message from the leader's node after which a follower
     /// starts an election.
@@ -124,6 +124,11 @@ impl Setup {
     /// Returns the groups that run on this core.
     pub fn own_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         placement::groups_of(self.core, self.cores, self.groups).map(GroupId)
+    }
+
+    pub(crate) const fn node_core(&self) -> NodeCore {
+        let (core, cores) = (self.core, self.cores);
+        NodeCore { core, cores }
     }
 
     /// Returns the number of the core that runs a group.

@@ -70,6 +70,7 @@ impl Client {
         node: NodeId,
         request: &Ask,
     ) -> Option<(Bytes, Option<NodeId>)> {
+        self.learn_cores(node);
         let (head, body) = self
             .exchange(&[(node, request)], Consistency::Local, ATTEMPT_MIN)
             .pop()??;
@@ -97,15 +98,22 @@ impl Client {
     /// file that the group has lost.
     #[doc(hidden)]
     pub fn losses_at_leader(&mut self, group: u64) -> Option<(serde_json::Value, Option<u64>)> {
-        let core = self.layout().core_of(raft::ids::GroupId(group));
         let nodes = Vec::from_iter(self.layout().nodes.iter().map(|node| NodeId(node.id)));
         nodes.into_iter().find_map(|node| {
-            let page = self.status_page((node, core), group)?;
+            self.learn_cores(node);
+            let page = self.status_page((node, self.core_of(node, group)), group)?;
             let is_led =
                 |one: &&serde_json::Value| one["group"] == group && one["role"] == "leader";
             let lost_file = page["groups"].as_array()?.iter().find(is_led)?["lost_file"].as_u64();
             Some((self.status_of(node)?["beside"]["backup"].take(), lost_file))
         })
+    }
+
+    /// Takes a node's number of cores from its core 0, for a request that is not repeated.
+    fn learn_cores(&mut self, node: NodeId) {
+        if let Ok(connection) = self.take_connection(node, 0, ATTEMPT_MIN) {
+            self.connections.insert((node, 0), connection);
+        }
     }
 
     /// Returns the node's site, address, keys and object store, as its core 0 reports them.
@@ -155,7 +163,7 @@ impl Client {
         for (node, request) in requests {
             let group = GroupId(request.group);
             let head = self.begin_request(group, request.operation, consistency);
-            let core = (*node, self.layout.core_of(group));
+            let core = (*node, self.core_of(*node, group.0));
             by_core.entry(core).or_default().push((head, *request));
         }
         let (mut waiting, mut unreachable) = (Vec::new(), None);

@@ -139,6 +139,13 @@ impl Addresses {
     /// # Errors
     /// Returns `Config` if the ports of two nodes overlap.
     pub(crate) fn apply(&self, layout: &Layout) -> Result<Layout, EngineError> {
+        let layout = self.applied_to(layout);
+        layout.check()?;
+        Ok(layout)
+    }
+
+    /// Acts as [`Self::apply`], without checking the result.
+    pub(crate) fn applied_to(&self, layout: &Layout) -> Layout {
         let mut layout = layout.clone();
         for (&id, endpoint) in &self.nodes {
             let Some(node) = layout.nodes.iter_mut().find(|node| node.id == id) else {
@@ -151,8 +158,7 @@ impl Addresses {
                 address: endpoint.fixed().unwrap_or(node.address),
             };
         }
-        layout.check()?;
-        Ok(layout)
+        layout
     }
 
     /// Returns each overridden node with its address.

@@ -35,6 +35,8 @@ pub struct NodeBuilder {
     pub(super) addresses: Addresses,
     pub(crate) losses: Losses,
     pub(crate) security: Security,
+    /// The number of cores, if the node shall not simply keep its present one.
+    pub(super) cores: Option<u16>,
     pub(super) monitor: Option<Monitor>,
     /// The keys of the object store, once they have been read.
     pub(crate) cold_keys: Option<FileKeeper>,
@@ -58,6 +60,12 @@ impl NodeBuilder {
     pub fn location(self, site: &str) -> Self {
         let location = site.to_owned();
         Self { location, ..self }
+    }
+
+    /// Sets the node's number of cores; see [`crate::ServerBuilder::cores`].
+    pub fn cores(self, cores: impl Into<Option<u16>>) -> Self {
+        let cores = cores.into();
+        Self { cores, ..self }
     }
 
     /// Overrides addresses that have changed since the folder was formatted.
@@ -108,6 +116,7 @@ impl NodeBuilder {
         machine: &dyn Fn() -> MakeMachine<M>,
     ) -> Result<Node, EngineError> {
         let all = self.with_cold_keys()?;
+        all.change_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let failed = |source| EngineError::Start { core: 0, source };

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use net::counters::Counters;
 use net::ended::Ended;
+use net::placement::NodeCore;
 use net::tls::name::Holder;
 use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
 use wal::block::buffer::Buffer;
@@ -130,6 +131,10 @@ impl Transport for ErasedTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.0.close(connection);
+    }
+
+    fn peer_core(&self, connection: ConnectionId) -> Option<NodeCore> {
+        self.0.peer_core(connection)
     }
 
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {

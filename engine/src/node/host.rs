@@ -333,7 +333,7 @@ impl<M: StateMachine + 'static> Host<M> {
         shard.set_aside_with(setting_aside(self.path.clone(), self.notices.clone()));
         let listen = self.addresses.listen(&self.layout, self.node).ok();
         // The peers look for a moved node at the address that `--nodes` gives it.
-        let with_addresses = self.addresses.apply(&self.layout)?;
+        let with_addresses = self.addresses.applied_to(&self.layout);
         if with_addresses.address_of(self.node, 0) != listen
             && let Some(address) = with_addresses.address_of(self.node, core)
         {
@@ -358,7 +358,7 @@ impl<M: StateMachine + 'static> Host<M> {
         let origin = self.origin.map(Origin::line).unwrap_or_default();
         shard.set_founding(origin + &self.founding.to_toml());
         let first = shard.replicas().first();
-        let is_as_founded = self.founding == self.layout
+        let is_as_founded = self.founding.nodes == self.layout.nodes
             && !self.losses.is_disk_lost
             && first.is_some_and(|first| first.raft.membership().target().is_none());
         for (node, endpoint) in self.addresses.endpoints() {

@@ -21,7 +21,7 @@ use crate::service::gateway::GatewaySecurity;
 use crate::service::region::remote::RemoteRegions;
 use crate::storage::folder::{self, Folder};
 use crate::storage::keys::{self, FolderKeys, KeysError, Provider};
-use crate::storage::offload_thread;
+use crate::storage::{core_change, offload_thread};
 use crate::telemetry::notices::TARGET;
 
 /// The validated settings of one start.
@@ -40,6 +40,7 @@ impl Plan {
     pub(super) fn new(
         dir: &Path,
         layout: &Layout,
+        founding_cores: u16,
         node: NodeId,
         options: &Options,
         addresses: Addresses,
@@ -47,7 +48,12 @@ impl Plan {
     ) -> Result<Self, EngineError> {
         let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
         let addresses = addresses.or(Addresses::read(dir)?);
-        let layout = addresses.apply(layout)?;
+        // Only this node's own number of cores is known, so the others count with at most the founding one.
+        let (cores, mut layout) = (layout.cores, layout.clone());
+        layout.cores = cores.min(founding_cores);
+        let mut layout = addresses.apply(&layout)?;
+        layout.cores = cores;
+        layout.check_ports_of(node)?;
         options.check(&layout)?;
         Ok(Self {
             listen: addresses.listen(&layout, node)?,
@@ -60,6 +66,20 @@ impl Plan {
 }
 
 impl NodeBuilder {
+    /// Gives the folder the wanted number of cores, unless a start with that number would be refused.
+    pub(crate) fn change_cores(&self) -> Result<(), EngineError> {
+        let open = || Folder::open(&self.dir, self.options.cluster);
+        let present = open()?.without_abandoned_cores()?.layout().cores;
+        let Some(cores) = self.cores.filter(|cores| *cores != present) else {
+            return Ok(());
+        };
+        self.check(None, &[]).map_err(|error| match error {
+            KeysError::Engine(error) => error,
+            other => EngineError::file("decrypt", &self.dir)(io::Error::other(other)),
+        })?;
+        core_change::change(open()?, cores, self.security.keys())
+    }
+
     /// Returns the error with which a start would refuse these settings. See
     /// [`crate::ServerBuilder::check`].
     pub(crate) fn check(
@@ -68,10 +88,20 @@ impl NodeBuilder {
         more_ports: &[SocketAddr],
     ) -> Result<Layout, KeysError> {
         let (dir, options, security) = (&*self.dir, &self.options, &self.security);
-        let formatted = Folder::peek(dir, options.cluster)?;
+        let (mut formatted, founding_cores) =
+            Folder::peek_with_founding_cores(dir, options.cluster)?;
+        formatted.cores = self.cores.unwrap_or(formatted.cores);
         let node = NodeId(folder::owner(dir)?.1);
         let addresses = self.addresses.clone();
-        let plan = Plan::new(dir, &formatted, node, options, addresses, security)?;
+        let plan = Plan::new(
+            dir,
+            &formatted,
+            founding_cores,
+            node,
+            options,
+            addresses,
+            security,
+        )?;
         let layout = plan.layout;
         security.check_certificate(dir, &layout, node)?;
         match provider {

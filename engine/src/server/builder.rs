@@ -87,6 +87,15 @@ impl ServerBuilder {
         self
     }
 
+    /// Sets the node's number of cores. With `None`, the node keeps the number that it has.
+    ///
+    /// If the number is new, the start first copies the logs and moves each group's files to its new
+    /// core. The other nodes may have other numbers of cores. This needs level 6.
+    pub fn cores(mut self, cores: impl Into<Option<u16>>) -> Self {
+        self.node = self.node.cores(cores);
+        self
+    }
+
     /// Names the site at which the node is; see [`NodeBuilder::location`].
     pub fn location(mut self, site: &str) -> Self {
         self.node = self.node.location(site);
@@ -232,12 +241,14 @@ impl ServerBuilder {
 
     /// Runs the node and its services until they are stopped or fail permanently.
     fn run(mut self, started: impl Fn(&Node)) -> Result<(), EngineError> {
+        self.open_folder()?;
+        self.node = self.node.with_cold_keys()?;
+        self.node.change_cores()?;
         let folder = self.open_folder()?;
         rebuilding::tidy(&self.node.dir);
         let (origin, accounts) = (folder.origin(), self.memory.accounts.clone());
         let new_ledger = std::mem::take(&mut self.memory).ledgers(&folder, &self.node.options);
         drop(folder);
-        self.node = self.node.with_cold_keys()?;
         let Periods { usual, light } = self.cold_every;
         loop {
             self.node.backup = self
@@ -327,6 +338,7 @@ impl ServerBuilder {
             expectation: node.expected_store.clone()?,
             age: self.node.backup.clone()?,
             layout: node.layout().clone(),
+            founding_cores: node.founding_cores(),
             node: node.id(),
             tls: self.node.security.tls().cloned(),
             cold_keys: self.node.cold_keys.clone(),

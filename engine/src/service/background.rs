@@ -238,6 +238,11 @@ impl Runner {
         self.coordinator.upstream_lost(node_index, core, now);
     }
 
+    /// Learns how many cores a node has.
+    pub fn set_cores(&mut self, node_index: usize, cores: u16, now: Time) {
+        self.coordinator.set_cores(node_index, cores, now);
+    }
+
     /// Returns the time at which [`Self::turn`] has work, unless an answer arrives earlier.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {

@@ -80,6 +80,8 @@ pub(crate) type NodeStore = Enforced<Guard<Remote>>;
 #[derive(Clone)]
 pub(crate) struct RestorePoints {
     pub(crate) layout: Layout,
+    /// The number of cores that restore points name. It is the same on every node.
+    pub(crate) founding_cores: u16,
     pub(crate) node: NodeId,
     pub(crate) tls: Option<Tls>,
     pub(crate) cold: ColdOptions,
@@ -215,7 +217,7 @@ impl RestorePoints {
 
     fn settings(&self) -> Settings {
         let (mut source, layout) = (Source::default(), &self.layout);
-        (source.cluster, source.cores) = (layout.cluster, layout.cores.into());
+        (source.cluster, source.cores) = (layout.cluster, self.founding_cores.into());
         source.accounts_max = layout.limits.accounts_max;
         source.transfers_max = layout.limits.transfers_max;
         let mut settings = Settings::new(source, layout.groups);

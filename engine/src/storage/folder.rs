@@ -14,6 +14,7 @@
 //!   with that file has never held data, so another `format` may discard what the first one left.
 //! - A folder with `restore.json` and no description is an unfinished restore, which neither a start
 //!   nor `format` accepts.
+//! - A folder `cores-N.*` belongs to an interrupted change of cores; see [`super::core_change`].
 //! - The description's first line is the format version, which is read before anything else. Its
 //!   last line is the CRC-32 of all bytes before that line.
 //! - At most one process has a folder open. The lock is released when that process ends.
@@ -32,9 +33,15 @@ use wal::archive::{FileKind, Name};
 use crate::config::error::EngineError;
 use crate::config::files::{replace_file, sync_dir};
 use crate::config::origin::Origin;
-use crate::config::{ConfigError, Layout, within};
+use crate::config::{CORES_MAX, ConfigError, Layout, within};
 use crate::network::addresses::place::Place;
 use crate::network::addresses::{self, Addresses};
+use crate::storage::core_change;
+
+#[doc(hidden)]
+pub use crate::storage::core_change::CHANGE_CORES;
+#[doc(hidden)]
+pub use shard::recovery::core_change::CoreChangeError;
 
 /// The format that `format` writes.
 pub const FORMAT_VERSION: u64 = 1;
@@ -43,8 +50,12 @@ const FORMAT_ENCRYPTED: u64 = 2;
 /// The format of a restored cluster's folder. Older versions must refuse it, because they would
 /// ignore which backup it came from, and join nodes with a different history.
 const FORMAT_RESTORED: u64 = 3;
-/// The format of a restored and encrypted folder. It is the newest that `Folder::open` reads.
+/// The format of a restored and encrypted folder.
 const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
+/// The amount by which a change of the node's cores raises any of these formats.
+const FORMAT_STEP_OF_CORES: u64 = 4;
+/// The newest format that `Folder::open` reads.
+const FORMAT_MAX: u64 = FORMAT_RESTORED_ENCRYPTED + FORMAT_STEP_OF_CORES;
 
 const DESCRIPTION: &str = "quorate.toml";
 /// The name of the description until `format` has finished.
@@ -56,6 +67,7 @@ const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
+const CORES_LINE: &str = "# cores ";
 const CHECKSUM_LINE: &str = "# crc32 ";
 /// The size limit of a description file. A valid one has at most a few hundred bytes per node.
 const DESCRIPTION_BYTES_MAX: u64 = 64 << 10;
@@ -90,6 +102,8 @@ pub struct Folder {
     dir: PathBuf,
     node: NodeId,
     layout: Layout,
+    /// The number of cores with which the cluster was founded.
+    pub(crate) founding_cores: u16,
     /// The number of nodes, at the front of the layout, that founded the cluster. It is one less
     /// than the number of nodes if this node joined later.
     pub(crate) founders: usize,
@@ -206,17 +220,20 @@ pub(super) fn remains(dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
 }
 
 impl Folder {
-    /// Opens and locks the data folder at `dir`. Changes nothing in the folder except the process
-    /// id in `LOCK`.
+    /// Opens and locks the data folder at `dir`. It writes the process id into `LOCK`, and completes a
+    /// change of cores that was interrupted after it had taken effect. Nothing else is changed.
     ///
     /// # Errors
     /// Returns `FolderNotFormatted`, `FolderInUse`, `FolderNewer`, `FolderDamaged`,
     /// `FolderMalformed`, `WrongCluster` (when `cluster` is given), `Config` or `File`.
     pub fn open(dir: &Path, cluster: Option<u64>) -> Result<Self, EngineError> {
-        let (node, layout, text, lock) = Self::read(dir, cluster, lock)?;
+        let (node, founding, text, lock) = Self::read(dir, cluster, lock)?;
+        let (founding_cores, layout) = (founding.cores, with_own_cores(founding, &text));
+        core_change::complete(dir, layout.cores)?;
         Ok(Self {
             dir: dir.to_owned(),
             node,
+            founding_cores,
             founders: noted(&text, FOUNDERS_LINE)
                 .unwrap_or(usize::MAX)
                 .clamp(1, layout.nodes.len()),
@@ -232,7 +249,17 @@ impl Folder {
     /// # Errors
     /// Returns the errors of `open`, except `FolderInUse`.
     pub fn peek(dir: &Path, cluster: Option<u64>) -> Result<Layout, EngineError> {
-        Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
+        Ok(Self::peek_with_founding_cores(dir, cluster)?.0)
+    }
+
+    /// Acts as [`Self::peek`], and also returns the number of cores with which the cluster was founded.
+    pub(crate) fn peek_with_founding_cores(
+        dir: &Path,
+        cluster: Option<u64>,
+    ) -> Result<(Layout, u16), EngineError> {
+        let (_, founding, text, ()) = Self::read(dir, cluster, |_| Ok(()))?;
+        let cores = founding.cores;
+        Ok((with_own_cores(founding, &text), cores))
     }
 
     /// Returns the cluster's number and the addresses at which a program on this machine looks for
@@ -301,23 +328,39 @@ impl Folder {
         Ok((node, layout, text, lock))
     }
 
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Records the node's new number of cores, which is the step at which their change takes effect.
+    pub(super) fn record_cores(&self, cores: u16) -> Result<(), EngineError> {
+        let text = read_description(&self.dir.join(DESCRIPTION))?;
+        let is_kept =
+            |line: &&str| !line.starts_with(CORES_LINE) && !line.starts_with(CHECKSUM_LINE);
+        let body = String::from_iter(text.split_inclusive('\n').skip(1).filter(is_kept));
+        let version = without_cores(version_of(&text)) + FORMAT_STEP_OF_CORES;
+        let text = format!("{VERSION_LINE}{version}\n{CORES_LINE}{cores}\n{body}");
+        replace_file(&self.dir, DESCRIPTION, &guarded(text))
+    }
+
     /// Returns the id of the node that owns this folder.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Returns the cluster's layout at the time of formatting.
+    /// Returns the cluster's layout at the time of formatting, with this node's present number of cores.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Returns the layout with only the founding nodes. Its digest is what nodes compare in the
+    /// Returns the layout with the founding nodes and cores. Its digest is what nodes compare in the
     /// handshake, so it must not change when nodes join.
     pub(crate) fn founding(&self) -> Layout {
         let mut layout = self.layout.clone();
         layout.nodes.truncate(self.founders);
+        layout.cores = self.founding_cores;
         layout
     }
 
@@ -378,11 +421,29 @@ impl Folder {
     }
 }
 
+fn with_own_cores(founding: Layout, description: &str) -> Layout {
+    let cores = noted(description, CORES_LINE).unwrap_or(founding.cores);
+    Layout { cores, ..founding }
+}
+
+fn version_of(description: &str) -> u64 {
+    noted(description, VERSION_LINE).unwrap_or(0)
+}
+
+/// Returns the format that a folder would have if its cores had never changed.
+const fn without_cores(version: u64) -> u64 {
+    match version {
+        ..=FORMAT_RESTORED_ENCRYPTED => version,
+        _ => version - FORMAT_STEP_OF_CORES,
+    }
+}
+
 /// Returns a description with the format version of encrypted folders.
 fn encrypted(text: &str) -> String {
     let (from, to) = (text.find('\n'), text.rfind(CHECKSUM_LINE));
     let body = &text[from.unwrap_or(0)..to.unwrap_or(text.len())];
     let version = Origin::noted_in(text).map_or(FORMAT_ENCRYPTED, |_| FORMAT_RESTORED_ENCRYPTED);
+    let version = version + version_of(text) - without_cores(version_of(text));
     guarded(format!("{VERSION_LINE}{version}{body}"))
 }
 
@@ -390,8 +451,8 @@ fn encrypted(text: &str) -> String {
 pub(crate) fn is_marked_encrypted(dir: &Path) -> bool {
     let text = read_description(&dir.join(DESCRIPTION)).unwrap_or_default();
     matches!(
-        noted(&text, VERSION_LINE),
-        Some(FORMAT_ENCRYPTED | FORMAT_RESTORED_ENCRYPTED)
+        without_cores(version_of(&text)),
+        FORMAT_ENCRYPTED | FORMAT_RESTORED_ENCRYPTED
     )
 }
 
@@ -557,9 +618,10 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
     let found: u64 = version
         .and_then(|version| version.parse().ok())
         .ok_or_else(malformed)?;
-    let is_restored = found >= FORMAT_RESTORED;
-    if found > FORMAT_RESTORED_ENCRYPTED {
-        let supported = FORMAT_RESTORED_ENCRYPTED;
+    let is_restored = without_cores(found) >= FORMAT_RESTORED;
+    let has_own_cores = found > FORMAT_RESTORED_ENCRYPTED;
+    if found > FORMAT_MAX {
+        let supported = FORMAT_MAX;
         return Err(EngineError::FolderNewer {
             dir: dir.to_owned(),
             found,
@@ -582,7 +644,8 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
         });
     }
     let node: u32 = noted(body, NODE_LINE).ok_or_else(malformed)?;
-    if Origin::noted_in(body).is_some() != is_restored {
+    let cores = noted::<u16>(body, CORES_LINE).map(|cores| (1..=CORES_MAX).contains(&cores));
+    if Origin::noted_in(body).is_some() != is_restored || cores != has_own_cores.then_some(true) {
         return Err(malformed());
     }
     let layout = Layout::parse(body)?;
@@ -599,7 +662,7 @@ mod tests {
 
     use raft::ids::NodeId;
 
-    use super::{FORMAT_RESTORED_ENCRYPTED, Folder, FormatOptions, format_with};
+    use super::{FORMAT_MAX, Folder, FormatOptions, format_with};
     use crate::config::error::EngineError;
     use crate::config::{ConfigError, Layout, NodeAddress};
 
@@ -787,7 +850,7 @@ mod tests {
         match Folder::open(dir.path(), None) {
             Err(EngineError::FolderNewer {
                 found: 9,
-                supported: FORMAT_RESTORED_ENCRYPTED,
+                supported: FORMAT_MAX,
                 ..
             }) => {}
             other => panic!("a newer format was expected: {other:?}"),

@@ -15,7 +15,7 @@ use cold::name::Segment;
 use raft::ids::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::config::Layout;
+use crate::config::{CORES_MAX, Layout};
 
 /// The name of core 0's file in the data folder. The other cores append their number.
 const NAME: &str = "cold-uploads";
@@ -48,6 +48,23 @@ pub(crate) fn of_core(dir: &Path, layout: &Layout, core: u16) -> Vec<(Segment, R
     let mut uploads = read(&own.unwrap_or_else(|| path(dir, 0)));
     uploads.retain(|(segment, _)| layout.core_of(GroupId(segment.group)) == core);
     uploads
+}
+
+/// Divides the recorded uploads among a new number of cores.
+pub(crate) fn redistribute(dir: &Path, cores: u16) -> io::Result<()> {
+    let files = Vec::from_iter(
+        (0..CORES_MAX)
+            .map(|core| path(dir, core))
+            .filter(|file| file.exists()),
+    );
+    let all = BTreeMap::from_iter(files.iter().flat_map(|file| read(file)));
+    files.iter().try_for_each(fs::remove_file)?;
+    for core in (0..cores).filter(|_| !all.is_empty()) {
+        let mut own = all.clone();
+        own.retain(|segment, _| net::placement::core_of(segment.group, cores) == core);
+        write(&path(dir, core), &own)?;
+    }
+    Ok(())
 }
 
 /// Reads the recorded uploads, and ignores lines that cannot be parsed.

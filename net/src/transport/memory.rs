@@ -21,6 +21,7 @@ use crate::config::{ConfigError, TransportConfig};
 use crate::counters::Counters;
 use crate::ended::Ended;
 use crate::endpoint::{Endpoint, Order};
+use crate::placement::NodeCore;
 use crate::refusal::Refusal;
 use crate::session::{Session, SessionError};
 use crate::transport::{
@@ -294,6 +295,10 @@ impl Transport for MemoryTransport {
         self.write_all(now);
         self.write_all(now);
         self.endpoint.drain_events(events);
+    }
+
+    fn peer_core(&self, connection: ConnectionId) -> Option<NodeCore> {
+        self.endpoint.peer_core(connection)
     }
 
     fn offer(&mut self, to: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError> {

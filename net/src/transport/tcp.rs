@@ -29,6 +29,7 @@ use crate::config::{ConfigError, TransportConfig};
 use crate::counters::Counters;
 use crate::ended::Ended;
 use crate::endpoint::{Endpoint, Order};
+use crate::placement::NodeCore;
 use crate::refusal::Refusal;
 use crate::tls::name::Holder;
 use crate::tls::stream::Wire;
@@ -502,6 +503,10 @@ impl AsRawFd for TcpTransport {
 impl Transport for TcpTransport {
     fn remote_address(&self, connection: ConnectionId) -> Option<std::net::IpAddr> {
         self.endpoint.remote_address(connection)
+    }
+
+    fn peer_core(&self, connection: ConnectionId) -> Option<NodeCore> {
+        self.endpoint.peer_core(connection)
     }
 
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {

@@ -4,6 +4,7 @@
 //! - [`Kind`] is a released enum that cannot grow. An action is therefore allowed in the runs that
 //!   allow the kind of fault that it resembles most.
 
+pub(crate) mod cores;
 mod repairs;
 mod stand_in;
 mod twin;
@@ -109,6 +110,8 @@ pub(crate) struct Flags {
     pub(crate) level: u8,
     /// The resource that runs out, and the number of files that can be opened before it does.
     shortage: Option<(Shortage, u64)>,
+    /// The number of cores, if the operator has set one.
+    cores: Option<u16>,
 }
 
 impl Default for Flags {
@@ -118,6 +121,7 @@ impl Default for Flags {
             accepts_loss: false,
             level: LEVEL,
             shortage: None,
+            cores: None,
         }
     }
 }
@@ -197,6 +201,9 @@ impl World {
 
     /// Sometimes begins an action instead of the fault that was drawn. Returns whether it did.
     pub(crate) fn begin_action(&mut self) -> bool {
+        if self.set_cores_sometimes() {
+            return true;
+        }
         let all = Action::ALL.iter().copied();
         let allowed: Vec<Action> = all.filter(|action| self.allows(*action)).collect();
         if allowed.is_empty() || !self.random.permille(ODDS) {
@@ -235,6 +242,7 @@ impl World {
         self.actions
             .health
             .forget(number, self.nodes[number].cluster);
+        self.change_cores(number, incarnation)?;
         let node = &mut self.nodes[number];
         let shortage = node.flags.shortage.take();
         if let Some((shortage, opens)) = shortage {

@@ -37,8 +37,8 @@ const fn of_state(plan: &Plan, agreed_bytes: u64) -> u64 {
 }
 
 /// Returns the memory that a process may use in addition to its state machines.
-const fn of_process(plan: &Plan, groups: u64) -> u64 {
-    plan.cores as u64 * CORE_BYTES + groups * (GROUP_BYTES + plan.window_bytes as u64)
+fn of_process(plan: &Plan, groups: u64) -> u64 {
+    u64::from(plan.cores_max()) * CORE_BYTES + groups * (GROUP_BYTES + plan.window_bytes as u64)
 }
 
 impl World {

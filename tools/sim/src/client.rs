@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use net::demand::{Demand, Durability, Freshness};
 use net::frame::{Codec, Kind};
 use net::inbound::Inbound;
-use net::placement;
 use net::pool::Pool;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::Session;
@@ -24,6 +23,7 @@ use crate::machine::is_write;
 use crate::moods::Mood;
 use crate::network::{End, Machine, Network, Place, Taken};
 use crate::node::cluster_id;
+use crate::node_cores::NodeCores;
 use crate::trace::{Trace, What, Who};
 use crate::transport;
 use crate::verdict::Scope;
@@ -79,6 +79,7 @@ pub struct Client {
     pub workload: RequestSource,
     /// The open connections, by cluster, node and core.
     wires: BTreeMap<(usize, usize, u16), Wire>,
+    pub(crate) cores: NodeCores,
     leaders: BTreeMap<Scope, usize>,
     /// The random stream for consistency options, if the client uses them.
     pub(crate) demands: Option<Chance>,
@@ -139,6 +140,7 @@ impl Client {
             pool: Pool::new(Session::POOL_BYTES),
             workload,
             wires: BTreeMap::new(),
+            cores: NodeCores::fixed(setup.cores),
             leaders: BTreeMap::new(),
             demands: None,
             granted: None,
@@ -166,7 +168,12 @@ impl Client {
         let keys: Vec<_> = self.wires.keys().copied().collect();
         for key in keys {
             let wire = self.wires.get_mut(&key).expect("just listed");
-            if !wire.drive(&self.network, now, &mut frames) {
+            let before = frames.len();
+            let lives = wire.drive(&self.network, now, &mut frames);
+            if !lives || frames.len() > before {
+                (self.cores).learn(self.setup.nodes[key.1], key.2, wire.session.welcome());
+            }
+            if !lives {
                 self.hang_up(key, trace, now);
             }
         }
@@ -290,7 +297,11 @@ impl Client {
             let scope = current.request.scope;
             self.leaders.remove(&scope);
             let (is_once, is_sent) = (current.request.is_once, current.is_sent);
-            let core = self.core_of(scope.group);
+            let machine = self.setup.nodes[node];
+            let core = self.cores.core_of(machine, scope.group);
+            if !is_sent {
+                self.cores.learn(machine, core, None);
+            }
             // The connection is sometimes kept after a timeout, to test late answers. One that
             // never finished opening is always closed. It may be dead, and the simulated network
             // would reveal that only on a write.
@@ -401,7 +412,6 @@ impl Client {
             return;
         };
         let scope = current.request.scope;
-        let core = placement::core_of(scope.group, self.setup.cores);
         let nodes = &self.setup.nodes;
         if current.node.is_none() {
             if now < current.until {
@@ -432,6 +442,7 @@ impl Client {
         if current.is_sent {
             return;
         }
+        let core = self.cores.core_of(nodes[node], scope.group);
         let key = (scope.cluster, node, core);
         if !self.wires.contains_key(&key) {
             let address = transport::address(nodes[node], core);
@@ -460,10 +471,6 @@ impl Client {
         let request = &current.request;
         let what = What::Asked(request.number, scope.group, request.operation, nodes[node]);
         trace.note(now, Who::Client(self.setup.number), what);
-    }
-
-    fn core_of(&self, group: u64) -> u16 {
-        placement::core_of(group, self.setup.cores)
     }
 }
 

@@ -3,7 +3,6 @@
 //! - A command goes to the leader. If Raft refuses it, it has no effect.
 //! - At least a majority of the nodes remain voters.
 
-use net::placement;
 use raft::change::{Change, Transition};
 use raft::effects::Role;
 use raft::ids::{GroupId, NodeId, Time};
@@ -26,9 +25,8 @@ impl World {
     pub(crate) fn command(&mut self, kind: Kind, node: usize) -> bool {
         let group = self.random.below(self.nodes[node].groups);
         let members = self.nodes[node].members.clone();
-        let core = usize::from(placement::core_of(group, self.plan.cores));
         let leads = |world: &Self, member: usize| {
-            let shard = world.nodes[member].cores.get(core).map(|core| &core.shard);
+            let shard = world.nodes[member].shard_of(group);
             let replicas = shard.map_or(&[][..], |shard| shard.replicas());
             let replica = replicas.iter().find(|replica| replica.group.0 == group);
             replica
@@ -69,6 +67,7 @@ impl World {
             }
             self.grant(scope, next);
         }
+        let core = self.nodes[leader].core_of(group);
         let shard = &mut self.nodes[leader].cores[core].shard;
         let group = GroupId(group);
         let is_granted = match kind {

@@ -135,6 +135,11 @@ impl World {
         true
     }
 
+    /// Forgets the corruption on disks that the node has given up.
+    pub(crate) fn forget_silent_corruption(&mut self, node: usize) {
+        self.rotting.retain(|one| one.node != node);
+    }
+
     /// Returns whether injected silent corruption is still on the node's disks.
     fn has_silent_corruption(&mut self, node: usize) -> bool {
         let nodes = &self.nodes;
@@ -226,7 +231,10 @@ impl World {
 
     /// Rolls a node's logs back to an earlier copy, if the cluster can tolerate it.
     pub(crate) fn put_log_back(&mut self, node: usize, logs: Vec<(Slots, u64)>) {
-        if !self.nodes[node].is_up() || !self.may_damage(node) {
+        if !self.nodes[node].is_up()
+            || !self.may_damage(node)
+            || logs.len() != self.nodes[node].disks.len()
+        {
             return;
         }
         *self.faults.entry(Kind::OldLog.name()).or_default() += 1;
@@ -275,6 +283,13 @@ impl World {
         self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
         let (form, core) = (self.variant(3), self.variant(disks.len()));
+        // A copy from before a change of cores fits only as a whole.
+        let form = if disks.len() == self.nodes[node].disks.len() {
+            form
+        } else {
+            0
+        };
+        self.fit_disks(node, disks.len());
         let machine = &mut self.nodes[node];
         machine.known_store.take_if(|_| form == 0);
         let disks = disks.into_iter().enumerate();

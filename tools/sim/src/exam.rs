@@ -130,6 +130,9 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
     if seed < MOVING {
         return settled;
     }
+    if seed >= actions::cores::FIRST_SEED {
+        return losing(seed, settled);
+    }
     if seed >= actions::FIRST_SEED {
         return acting(seed, settled);
     }
@@ -283,6 +286,7 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
         stack::FIRST_ROUTING_SEED,
         stack::FIRST_CLIENT_SEED,
         stack::FIRST_SEED,
+        actions::cores::FIRST_SEED,
         actions::FIRST_SEED,
     ]
     .into_iter();

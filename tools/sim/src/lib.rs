@@ -72,6 +72,7 @@ pub mod moods;
 mod mutants;
 pub mod network;
 pub mod node;
+mod node_cores;
 pub mod object_store;
 pub mod object_workload;
 pub mod objects;

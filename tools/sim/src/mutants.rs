@@ -164,6 +164,16 @@ mod list {
             Turn(T::NewDisksRaiseLevel),
             &[9_000_021],
         ),
+        (
+            "cores-change-without-votes",
+            Turn(T::CoreChangeForgetsVotes),
+            &[9_700_000],
+        ),
+        (
+            "cores-of-earlier-times-are-forgotten",
+            Turn(T::OtherCoresForgotten),
+            &[9_700_000],
+        ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),
         (

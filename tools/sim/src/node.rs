@@ -181,6 +181,7 @@ impl Node {
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
+        let count = self.disks.len() as u16;
         let has_backup = self.object_store.is_some() && plan.has_backup();
         let cluster = u128::from(self.cluster_number);
         let archived_log = plan.history.map(|archived_log| History {
@@ -188,9 +189,9 @@ impl Node {
             ..archived_log
         });
         self.uploader = archived_log.filter(|_| has_backup).map(|archived_log| {
-            NodeUploader::new(self, archived_log, plan.cores, plan.seed ^ incarnation << 8)
+            NodeUploader::new(self, archived_log, count, plan.seed ^ incarnation << 8)
         });
-        for core in 0..plan.cores {
+        for core in 0..count {
             let (mut shard, opening) =
                 match self.open(core, plan, network, chronicle, incarnation, now) {
                     Ok(shard) => shard,
@@ -236,15 +237,16 @@ impl Node {
         now: u64,
     ) -> Result<(WorldShard, Opening), OpenError> {
         let local = self.clock.local(now);
-        let endpoint = place_of(self.number, core, plan.cores);
-        let config = self.config(core, plan.cores, incarnation);
+        let endpoint = place_of(self.number, core, plan.cores_max());
+        let cores = self.disks.len() as u16;
+        let config = self.config(core, cores, incarnation);
         let tcp = SimTransport::open(network, endpoint, self.number, config, local)
             .expect("the configuration is sound");
         let options = self.log_options(core, plan);
         let setup = Setup {
             node: self.id,
             core,
-            cores: plan.cores,
+            cores,
             nodes: self.listed().map(|(id, _)| id).collect(),
             founders: self.founders,
             groups: self.groups,
@@ -328,8 +330,12 @@ impl Node {
     /// Returns the shard that hosts a group, if the node is running.
     #[must_use]
     pub fn shard_of(&self, group: u64) -> Option<&WorldShard> {
-        let core = net::placement::core_of(group, self.cores.len().max(1) as u16);
-        Some(&self.cores.get(usize::from(core))?.shard)
+        Some(&self.cores.get(self.core_of(group))?.shard)
+    }
+
+    /// Returns the number of the core that runs a group.
+    pub(crate) fn core_of(&self, group: u64) -> usize {
+        net::placement::core_of(group, self.disks.len() as u16).into()
     }
 
     /// Returns the nodes in this node's layout: the founders and itself.

@@ -124,7 +124,7 @@ pub struct Plan {
     pub asked: Asked,
     /// Faults of this run.
     pub swarm: Swarm,
-    /// The number of cores of every node.
+    /// The number of cores with which every node begins.
     pub cores: u16,
     /// The number of clients of each cluster.
     pub clients: usize,
@@ -219,6 +219,19 @@ impl Plan {
         self.seed >= FIRST_CLIENT_SEED
             && self.seed < FIRST_STORE_SEED
             && self.seed % (FIRST_ROUTING_SEED - FIRST_SEED) >= FIRST_CLIENT_SEED - FIRST_SEED
+    }
+
+    /// Returns whether the operator changes the numbers of cores of single nodes.
+    pub(crate) fn has_core_changes(&self) -> bool {
+        crate::actions::cores::are_changed_with(self.seed) && !self.has_store_losses()
+    }
+
+    /// Returns the greatest number of cores that a node can have.
+    pub(crate) fn cores_max(&self) -> u16 {
+        match self.has_core_changes() {
+            true => self.cores.max(crate::actions::cores::CORES_MAX),
+            false => self.cores,
+        }
     }
 
     /// Returns the kind of state machine that the replicas use.

@@ -10,8 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use net::placement;
-
 use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::{Kind::Voter, Membership, Place};
 use raft::target::{Sizes, Target};
@@ -205,7 +203,7 @@ impl World {
             return;
         }
         let now = Time(node.clock.local(self.now));
-        let core = usize::from(placement::core_of(scope.group, self.plan.cores));
+        let core = node.core_of(scope.group);
         let submitted = node.cores[core]
             .shard
             .order(GroupId(scope.group), target, now);

@@ -1,7 +1,6 @@
 //! Damages different log entries on each node of a cluster, so that every entry keeps a good copy
 //! but no node has all entries.
 
-use net::placement;
 use raft::ids::{GroupId, Index};
 
 use crate::damage::PARTIAL_LOSSES;
@@ -94,13 +93,14 @@ impl World {
         }
         let from = first + self.random.below(last - first - count);
         let turn = self.random.place(members.len());
-        let core = usize::from(placement::core_of(group, self.plan.cores));
         let mut locations = Vec::new();
         for (nth, member) in members.iter().enumerate() {
             let index = from + ((nth + turn) % members.len()) as u64;
             let shard = self.nodes[*member].shard_of(group);
             let location = shard.and_then(|shard| shard.place_of(GroupId(group), Index(index)));
-            locations.extend(location.map(|location| (*member, core, location)));
+            locations.extend(
+                location.map(|location| (*member, self.nodes[*member].core_of(group), location)),
+            );
         }
         locations
     }

@@ -12,6 +12,7 @@ use net::config::{ConfigError, TransportConfig};
 use net::counters::Counters;
 use net::ended::Ended;
 use net::endpoint::{Endpoint, Order};
+use net::placement::NodeCore;
 use net::refusal::Refusal;
 use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
 
@@ -246,6 +247,10 @@ impl Transport for SimTransport {
 
     fn close(&mut self, connection: ConnectionId) {
         self.endpoint.close(connection, Refusal::ShuttingDown);
+    }
+
+    fn peer_core(&self, connection: ConnectionId) -> Option<NodeCore> {
+        self.endpoint.peer_core(connection)
     }
 
     fn own_address(&self) -> OwnAddress {

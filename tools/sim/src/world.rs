@@ -29,6 +29,7 @@ use crate::horizon_judge::disk_limit;
 use crate::judges::Judges;
 use crate::network::{Machine, Network};
 use crate::node::{self, Ending, Node};
+use crate::node_cores::NodeCores;
 use crate::object_store::SimObjectStore;
 use crate::plan::Plan;
 use crate::rosters::Rosters;
@@ -324,7 +325,7 @@ impl World {
                 let setup = ClientSetup {
                     number: client,
                     cluster_id: node::cluster_id(number),
-                    place: self.nodes.len() * usize::from(plan.cores) + client,
+                    place: self.nodes.len() * usize::from(plan.cores_max()) + client,
                     machine: self.nodes.len() + client,
                     nodes: members.clone(),
                     cores: plan.cores,
@@ -336,8 +337,9 @@ impl World {
                 };
                 let workload =
                     RequestSource::new(plan.model(), client, number, cluster.groups, plan.seed);
-                self.clients
-                    .push(Client::new(setup, workload, &self.network, plan.seed, 0));
+                let mut client = Client::new(setup, workload, &self.network, plan.seed, 0);
+                client.cores = NodeCores::of(plan);
+                self.clients.push(client);
             }
         }
     }
@@ -430,14 +432,14 @@ impl World {
     /// Returns the network endpoint of a node's gateway and services. These endpoints follow those
     /// of the clients.
     pub(crate) fn services_endpoint(&self, node: usize) -> usize {
-        self.nodes.len() * usize::from(self.plan.cores) + self.clients.len() + node
+        self.nodes.len() * usize::from(self.plan.cores_max()) + self.clients.len() + node
     }
 
     /// Schedules turns for the network's wake-ups.
     pub(crate) fn wake(&mut self) {
         let mut wakes = std::mem::take(&mut self.wakes);
         self.network.take_wakes(&mut wakes);
-        let cores = usize::from(self.plan.cores);
+        let cores = usize::from(self.plan.cores_max());
         for (at, endpoint) in wakes.drain(..) {
             let node = endpoint / cores;
             if node < self.nodes.len() {
@@ -604,7 +606,7 @@ impl World {
 
     /// Schedules an immediate turn for each core of a node.
     pub(crate) fn nudge(&mut self, number: usize) {
-        for core in 0..self.plan.cores {
+        for core in 0..self.nodes[number].disks.len() as u16 {
             self.due(self.now, Due::Turn(number as u32, core));
         }
     }
@@ -906,14 +908,14 @@ fn hoard<M>(replica: &Replica<M>) -> u64 {
 }
 
 /// Creates the store for a core's snapshots, chapters and sealed segments.
-fn store(plan: &Plan, node: usize, core: u16) -> MemoryStore {
+pub(crate) fn store(plan: &Plan, node: usize, core: u16) -> MemoryStore {
     let store = MemoryStore::new(plan.seed ^ (node as u64) << 20 ^ u64::from(core));
     store.set_latency_ns(plan.disk_ns.0, 4 * plan.disk_ns.1);
     store
 }
 
 /// Creates the disk for a core's log, with its own random latencies.
-fn disk(plan: &Plan, chance: &mut Chance, node: usize, core: u16) -> MemoryDisk {
+pub(crate) fn disk(plan: &Plan, chance: &mut Chance, node: usize, core: u16) -> MemoryDisk {
     let disk = MemoryDisk::new(
         plan.segment_bytes,
         plan.seed ^ (node as u64) << 16 ^ u64::from(core) ^ chance.roll(),

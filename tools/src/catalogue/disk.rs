@@ -88,6 +88,12 @@ entries! {
         fix: ["make room where the output goes, or send it elsewhere, and run the command again"],
         explanation: "The file or the device behind standard output has refused a write, so the output is incomplete. The \
             cluster is not affected, and whatever the command has changed there stays changed." }
+    CORES_UNCHANGED { code: "E3017", title: "the node's number of cores cannot be changed", exit: Failed,
+        fix: ["start the node without --cores, so that it keeps its present number",
+              "or remove the cause that the message names, and start it again"],
+        explanation: "A start with a new number of cores copies the logs, and then moves the other files by renaming them. \
+            That needs level 6, intact logs, free space for a copy of the logs, and a data folder on one file system. \
+            The folder is unchanged." }
     KEYS_WRONG { code: "E3050", title: "the keys cannot be used", exit: Usage,
         fix: ["for a key file, create it with quorate keys new, let only its owner read it, and give:  --keys file:<path>",
             "for a key service, write a program as docs/security.md describes, and give:  --keys command:<program>",

@@ -44,7 +44,7 @@ entries! {
             (RLIMIT_NOFILE) to the highest allowed value. At that limit, new connections wait until others are closed, and \
             the log cannot open its next segment." }
     TOO_FEW_CORES { code: "E2107", title: "the machine has too few cores", exit: Environment,
-        fix: ["format the cluster with fewer --cores, or give the process more processors (cgroup cpuset, taskset)"],
+        fix: ["start the node with fewer --cores, or give the process more processors (cgroup cpuset, taskset)"],
         explanation: "Quorate pins one thread to each processor that --cpus lists, and two threads on the same processor \
             would wait for each other. Without --cpus, a node that has more cores than processors leaves its threads \
             unpinned, which works but is slower. Only the processors that cpusets and affinity masks allow to the process \

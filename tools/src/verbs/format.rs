@@ -55,8 +55,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', required_unless_present = "join", value_parser = parse_node)]
     pub(crate) nodes: Vec<Node>,
 
-    /// Number of cores of each node; each is a pinned thread with its own log. It cannot be changed
-    /// later
+    /// Number of cores with which every node begins; each is a pinned thread with its own log.
+    /// `quorate start --cores` changes it for one node
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) cores: u16,
 
@@ -163,7 +163,7 @@ fn advice(cores: u16, groups: u64, processors: usize) -> Option<String> {
     let (busy, fitting) = (groups.min(cores.into()), (processors as u64 / 2).min(256));
     (2 * busy < fitting).then(|| {
         format!(
-            "--cores {cores} --groups {groups} will keep only about {} of this machine's {processors} processors busy, and cannot be changed later; \
+            "--cores {cores} --groups {groups} will keep only about {} of this machine's {processors} processors busy, and the groups cannot be changed later; \
              for more throughput, format empty folders with  --cores {fitting} --groups {}  and spread the accounts over that many ledgers",
             2 * busy,
             groups.max(fitting)

@@ -69,6 +69,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, env = "QUORATE_IO")]
     pub(crate) io: Option<Io>,
 
+    /// Number of cores of this node, each with its own port; a new number makes the start copy the
+    /// logs [default: the number that the node had last]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub(crate) cores: Option<u16>,
+
     /// Processors to pin the cores to, in the order of the cores [default: counting from 0, if
     /// there is a processor for each core; a node that is alone on its host starts with the
     /// processor that handles its disk's interrupts]
@@ -365,6 +370,7 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
         .security(security.clone())
         .addresses(addresses(arguments))
         .losses(losses)
+        .cores(arguments.cores)
         .location(
             arguments
                 .operation

@@ -63,9 +63,12 @@ pub(super) struct Node {
     peering: SocketAddr,
 }
 
+/// The most cores that a node gets, each of which needs a port.
+pub(super) const CORES_MAX: u16 = 3;
+
 impl Node {
     fn new(id: u32, folder: String, site: &'static str) -> Self {
-        let [listen, http, gateway, peering] = [1; 4].map(free_address);
+        let [listen, http, gateway, peering] = [CORES_MAX, 1, 1, 1].map(free_address);
         Self {
             id,
             process: None,

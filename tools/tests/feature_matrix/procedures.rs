@@ -7,7 +7,7 @@ use engine::CreateTransferStatus as Status;
 use serde_json::Value;
 
 use super::Bank;
-use super::deployment::{AUDITOR, Deployment, KEYS, OPERATOR, Release, SHOP, TELLER};
+use super::deployment::{AUDITOR, CORES_MAX, Deployment, KEYS, OPERATOR, Release, SHOP, TELLER};
 use super::features::{CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers, put_rules};
 use super::interfaces::{Interface, list};
 use super::model::row_of;
@@ -27,6 +27,7 @@ pub(super) const PROCEDURES: &[Procedure] = &[
     Procedure { name: "a rotation of keys",                  run: rotate_keys },
     Procedure { name: "a crash and a restart",               run: |bank| bank.deployment.start_all() },
     Procedure { name: "a clean stop",                        run: stop_cleanly },
+    Procedure { name: "other numbers of cores",              run: change_cores },
     Procedure { name: "a new disk",                          run: replace_a_disk },
     Procedure { name: "a new member",                        run: replace_a_member },
     Procedure { name: "a restore in place, and one of that", run: restore_twice_in_place },
@@ -69,6 +70,22 @@ fn restart_in_turn(deployment: &mut Deployment, state: &str) {
         deployment.nodes[at].stop();
         deployment.start(at, "");
         deployment.await_state(state);
+    }
+}
+
+/// Gives each node a different number of cores, which it keeps until its folder is replaced.
+fn change_cores(bank: &mut Bank) {
+    let (first, deployment) = (
+        bank.random.below(CORES_MAX.into()) as usize,
+        &mut bank.deployment,
+    );
+    for at in 0..deployment.nodes.len() {
+        deployment.nodes[at].stop();
+        deployment.start(
+            at,
+            &format!("--cores {}", 1 + (first + at) % usize::from(CORES_MAX)),
+        );
+        deployment.await_health();
     }
 }
 
@@ -140,7 +157,7 @@ fn replace_a_member(bank: &mut Bank) {
         let ids = deployment.nodes.iter().map(|node| node.id);
         let (id, tls) = (ids.max().expect("a node") + 1, deployment.certificates());
         deployment.run(&format!("cert add node {id} --out {tls}"));
-        (deployment.nodes[at].id, deployment.nodes[at].listen) = (id, free_address(1));
+        (deployment.nodes[at].id, deployment.nodes[at].listen) = (id, free_address(CORES_MAX));
     });
     bank.deployment.start(at, "");
     let (old, new) = (before[at], &bank.deployment.nodes[at]);

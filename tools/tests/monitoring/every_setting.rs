@@ -13,6 +13,7 @@ use crate::processes::outcome;
 const VALUES: &str = "\
 data_dir node-1 ./node-1
 io threads
+cores  1
 cpus 0
 connections_max 9 10
 reserve_transfers 0 1

@@ -263,6 +263,19 @@ impl MemoryStore {
         inner.partials.clear();
     }
 
+    /// Adds those finished files of `other` whose names are wanted.
+    #[doc(hidden)]
+    pub fn add_files_of(&self, other: &Self, is_wanted: impl Fn(Name) -> bool) {
+        let (mut inner, other) = (self.lock(), other.lock());
+        let files = other.files.iter().filter(|(name, _)| is_wanted(**name));
+        inner
+            .files
+            .extend(files.map(|(name, bytes)| (*name, Arc::clone(bytes))));
+        inner
+            .retired
+            .extend(other.retired.iter().filter(|name| is_wanted(**name)));
+    }
+
     /// Returns a new store with the same finished files, like a copy of the disk.
     #[must_use]
     pub fn copy(&self) -> Self {

@@ -6,6 +6,7 @@
 //! | 64..192 | two copies of the log's watermark, which are written alternately |
 //! | 4096..12288 | 128 watermarks of 64 bytes, with what other nodes reported about their logs |
 //! | 12288.. | one watermark of 64 bytes for each group |
+//! | after these | the reports beyond the first 128, with their checksums inverted |
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -14,7 +15,7 @@ pub(super) const WATERMARK_BYTES: usize = 64;
 pub(super) const LOG_AT: usize = 64;
 pub(super) const PEERS_AT: usize = 4096;
 pub(super) const GROUPS_AT: usize = 12_288;
-/// The maximum number of other nodes whose reports are stored.
+/// The number of other nodes' reports that are stored before the watermarks of the groups.
 pub const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / WATERMARK_BYTES;
 pub(super) const MAGIC: [u8; 8] = *b"QMRK\x01\0\0\0";
 
@@ -71,6 +72,12 @@ fn crc_of(watermark: &[u8]) -> u32 {
 pub(super) fn signed(mut bytes: [u8; WATERMARK_BYTES]) -> [u8; WATERMARK_BYTES] {
     let crc = crc_of(&bytes);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
+    bytes
+}
+
+/// Inverts the checksum, which tells a report that follows the groups' watermarks from those.
+pub(super) fn inverted(mut bytes: [u8; WATERMARK_BYTES]) -> [u8; WATERMARK_BYTES] {
+    bytes[..4].iter_mut().for_each(|byte| *byte = !*byte);
     bytes
 }
 

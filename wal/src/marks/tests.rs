@@ -10,6 +10,28 @@ fn open(disk: &MemoryDisk) -> Watermarks {
 }
 
 #[test]
+fn reports_beyond_the_first_128_follow_the_groups_and_are_not_mistaken_for_them() {
+    let disk = MemoryDisk::new(1 << 20, 0);
+    let mut watermarks = open(&disk);
+    watermarks.begin(7, 1, true);
+    watermarks.reserve_groups(1);
+    watermarks.put_group(0, &GroupMark::default());
+    let peers = Vec::from_iter((0..300).map(|node| PeerMark {
+        node,
+        birth: 1,
+        lsn: 7,
+    }));
+    (peers.iter().enumerate()).for_each(|(index, peer)| watermarks.put_peer(index, peer));
+    let mut again = open(&disk);
+    again.begin(7, 2, true);
+    assert_eq!(Vec::from_iter(again.peers()), peers);
+    assert_eq!(
+        (again.group(0, 0), again.group(1, 128)),
+        (Some(GroupMark::default()), None)
+    );
+}
+
+#[test]
 fn marks_are_found_again_and_damaged_ones_are_none() {
     let disk = MemoryDisk::new(1 << 20, 0);
     let mut watermarks = open(&disk);

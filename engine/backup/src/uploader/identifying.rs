@@ -9,7 +9,10 @@ impl<S: ObjectStore> Uploader<S> {
     pub(super) fn identify(&mut self, now: u64) {
         for (group, origin, is_surveyed) in std::mem::take(&mut self.identifications) {
             self.standings.entry(group).or_default();
-            let has_news = group == 0 && self.expectation.set_timeline(origin, is_surveyed, now);
+            let has_news = match group {
+                0 => self.expectation.set_timeline(origin, is_surveyed, now),
+                _ => self.expectation.adopt_origin(origin),
+            };
             if has_news || self.expectation.is_check_due(now) {
                 self.guard().check_now();
             }

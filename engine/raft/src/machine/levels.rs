@@ -93,6 +93,8 @@ pub struct Features {
     /// A group records which timeline its history belongs to, and an operator can accept the loss of
     /// old rows.
     pub origins: bool,
+    /// A node may have another number of cores than the other nodes.
+    pub own_cores: bool,
     /// Rules have all kinds of totals, and no operation gets around them.
     pub strict_rules: bool,
     /// Events that wait for a transaction are served first come, first served.
@@ -130,6 +132,7 @@ impl Features {
             horizon: level >= HORIZON_LEVEL,
             rules: level >= RULES_LEVEL,
             origins: level >= ORIGINS_LEVEL,
+            own_cores: level >= ORIGINS_LEVEL,
             strict_rules: level >= ORIGINS_LEVEL,
             fair_waiting: level >= ORIGINS_LEVEL,
             sessionless_chains: level >= ORIGINS_LEVEL,

@@ -196,7 +196,7 @@ impl ArchivedLogs {
         let other = context
             .cluster
             .peers
-            .connected()
+            .connected(context.groups[slot].group)
             .find(|node| !was_queried(node));
         if is_nowhere {
             let sealed = &mut context.groups[slot].files.sealed;

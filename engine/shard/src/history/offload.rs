@@ -221,6 +221,8 @@ pub(crate) struct Offloading {
     /// The store client's replies to commands about old history, each with its token.
     pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
+    /// The origin of the cluster's timeline, if a peer has reported it.
+    pub(crate) peers_origin: Option<u64>,
     /// The number of the cluster, once it was sent to the store client.
     pub(crate) cluster: Option<u64>,
     /// The values of `origin` and `is_surveyed` in the last `Order::Identify` that was sent.
@@ -375,7 +377,7 @@ impl ArchivedLogs {
         let (cluster, raft) = (options.cluster as u64, &replica.raft);
         let old = (replica.machine.old_history()).filter(|_| replica.group.0 == 0);
         let origin = old.and_then(|old| old.report().origin.filter(|origin| origin.0 == cluster));
-        let origin = origin.map(|(_, origin)| origin);
+        let origin = origin.map(|(_, origin)| origin).or(offloading.peers_origin);
         let is_surveyed = offloading.led.get(&0).is_some_and(|led| {
             (raft.role(), raft.term()) == (Role::Leader, led.term) && led.has_passed()
         }) && context.cluster.may_upload(&replica.machine);
@@ -394,7 +396,11 @@ impl ArchivedLogs {
     /// Periodically informs the store client which groups this core leads. A group is included only
     /// after its stored log was found to match the leader's.
     pub(crate) fn tend<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
-        self.identify(context, now >= self.offloading.tend_at);
+        let is_due = now >= self.offloading.tend_at;
+        self.identify(context, is_due);
+        if is_due {
+            self.offloading.request_origin(context);
+        }
         let Some(store_client) = &mut self.offloading.store_client else {
             return;
         };

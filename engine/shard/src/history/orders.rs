@@ -72,6 +72,10 @@ pub enum Mismatch {
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Standing {
+    /// The origin of the cluster's timeline, if the store's identity was found to name it.
+    pub origin: Option<u64>,
+    /// True if the store's identity has long been unchecked, because the node knows no origin.
+    pub lacks_origin: bool,
     /// True if the store has answered recently, and is this cluster's.
     pub is_own: bool,
     /// A text that is equal on all nodes that have the same store, once the node is sure of it.
@@ -149,7 +153,7 @@ pub enum Order {
     Identify {
         /// The cluster's number.
         cluster: u64,
-        /// The origin of the cluster's timeline, which only group 0 knows.
+        /// The origin of the cluster's timeline, from group 0 or else from a peer.
         origin: Option<u64>,
         /// True if this node leads the group, and has found the stored log to match its own.
         is_surveyed: bool,

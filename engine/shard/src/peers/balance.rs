@@ -14,7 +14,7 @@
 
 use net::envelope::Fitness;
 use raft::effects::Role;
-use raft::ids::{NodeId, Time};
+use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::Member;
 use raft::progress::{Flow, PeerStatus};
 
@@ -170,7 +170,7 @@ impl Balance {
                     .membership()
                     .member(*node)
                     .is_some_and(Member::may_lead)
-                    && is_well(*node, peers, standing, now))
+                    && is_well(*node, replica.group, peers, standing, now))
         };
         let candidates: Vec<NodeId> = ranks.filter(may_lead).collect();
         let better = self
@@ -208,7 +208,7 @@ fn target<M>(
     standing: Standing,
     now: Time,
 ) -> Option<NodeId> {
-    let others = peers.iter().count();
+    let others = peers.nodes().count();
     let keeps_up = |node: NodeId| lag(replica, node) <= LAG_MAX;
     let is_fit = |node: NodeId| peers.is_steady(node, now, STEADY_NS) && keeps_up(node);
     let mut by_rank = setup.by_rank(replica.group);
@@ -219,17 +219,21 @@ fn target<M>(
         let is_better = |peer: &Peer| {
             peer.is_reachable() && is_unwell_beside(standing.fitness, peer.fitness, others)
         };
-        return by_rank.find(|node| peers.get(*node).is_some_and(is_better) && keeps_up(*node));
+        return by_rank.find(|node| {
+            peers.of_group(replica.group, *node).is_some_and(is_better) && keeps_up(*node)
+        });
     }
     let preferred = setup.preferred(replica.group);
-    (is_well(preferred, peers, standing, now) && keeps_up(preferred)).then_some(preferred)
+    (is_well(preferred, replica.group, peers, standing, now) && keeps_up(preferred))
+        .then_some(preferred)
 }
 
 /// Returns whether a peer is healthy and stable enough to receive a leadership that is moved only
 /// for balance.
-fn is_well(node: NodeId, peers: &Peers, standing: Standing, now: Time) -> bool {
-    let is_fit = |peer: &Peer| may_be_offered(peer.fitness, standing.fitness, peers.iter().count());
-    peers.get(node).is_some_and(is_fit) && peers.is_steady(node, now, STEADY_NS)
+fn is_well(node: NodeId, group: GroupId, peers: &Peers, standing: Standing, now: Time) -> bool {
+    let is_fit =
+        |peer: &Peer| may_be_offered(peer.fitness, standing.fitness, peers.nodes().count());
+    peers.of_group(group, node).is_some_and(is_fit) && peers.is_steady(node, now, STEADY_NS)
 }
 
 /// Returns the node that should lead this group when this node stops. Of the nodes that could take
@@ -243,7 +247,9 @@ pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -
         };
         progress.as_ref().is_some_and(is_whole)
             && members.member(*node).is_some_and(Member::may_lead)
-            && peers.get(*node).is_some_and(Peer::is_reachable)
+            && peers
+                .of_group(replica.group, *node)
+                .is_some_and(Peer::is_reachable)
     };
     let by_rank = setup.by_rank(replica.group).filter(could);
     by_rank.min_by_key(|node| lag(replica, *node))

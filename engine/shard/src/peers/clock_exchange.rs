@@ -65,8 +65,7 @@ impl Cluster {
 
     /// Requests the reading of a peer's wall clock.
     pub(crate) fn request_clock(&mut self, transport: &mut dyn Transport, node: NodeId, now: Time) {
-        let peer = self.peers.get_mut(node);
-        let Some(connection) = peer.and_then(|peer| peer.connection) else {
+        let Some(connection) = self.peers.on(node).find_map(|peer| peer.connection) else {
             return;
         };
         let head = FetchHead {

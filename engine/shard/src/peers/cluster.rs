@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use raft::ids::NodeId;
+use raft::ids::{GroupId, NodeId};
 use raft::liveness::Liveness;
 
 use crate::peers::Peers;
@@ -31,6 +31,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// Returns the failure detector's table for a group.
+    #[inline]
+    pub(crate) fn liveness_of(&mut self, group: GroupId) -> &Liveness {
+        self.peers.show_liveness(group, &mut self.liveness);
+        &self.liveness
+    }
+
     /// Rebuilds the list of addresses that is sent to clients, in the order of `setup.nodes`.
     pub(crate) fn list_addresses(&mut self, setup: &Setup) {
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));

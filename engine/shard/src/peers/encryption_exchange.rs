@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use net::fetch::FetchHead;
-use net::transport::{Outgoing, Transport};
+use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::ids::{Index, NodeId, Time};
 use raft::levels::Features;
 use raft::state_machine::StateMachine;
@@ -26,19 +26,22 @@ use crate::setup::Setup;
 const EVERY_NS: u64 = 1_000_000_000;
 
 impl Cluster {
-    /// Announces to a peer what this node encrypts, if it encrypts anything.
+    /// Announces to the peers on a node what this node encrypts, if it encrypts anything.
     pub(crate) fn announce_encryption(&mut self, transport: &mut dyn Transport, node: NodeId) {
+        let peers = self.peers.on(node).filter(|_| self.encryption.flags() != 0);
+        for (connection, level) in
+            Vec::from_iter(peers.filter_map(|peer| Some((peer.connection?, peer.level))))
+        {
+            self.announce_on(transport, connection, level);
+        }
+    }
+
+    fn announce_on(&mut self, transport: &mut dyn Transport, connection: ConnectionId, level: u8) {
         let flags = self.encryption.flags();
-        let Some(peer) = self.peers.get(node).filter(|_| flags != 0) else {
-            return;
-        };
-        let Some(connection) = peer.connection else {
-            return;
-        };
         let mut frame = frames::request(ENCRYPTION, self.peer_fetch.next_id(), flags);
         let sample = &self.encryption.sample;
         // Older versions do not expect a request to have a body.
-        if Features::of(peer.level).log_comparison && !sample.is_empty() {
+        if Features::of(level).log_comparison && !sample.is_empty() {
             frame = Outgoing {
                 bulk_crc: crc32fast::hash(sample),
                 bulk: vec![Bytes::copy_from_slice(sample)],
@@ -56,11 +59,12 @@ impl Cluster {
         setup: &Setup,
         groups: &Groups<impl StateMachine>,
         metrics: &mut Metrics,
-        node: NodeId,
+        connection: ConnectionId,
         head: &FetchHead,
         sample: &[u8],
     ) -> bool {
-        let (Some(peer), known) = (self.peers.get_mut(node), &mut self.encryption) else {
+        let (Some(peer), known) = (self.peers.by_connection(connection), &mut self.encryption)
+        else {
             return false;
         };
         if sample.len() > SAMPLE_BYTES_MAX {
@@ -72,7 +76,7 @@ impl Cluster {
             sample: sample.to_vec(),
             incarnation: peer.incarnation,
         };
-        known.peers.insert(node, announcement);
+        known.peers.insert(peer.node, announcement);
         let Some(stricter) = known.stricter_peer(DISK | OBJECTS) else {
             return true;
         };
@@ -102,7 +106,7 @@ impl Cluster {
         let (peers, known) = (&self.peers, &mut self.encryption);
         // A restarted peer that still encrypts announces that before its first envelope.
         known.peers.retain(|node, announced| {
-            peers.get(*node).is_some_and(|peer| {
+            peers.on(*node).any(|peer| {
                 peer.incarnation == announced.incarnation || peer.heard <= Some(peer.alive_since)
             })
         });

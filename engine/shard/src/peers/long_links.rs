@@ -27,7 +27,7 @@ impl Cluster {
                 transport.compress(connection, is_long);
             }
         }
-        let able = self.peers.iter().filter(|peer| {
+        let able = self.peers.nodes().filter(|peer| {
             Features::of(peer.level).relay && peer.is_reachable() && !peer.is_unsteady(now)
         });
         self.balance

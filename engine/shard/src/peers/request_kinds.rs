@@ -47,6 +47,10 @@ pub(crate) const ENCRYPTION: u8 = 32;
 /// The request kind that reports the sender's site. It gets no reply.
 pub(crate) const SITE: u8 = 33;
 
+/// The request kind that reports the origin of the cluster's timeline in the field `number`, or with 0
+/// there asks for such a report.
+pub(crate) const ORIGIN: u8 = 34;
+
 /// Returns the kind of file that a request kind fetches, if it fetches a file.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

@@ -189,12 +189,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         wal.reserve_marks(replicas.len());
         let peer_positions = PeerPositions::new(
             opening.trust,
-            FoundLog {
-                birth: wal.birth(),
-                upto: found_upto,
-                was_settled: wal.was_settled(),
-            },
-            &setup.nodes,
+            FoundLog::new(
+                setup.node_core(),
+                wal.birth(),
+                found_upto,
+                wal.was_settled(),
+            ),
+            &setup,
             wal.marked_peers(),
         );
         wal.forget_marks();

@@ -39,6 +39,6 @@ impl DiskLoss {
         self.admission.begin(shared, &self.positions, io.transport);
         self.positions
             .confirm_replicas(shared, &mut self.comparisons, now);
-        self.positions.record_later_peers(&shared.setup, io.wal);
+        self.positions.store_positions(&shared.setup, io.wal);
     }
 }

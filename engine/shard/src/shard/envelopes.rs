@@ -98,9 +98,12 @@ fn step(
         && replica.is_overrun()
         && replica.raft.follows(from, message.term);
     if !is_dropped && !must_compare {
-        replica
-            .raft
-            .step(from, message, now, &shared.cluster.liveness);
+        replica.raft.step(
+            from,
+            message,
+            now,
+            shared.cluster.liveness_of(replica.group),
+        );
     }
     decide::carry(replica, slot, &mut shared.turn, now);
 }

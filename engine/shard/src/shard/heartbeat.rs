@@ -113,7 +113,9 @@ fn send_heartbeats(shared: &mut SharedState<impl StateMachine>, is_full: bool, n
 fn tick(shared: &mut SharedState<impl StateMachine>, slot: u32, now: Time) {
     succession::rank_as_successor(shared, slot as usize);
     let replica = &mut shared.groups[slot];
-    replica.raft.tick(now, &shared.cluster.liveness);
+    replica
+        .raft
+        .tick(now, shared.cluster.liveness_of(replica.group));
     decide::carry(replica, slot, &mut shared.turn, now);
 }
 
@@ -121,24 +123,34 @@ fn tick(shared: &mut SharedState<impl StateMachine>, slot: u32, now: Time) {
 /// after it was due.
 fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: bool, now: Time) {
     let interval = shared.setup.heartbeat_interval;
-    let (mut peers, mut silent) = (0, 0);
+    let replicas = &shared.groups.replicas;
+    shared.cluster.peers.find_needed(|peer| {
+        let mut shared = replicas.iter().filter(|one| peer.runs(one.group));
+        shared.any(|one| {
+            one.raft.membership().member(peer.node).is_some()
+                && one.raft.membership().member(one.raft.id()).is_some()
+        })
+    });
+    // Allow for this core's own delay, because it may not have read what has already arrived.
+    let silence =
+        |peer: &Peer| (peer.heard).map(|received_at| now.since(received_at).saturating_sub(late));
     for peer in shared.cluster.peers.iter_mut() {
-        // Allow for this core's own delay, because it may not have read what has already
-        // arrived.
-        let silence = peer
-            .heard
-            .map(|received_at| now.since(received_at).saturating_sub(late));
-        if silence > Some(SILENT_HEARTBEATS * interval) {
+        if silence(peer) > Some(SILENT_HEARTBEATS * interval) {
             peer.failed(now);
         }
-        let is_reachable = silence.is_some_and(|silence| silence <= OUTAGE_HEARTBEATS * interval);
-        peers += 1;
-        silent += usize::from(!is_reachable || peer.connection.is_none());
         let grace = peer.stalls.grace(shared.setup.election_timeout, now);
         if !is_planted(Mutant::JitterIgnored) {
+            peer.grace = grace;
             shared.cluster.liveness.set_grace(peer.node, grace);
         }
     }
+    let is_reachable = |peer: &Peer| {
+        peer.connection.is_some()
+            && silence(peer).is_some_and(|silence| silence <= OUTAGE_HEARTBEATS * interval)
+    };
+    let nodes = || shared.cluster.peers.nodes();
+    let silent = nodes().filter(|peer| !is_reachable(peer));
+    let (peers, silent) = (nodes().count(), silent.count());
     let mut links = shared.metrics.health.outages.heartbeat(silent, peers, now);
     if is_planted(Mutant::JitterIgnored) {
         let unsteady = (shared.cluster.peers.iter()).filter(|peer| peer.is_unsteady(now));
@@ -172,7 +184,7 @@ fn free_receive_buffers(
 fn rebalance(shared: &mut SharedState<impl StateMachine>, is_full: bool, now: Time) {
     let (cluster, metrics) = (&mut shared.cluster, &mut shared.metrics);
     let fitness = metrics.health.measured();
-    let others = cluster.peers.iter().count();
+    let others = cluster.peers.nodes().count();
     let reachable = cluster.peers.iter().filter(|peer| peer.is_reachable());
     let is_better = |peer: &Peer| is_unwell_beside(fitness, peer.fitness, others);
     let is_worse = reachable.map(is_better).reduce(|one, other| one || other);

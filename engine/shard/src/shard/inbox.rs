@@ -13,7 +13,7 @@ use crate::metrics::notice::Notice;
 use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::request_kinds::{
-    CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, SITE, STANDINGS,
+    CLOCK, DISTANCES, ENCRYPTION, LOG_END, ORIGIN, POSITION, SITE, STANDINGS,
 };
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
@@ -96,8 +96,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     peer.closed_at = Some(now);
                     turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
-                    let node = peer.node;
-                    succession::lose_leader(shared, node, now);
+                    let (node, core) = (peer.node, peer.core);
+                    succession::lose_leader(shared, node, core, now);
                 }
                 None => clients.closed(turn, &mut background.archived_log, connection),
             },
@@ -113,7 +113,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         clock: &AgreedClock<'_, impl Clock>,
     ) -> bool {
         let peer = self.shared.cluster.peers.by_connection(connection);
-        let Some(node) = peer.map(|peer| peer.node) else {
+        let Some((node, core)) = peer.and_then(|peer| Some((peer.node, peer.core?))) else {
             return false;
         };
         let Ok(head) = FetchHead::decode(&frame.head) else {
@@ -125,11 +125,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         match head.kind {
             POSITION => {
                 let positions = &mut disk_loss.positions;
-                if let Some(reply) = positions.record_report(shared, io.wal, node, &head) {
-                    (self.members).receive_levels(shared, positions, io, node, head.group);
-                    // If the reply cannot be sent, the peer repeats its request.
-                    let _ = io.transport.send(connection, reply);
-                }
+                let reply = positions.record_report(shared, io.wal, node, core, &head);
+                (self.members).receive_levels(shared, positions, io, connection, head.group);
+                // If the reply cannot be sent, the peer repeats its request.
+                let _ = io.transport.send(connection, reply);
             }
             CLOCK => cluster.reply_with_clock(io.transport, connection, &head, clock.own_wall()),
             DISTANCES => {
@@ -137,16 +136,21 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             ENCRYPTION => {
                 let (groups, metrics) = (&shared.groups, &mut shared.metrics);
-                return cluster.receive_encryption(setup, groups, metrics, node, &head, bulk);
+                return cluster.receive_encryption(setup, groups, metrics, connection, &head, bulk);
             }
             SITE => return self.sites.receive_site(shared, node, bulk, clock.now()),
+            ORIGIN => (self.background.archived_log.offloading).receive_origin(
+                io.transport,
+                connection,
+                head.number,
+            ),
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {
                 let (comparisons, now) = (&mut disk_loss.comparisons, clock.now());
                 return comparisons.reply_with_standings(
                     shared,
                     io.transport,
-                    node,
+                    connection,
                     &head,
                     bulk,
                     now,
@@ -188,7 +192,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         {
             return true;
         }
-        if positions.record_reply(shared, comparisons, &mut io.wal, head, now) {
+        if positions.record_reply(shared, comparisons, &mut io.wal, head, bulk, now) {
             // A founding node learns here that it has its original disk, in time to set the level
             // of its groups' first entries.
             if !positions.is_sure() {
@@ -200,14 +204,16 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         true
     }
 
-    /// Handles a new connection to a peer. Messages on an earlier connection may be lost, so every
-    /// group restarts its replication with that node.
+    /// Handles a new connection to a peer. Messages on an earlier connection may be lost, so the
+    /// groups that the peer runs restart their replication with its node.
     fn peer_opened(&mut self, connection: ConnectionId, node: NodeId, incarnation: u64, now: Time) {
         let (shared, io, disk_loss) =
             (&mut self.shared, &mut self.io.as_dyn(), &mut self.disk_loss);
         let (members, snapshots) = (&mut self.members, &mut self.background.snapshots);
         members.add_peer(shared, &mut disk_loss.positions, node);
-        let Some(peer) = shared.cluster.peers.get_mut(node) else {
+        let own = shared.setup.node_core();
+        let core = io.transport.peer_core(connection).unwrap_or(own);
+        let Some(peer) = shared.cluster.peers.at_core(node, own, core) else {
             return shared.malformed(io.transport, connection);
         };
         if let Some(older) = peer.connection.filter(|older| *older != connection) {
@@ -225,11 +231,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         disk_loss.comparisons.forget_answers_of(node);
         (self.sites).locate_peer(&mut shared.cluster, io.transport, connection, node);
         shared.cluster.announce_encryption(io.transport, node);
-        (disk_loss.positions).send_report(shared, io, &snapshots.old, members.own_levels(), node);
+        let (positions, levels) = (&mut disk_loss.positions, members.own_levels());
+        let index = positions.index_of(node, core);
+        positions.send_report(shared, io, &snapshots.old, levels, index);
         shared.cluster.request_clock(io.transport, node, now);
         for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
-            replica.raft.peer_reset(node, now);
-            decide::carry(replica, slot, &mut shared.turn, now);
+            if core.runs(replica.group.0) {
+                replica.raft.peer_reset(node, now);
+                decide::carry(replica, slot, &mut shared.turn, now);
+            }
         }
     }
 

@@ -37,7 +37,7 @@ use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
-/// The maximum number of peers of one core.
+/// The maximum number of nodes on which one core has peers.
 const PEERS_MAX: usize = 256;
 /// The number of groups above which a core checks their configurations only every [`PAUSE_NS`],
 /// unless a change is in progress.
@@ -126,7 +126,7 @@ impl Members {
         shared.setup.nodes.push(node);
         shared.cluster.peers.add(node);
         shared.cluster.time.add(node);
-        positions.add(node, |other| {
+        positions.add(node, shared.setup.node_core(), |other| {
             let is_kept = self.listed.contains(&other) || shared.setup.nodes.contains(&other);
             !is_kept && is_removed(&shared.groups.replicas, other)
         });
@@ -142,7 +142,7 @@ impl Members {
         now: Time,
     ) {
         let nodes = shared.setup.nodes.iter();
-        let peers = nodes.filter_map(|node| shared.cluster.peers.get(*node));
+        let peers = nodes.flat_map(|node| shared.cluster.peers.on(*node));
         let timeout = election_timeout(self.timeout, peers.filter_map(Peer::round_trip));
         if timeout == shared.setup.election_timeout {
             return;
@@ -151,7 +151,9 @@ impl Members {
         admission::keep_incumbents(&shared.setup, transport);
         for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
             replica.raft.set_election_timeout(timeout);
-            replica.raft.tick(now, &shared.cluster.liveness);
+            replica
+                .raft
+                .tick(now, shared.cluster.liveness_of(replica.group));
             decide::carry(replica, slot, &mut shared.turn, now);
         }
     }
@@ -233,15 +235,17 @@ impl Members {
         is_removed: bool,
         now: Time,
     ) {
-        let Some(peer) = shared.cluster.peers.get(node) else {
+        let peers = &shared.cluster.peers;
+        if peers.get(node).is_none() {
             return;
-        };
-        let (connection, is_alive) = (peer.connection, peer.alive);
+        }
+        let connections = Vec::from_iter(peers.on(node).filter_map(|peer| peer.connection));
+        let is_alive = peers.on(node).any(|peer| peer.alive);
         let since = *self.needless.entry(node).or_insert(now);
         let has_learned = now.since(since) >= shared.setup.election_timeout;
         // Keep a connected node for now. An unknown one may be a leader whose entries, or even
         // whose first heartbeat, have not arrived yet.
-        if connection.is_some()
+        if !connections.is_empty()
             && (!has_learned
                 || is_alive && (!is_removed || archived_log.has_gaps(&shared.groups, io.wal)))
         {
@@ -251,7 +255,7 @@ impl Members {
             true => PeerChange::Refuse(node.0),
             false => PeerChange::Forget(node.0),
         });
-        if let Some(connection) = connection {
+        for connection in connections {
             io.transport.close(connection);
         }
         self.met.remove(&node);

@@ -82,7 +82,7 @@ impl Replication {
         relay::pack_relayed(shared, &mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
             let replica = &shared.groups[slot];
-            let Some(peer) = shared.cluster.peers.connected_mut(to) else {
+            let Some(peer) = shared.cluster.peers.connected_mut(replica.group, to) else {
                 continue;
             };
             if matches!(message.body, Body::AppendReply(_)) && apply::lags(replica) {
@@ -192,10 +192,14 @@ impl Replication {
             self.give_back(shared, waiting.to, waiting.slot, &waiting.message, now);
             return;
         };
-        let Some(peer) = shared.cluster.peers.connected_mut(waiting.to) else {
+        let replica = &shared.groups[waiting.slot];
+        let Some(peer) = shared
+            .cluster
+            .peers
+            .connected_mut(replica.group, waiting.to)
+        else {
             return;
         };
-        let replica = &shared.groups[waiting.slot];
         let (group, term) = (replica.group, waiting.message.term);
         if replica.raft.role() != Role::Leader || replica.raft.term() != term {
             // This node no longer leads in the message's term, and a peer that knows this must not

@@ -6,13 +6,14 @@ pub(super) mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use net::placement::NodeCore;
 use raft::ids::{NodeId, Time};
 
 /// One shard's state for enforcing the data residency rules of its groups.
 #[derive(Default)]
 pub(crate) struct Sites {
     /// The peers to which this node's site was sent on their present connection.
-    informed: BTreeSet<NodeId>,
+    informed: BTreeSet<(NodeId, Option<NodeCore>)>,
     /// The peers and groups for which entries are withheld, each with the time since which they are.
     withheld: BTreeMap<(NodeId, u32), Time>,
     /// The groups whose data residency rules forbid this node itself to hold their data.

@@ -207,7 +207,7 @@ impl OldHistories {
             .get(&slot)
             .filter(|led| leads(led.term) && led.has_passed());
         conditions.now = now.0;
-        conditions.peers = context.cluster.peers.connected().count();
+        conditions.peers = context.cluster.peers.connected(replica.group).count();
         conditions.has_store = offloading.takes_commands();
         conditions.has_previous_store = offloading
             .store()
@@ -219,7 +219,8 @@ impl OldHistories {
         conditions.scrub_bytes_per_second =
             self.scrub_bytes_per_second / context.groups.replicas.len() as u64;
         conditions.needed_chapter = needed_chapter(replica);
-        let others = (context.cluster.peers.iter()).filter(|peer| peer.node != context.setup.node);
+        let others = (context.cluster.peers.running(replica.group))
+            .filter(|peer| peer.node != context.setup.node);
         conditions.absent_peers = others.filter(|peer| peer.connection.is_none()).count();
         conditions.doubts_store = offloading.doubts_store();
         conditions.may_repair =
@@ -250,7 +251,11 @@ impl OldHistories {
             } => match source {
                 Source::Disk => self.reads.push_back((token, name, offset, bytes)),
                 Source::Peer(nth) => {
-                    let peer = context.cluster.peers.connected().nth(nth);
+                    let peer = context
+                        .cluster
+                        .peers
+                        .connected(context.groups[slot].group)
+                        .nth(nth);
                     let kind = kind_number(FileKind::Chapter);
                     match peer.and_then(|peer| {
                         context.request_part(peer, slot, kind, file, offset, bytes)

@@ -277,9 +277,12 @@ impl Snapshots {
             let Some((connection, node, outgoing)) = self.serves.ready.pop_front() else {
                 break;
             };
-            let peer = context.cluster.peers.get(node);
+            let peers = &context.cluster.peers;
+            let peer = peers
+                .on(node)
+                .find(|peer| peer.connection == Some(connection));
             let bytes: usize = outgoing.bulk.iter().map(Bytes::len).sum();
-            if peer.is_some_and(|peer| peer.connection != Some(connection)) {
+            if peer.is_none() && peers.get(node).is_some() {
                 continue;
             }
             let is_behind = peer.is_some_and(|peer| !peer.is_clear());

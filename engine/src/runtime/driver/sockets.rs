@@ -14,6 +14,7 @@ use std::time::Duration;
 use mio::Waker;
 use net::counters::Counters;
 use net::ended::Ended;
+use net::placement::NodeCore;
 use net::tls::name::Holder;
 use net::tls::stream::Reception;
 use net::transport::tcp::{TcpError, TcpTransport};
@@ -159,6 +160,10 @@ impl Transport for Sockets {
     fn close(&mut self, connection: ConnectionId) {
         // The channel stays open: unanswered requests are repeated.
         self.tcp.borrow_mut().close(connection);
+    }
+
+    fn peer_core(&self, connection: ConnectionId) -> Option<NodeCore> {
+        self.tcp.borrow().peer_core(connection)
     }
 
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {

@@ -129,6 +129,9 @@ impl Links {
     /// Sends the requests that a runner's turn has returned.
     pub(crate) fn send(&mut self, runner: &mut Runner, effects: Vec<Effect>, now: Time) {
         self.upstreams.learn(runner.coordinator.take_found());
+        for (node_index, cores) in self.upstreams.take_cores() {
+            runner.set_cores(node_index, cores, now);
+        }
         let mut touched = Vec::new();
         for effect in effects {
             let Effect::Ask {

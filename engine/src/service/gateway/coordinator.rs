@@ -322,6 +322,18 @@ impl Coordinator {
         self.sub_requests.upstream_lost(node_index, core, now);
     }
 
+    /// Learns how many cores a node has. Until then, it is taken to have those of the layout.
+    #[doc(hidden)]
+    pub fn set_cores(&mut self, node_index: usize, cores: u16, now: Time) {
+        self.sub_requests.set_cores(node_index, cores.max(1), now);
+    }
+
+    /// Returns the core that serves the sub-request with this id on a node, unless it has ended.
+    pub(crate) fn core_for(&self, id: u64, node_index: usize) -> Option<u16> {
+        let group = self.sub_requests.all.get(&id)?.group;
+        Some(self.sub_requests.routing.core_of(node_index, group))
+    }
+
     /// Schedules a retry of a sub-request that could not be sent because its core is unreachable.
     pub fn unreachable(&mut self, id: u64, now: Time) {
         self.sub_requests.unreachable(id, now);

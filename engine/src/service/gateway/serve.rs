@@ -311,6 +311,9 @@ impl EventLoop {
     fn do_effects(&mut self, now: Time) {
         self.remark();
         self.has_peers |= self.upstreams.learn(self.coordinator.take_found());
+        for (node_index, cores) in self.upstreams.take_cores() {
+            self.coordinator.set_cores(node_index, cores, now);
+        }
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Ask {

@@ -6,6 +6,8 @@
 //! - Upstreams speak the client side of Quorate's protocol.
 //! - Connections are opened on demand, and again after they break. Requests are queued in order.
 //!   When a connection breaks, its queue is dropped and the coordinator retries.
+//! - Every handshake names the node's number of cores. If a core cannot be reached, its node may have
+//!   fewer than before. The node then counts as having one, until an answer shows the true number.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -15,6 +17,7 @@ use bytes::Bytes;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use net::frame::{Codec, Kind};
+use net::handshake::Welcome;
 use net::pool::Pool;
 use net::refusal::Refusal;
 use net::request::{ReplyHead, RequestHead};
@@ -29,7 +32,7 @@ use raft::caller::Caller;
 use raft::ids::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
-use crate::config::Layout;
+use crate::config::{CORES_MAX, Layout};
 use crate::network::addresses::host_name::HostName;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::coordinator::roster::Found;
@@ -119,6 +122,11 @@ pub struct Upstream {
 pub struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
+    /// The number of cores of the layout, and the one that was last reported for each node.
+    layout_cores: u16,
+    cores: FxHashMap<usize, u16>,
+    /// The changes of these numbers that [`Self::take_cores`] has not returned yet.
+    new_cores: Vec<(usize, u16)>,
     base: usize,
     pool: Pool,
     /// The TLS configuration for connections to nodes, or `None` for plain TCP.
@@ -165,6 +173,9 @@ impl Upstreams {
         Self {
             upstreams: all.map(upstream).collect(),
             cluster: layout.cluster,
+            layout_cores: layout.cores,
+            cores: FxHashMap::default(),
+            new_cores: Vec::new(),
             base,
             pool: Pool::new(limits::UPSTREAM_POOL_BYTES),
             reception: None,
@@ -231,15 +242,21 @@ impl Upstreams {
     /// Removes the requests that are queued for nodes whose handshake is overdue, and returns their
     /// ids. Such a node is starting, or its machine is down. The connection stays open.
     pub(crate) fn take_unsent(&mut self, now: Time) -> Vec<u64> {
-        let is_mute = |upstream: &&mut Upstream| {
+        let is_mute = |upstream: &Upstream| {
             let is_opening = |connection: &Connection| connection.session.welcome().is_none();
             upstream.region.is_none()
                 && upstream.connection.as_ref().is_some_and(is_opening)
                 && now >= upstream.redial_at.plus(limits::WELCOME_NS)
         };
-        let mute = self.upstreams.iter_mut().filter(is_mute);
-        let unsent = mute.flat_map(|upstream| upstream.waiting.drain(..));
-        unsent.map(|request| request.0.head.id).collect()
+        let mut unsent = Vec::new();
+        for at in 0..self.upstreams.len() {
+            let upstream = &mut self.upstreams[at];
+            if is_mute(upstream) && !upstream.waiting.is_empty() {
+                unsent.extend(upstream.waiting.drain(..).map(|request| request.0.head.id));
+                self.doubt_cores(at);
+            }
+        }
+        unsent
     }
 
     /// Sets the TLS configuration for connections that are opened later.
@@ -274,17 +291,46 @@ impl Upstreams {
                 .iter()
                 .all(|upstream| upstream.place != node_index)
             {
-                let cores = self
-                    .upstreams
-                    .iter()
-                    .filter(|upstream| upstream.place == 0)
-                    .count() as u16;
-                self.upstreams
-                    .extend((0..cores).map(|core| Upstream::new(node_index, core, node, address)));
+                let new = |core| Upstream::new(node_index, core, node, address);
+                self.upstreams.extend((0..self.layout_cores).map(new));
             }
             self.moved(node, address);
         }
         !found.is_empty()
+    }
+
+    /// Returns the nodes whose number of cores has changed, each by its index and with the new number.
+    /// The caller must pass them to its coordinator.
+    pub(crate) fn take_cores(&mut self) -> Vec<(usize, u16)> {
+        std::mem::take(&mut self.new_cores)
+    }
+
+    /// Records the number of cores of an upstream's node, and adds the upstreams that are missing.
+    fn note_cores(&mut self, at: usize, cores: u16) {
+        let Upstream {
+            place,
+            core,
+            node,
+            mut address,
+            region,
+            ..
+        } = self.upstreams[at];
+        let cores = cores.clamp(1, CORES_MAX);
+        if region.is_some() || self.cores.insert(place, cores).unwrap_or(self.layout_cores) == cores
+        {
+            return;
+        }
+        self.new_cores.push((place, cores));
+        let known = self
+            .upstreams
+            .iter()
+            .filter(|upstream| upstream.place == place);
+        let first_port = address.port().saturating_sub(core);
+        for core in known.count() as u16..cores {
+            address.set_port(first_port.saturating_add(core));
+            self.upstreams
+                .push(Upstream::new(place, core, node, address));
+        }
     }
 
     /// Returns true if there are no upstreams.
@@ -308,6 +354,19 @@ impl Upstreams {
             .iter()
             .position(|upstream| upstream.place == node_index && upstream.core == core);
         found.expect("every core of every node has an upstream")
+    }
+
+    /// Returns the number of a core, or 0 if the node has no upstream to that core.
+    pub(crate) fn core_or_first(&self, node_index: usize, core: u16) -> u16 {
+        let mut ends = self
+            .upstreams
+            .iter()
+            .map(|upstream| (upstream.place, upstream.core));
+        if ends.any(|end| end == (node_index, core)) {
+            core
+        } else {
+            0
+        }
     }
 
     /// Returns the node index and the core to which an upstream leads.
@@ -365,6 +424,7 @@ impl Upstreams {
             };
             let session = Session::new(cluster, codec, self.pool.clone());
             if !upstream.dial(session, reception, token, registry, now) {
+                self.doubt_cores(at);
                 return false;
             }
         }
@@ -418,13 +478,32 @@ impl Upstreams {
         let upstream = &mut self.upstreams[at];
         let before = answers.len();
         let takes_plain = (self.reception.as_ref()).is_some_and(|reception| reception.takes_plain);
-        let lives = upstream.read(now, answers, takes_plain);
+        let mut lives = upstream.read(now, answers, takes_plain);
         upstream.in_flight = upstream.in_flight.saturating_sub(answers.len() - before);
         if answers.len() > before {
             let owes = upstream.in_flight + upstream.waiting.len() > 0;
             upstream.silent_since = owes.then_some(now);
         }
-        lives && upstream.write(now)
+        // Another node may listen on a port that this one has given up.
+        let welcome = upstream.welcome().copied();
+        lives &= welcome.is_none_or(|welcome| upstream.core == 0 || welcome.core == upstream.core);
+        lives = lives && upstream.write(now);
+        if let Some(welcome) = welcome.filter(|_| lives) {
+            self.note_cores(at, welcome.cores);
+        }
+        lives
+    }
+
+    /// Lets a node count as having one core, unless the upstream leads to the expected core.
+    fn doubt_cores(&mut self, at: usize) {
+        let upstream = &self.upstreams[at];
+        if upstream.core > 0
+            && upstream
+                .welcome()
+                .is_none_or(|welcome| welcome.core != upstream.core)
+        {
+            self.note_cores(at, 1);
+        }
     }
 
     /// Returns a refusal that makes retrying pointless: either the certificate does not allow the
@@ -462,6 +541,7 @@ impl Upstreams {
 
     /// Drops a lost connection and its queued requests.
     pub fn lose(&mut self, at: usize, now: Time) {
+        self.doubt_cores(at);
         let upstream = &mut self.upstreams[at];
         upstream.connection = None;
         upstream.waiting.clear();
@@ -492,6 +572,10 @@ impl Upstream {
             fault: None,
             silent_since: None,
         }
+    }
+
+    fn welcome(&self) -> Option<&Welcome> {
+        self.connection.as_ref()?.session.welcome()
     }
 
     fn dial(

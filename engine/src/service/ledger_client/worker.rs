@@ -18,6 +18,7 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message};
 use net::tls::stream::Reception;
 use raft::ids::Time;
+use shard::shard::reads::{CANCEL, PROBE};
 
 use crate::client::discovery::Discovery;
 use crate::client::search::{OVERDUE_NS, Search};
@@ -416,19 +417,32 @@ impl Work {
                 .for_each(|(node_index, ..)| demands.found(*node_index));
         }
         self.upstreams.learn(found);
+        for (node_index, cores) in self.upstreams.take_cores() {
+            self.coordinator.set_cores(node_index, cores, now);
+        }
         let mut touched = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
                     Effect::Ask {
                         place: mut node_index,
-                        core,
+                        mut core,
                         mut head,
                         body,
                         crc,
                     } => {
                         if let Route::Demanding(demands) = &mut self.route {
-                            node_index = demands.route(&mut head, node_index, now);
+                            // A probe and a cancellation carry the id of their read as their number.
+                            let id = if matches!(head.group, PROBE | CANCEL) {
+                                head.number
+                            } else {
+                                head.id
+                            };
+                            let chosen = demands.route(&mut head, node_index, now);
+                            if std::mem::replace(&mut node_index, chosen) != chosen {
+                                core = (self.coordinator.core_for(id, chosen))
+                                    .unwrap_or_else(|| self.upstreams.core_or_first(chosen, core));
+                            }
                         }
                         let upstream = self.upstreams.of(node_index, core);
                         let request = Question { head, body, crc };

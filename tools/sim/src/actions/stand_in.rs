@@ -83,6 +83,7 @@ impl World {
                 self.pause(peer, NOTICE_NS + SECOND);
             }
         }
+        self.fit_disks(node, original.disks.len());
         let node = &self.nodes[node];
         self.judges.excuse_reversion(node.cluster, node.id);
         for (disk, earlier) in node.disks.iter().zip(&original.disks) {

@@ -24,7 +24,7 @@ pub(super) struct Twin {
 impl World {
     /// Starts a copy of the node's disks, with `--listen` as its only flag.
     pub(super) fn start_twin(&mut self, original: usize) -> bool {
-        let has_endpoints = usize::from(self.plan.cores) <= self.clients.len();
+        let has_endpoints = usize::from(self.plan.cores_max()) <= self.clients.len();
         let is_intact = self.is_whole(original) && !self.suspects.contains(&original);
         if self.actions.twin.is_some() || !has_endpoints || !is_intact {
             return false;
@@ -72,7 +72,7 @@ impl World {
         let Some(Twin { node, original, .. }) = &mut self.actions.twin else {
             return Ok(());
         };
-        for core in 0..self.plan.cores {
+        for core in 0..node.cores.len() as u16 {
             node.turn(core, now);
             let (shard, mut report) = (&node.cores[usize::from(core)].shard, CoreReport::default());
             shard.report(&mut report, Time(node.clock.local(now)), 0);

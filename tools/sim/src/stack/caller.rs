@@ -29,7 +29,6 @@ struct Call {
 pub(super) struct Caller {
     wires: Wires,
     members: usize,
-    cores: u16,
     /// The node that gets the next request, by group.
     leaders: BTreeMap<u64, usize>,
     calls: BTreeMap<u64, Call>,
@@ -44,7 +43,6 @@ impl Caller {
         Self {
             wires: Wires::towards(world, node, member),
             members: member.members.len(),
-            cores: world.plan.cores,
             leaders: BTreeMap::new(),
             calls: BTreeMap::new(),
             timeout_factor: 1,
@@ -77,6 +75,7 @@ impl Caller {
                     self.calls.remove(&head.id);
                     ended.push((head.id, Some(body)));
                 }
+                _ if head.status == Status::WrongCore => self.send(head.id, now),
                 Some(leader) if self.leaders.insert(head.group, leader) != Some(leader) => {
                     self.send(head.id, now);
                 }
@@ -111,7 +110,7 @@ impl Caller {
             ..RequestHead::default()
         };
         let leader = self.leaders.get(&group).copied().unwrap_or(0);
-        let core = (leader, placement::core_of(group, self.cores));
+        let core = (leader, placement::core_of(group, self.wires.cores(leader)));
         if !(self.wires).send_request(
             core,
             (head, None),

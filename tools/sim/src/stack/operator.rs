@@ -281,6 +281,7 @@ impl Stack {
         self.payments.read_changes(world, cluster);
         let nodes = world.stop_cluster(cluster, name);
         for (node, disks) in nodes.iter().zip(backup.disks) {
+            world.fit_disks(*node, disks.len());
             let node = &world.nodes[*node];
             for (core, (slots, watermarks, files)) in disks.into_iter().enumerate() {
                 node.disks[core].heal_reads();

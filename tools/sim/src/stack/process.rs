@@ -56,7 +56,8 @@ impl Process {
             address: transport::address(*machine, 0),
         });
         let cluster = node.cluster_number;
-        let layout = Layout::new(cluster, addresses.collect(), world.plan.cores, node.groups);
+        let cores = node.disks.len() as u16;
+        let layout = Layout::new(cluster, addresses.collect(), cores, node.groups);
         let index = node.id.0 as usize - 1;
         let services = Services::new(&layout, index, map.as_ref());
         let mut coordinator = Coordinator::new(layout, index, Arc::default());
@@ -68,7 +69,7 @@ impl Process {
             start,
             members: node.members.len(),
             ports: Vec::new(),
-            wires: Wires::towards(world, number, node),
+            wires: Wires::towards(world, number, node).expecting(cores),
             coordinator,
             effects: Vec::new(),
             services,
@@ -132,6 +133,11 @@ impl Process {
             self.services
                 .runners()
                 .for_each(|runner| runner.upstream_lost(index, core, now));
+        }
+        for index in 0..self.members {
+            let cores = self.wires.cores(index);
+            self.coordinator.set_cores(index, cores, now);
+            (self.services.runners()).for_each(|runner| runner.set_cores(index, cores, now));
         }
         for (from, letter) in mail.take(self.actor(), now.0) {
             self.read(world, mail, from, letter);

@@ -51,6 +51,7 @@ impl World {
             (self.chronicle).begin_restored(scope, FIRST_ENTRY.index, time, ledger);
         }
         for (&node, restored) in nodes.iter().zip(restored) {
+            self.fit_disks(node, restored.stores.len());
             let machine = &mut self.nodes[node];
             (machine.cluster_number, machine.is_erased) = (number, false);
             (machine.object_store, machine.is_full) = (Some(object_store.clone()), false);

@@ -12,6 +12,7 @@ use raft::caller::Caller;
 use crate::client::Wire;
 use crate::network::{Machine, Network, Place};
 use crate::node::Node;
+use crate::node_cores::NodeCores;
 use crate::stack::SECOND;
 use crate::transport;
 use crate::world::World;
@@ -41,6 +42,7 @@ pub(super) struct Wires {
     members: Vec<Machine>,
     pool: Pool,
     upstreams: BTreeMap<Core, Upstream>,
+    cores: NodeCores,
 }
 
 impl Wires {
@@ -54,7 +56,19 @@ impl Wires {
             members: member.members.clone(),
             pool: Pool::new(64 * Session::POOL_BYTES),
             upstreams: BTreeMap::new(),
+            cores: NodeCores::of(&world.plan),
         }
+    }
+
+    /// Takes all nodes to have this many cores at first, as a node's own process does.
+    pub(super) const fn expecting(mut self, cores: u16) -> Self {
+        self.cores.initial = cores;
+        self
+    }
+
+    /// Returns the number of cores that the node with this index is taken to have.
+    pub(super) fn cores(&self, index: usize) -> u16 {
+        self.cores.cores(self.members[index])
     }
 
     /// Sends a request as soon as the stream is open. Returns false if none can be dialled.
@@ -62,6 +76,7 @@ impl Wires {
         if !self.upstreams.contains_key(&to) {
             let address = transport::address(self.members[to.0], to.1);
             let Some(end) = self.network.dial(self.endpoint, self.machine, address) else {
+                self.cores.learn(self.members[to.0], to.1, None);
                 return false;
             };
             let session = Session::new(self.cluster, Codec::None, self.pool.clone());
@@ -85,8 +100,10 @@ impl Wires {
         self.upstreams.retain(|core, upstream| {
             let before = frames.len();
             let lives = upstream.wire.drive(&self.network, now, &mut frames);
+            let (node, welcome) = (self.members[core.0], upstream.wire.session.welcome());
             if frames.len() > before {
                 upstream.silent_since = None;
+                self.cores.learn(node, core.1, welcome);
             }
             if lives
                 && upstream
@@ -95,6 +112,9 @@ impl Wires {
             {
                 upstream.flush(&self.network);
                 return true;
+            }
+            if welcome.is_none() {
+                self.cores.learn(node, core.1, None);
             }
             self.network.close(upstream.wire.end, false);
             lost.push(*core);

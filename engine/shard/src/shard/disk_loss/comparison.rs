@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use net::fetch::{FetchHead, PartHead, PartStatus};
-use net::transport::{Outgoing, Transport};
+use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::config::Damage;
 use raft::effects::Role;
 use raft::ids::{EntryId, Index, NodeId, Term, Time};
@@ -132,8 +132,8 @@ impl Comparisons {
         let mut standings = Vec::new();
         for slot in slots {
             let mut one = self.open.remove(&slot).unwrap_or_default();
-            let peers = &shared.cluster.peers;
-            (one.answers).retain(|node, _| peers.get(*node).is_some_and(Peer::is_up));
+            let (peers, group) = (&shared.cluster.peers, shared.groups[slot].group);
+            (one.answers).retain(|node, _| peers.of_group(group, *node).is_some_and(Peer::is_up));
             if let Some(decision) = one.continue_acceptance(shared, slot, now)
                 && let Some(term) = self.carry_out(shared, background, io.wal, decision, now, wall)
                 && let Some(acceptance) = &mut one.acceptance
@@ -181,17 +181,16 @@ impl Comparisons {
         &mut self,
         shared: &SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
-        node: NodeId,
+        connection: ConnectionId,
         head: &FetchHead,
         bulk: &[u8],
         now: Time,
     ) -> bool {
-        let (Some(requested), Some(peer)) =
-            (Standing::parse_all(bulk), shared.cluster.peers.get(node))
-        else {
+        let peer = (shared.cluster.peers.iter()).find(|peer| peer.connection == Some(connection));
+        let (Some(requested), Some(peer)) = (Standing::parse_all(bulk), peer) else {
             return false;
         };
-        let (connection, process) = (peer.connection, (node, peer.incarnation));
+        let process = (peer.node, peer.incarnation);
         let mut answer = Vec::new();
         for theirs in requested {
             let Some(&slot) = shared.groups.slots.get(&theirs.group) else {
@@ -209,11 +208,9 @@ impl Comparisons {
             own.flags |= u64::from(!has(theirs.commit) && !is_compacted) * standing::LACKS_COMMIT;
             own.encode(&mut answer);
         }
-        if let Some(connection) = connection {
-            let answer = frames::answer(head, shared.setup.node, Some((0, answer)));
-            // If the reply cannot be sent, the peer repeats its request.
-            let _ = transport.send(connection, answer);
-        }
+        let answer = frames::answer(head, shared.setup.node, Some((0, answer)));
+        // If the reply cannot be sent, the peer repeats its request.
+        let _ = transport.send(connection, answer);
         true
     }
 
@@ -262,7 +259,7 @@ impl Comparisons {
         }
         let is_empty =
             replica.raft.last_index() == Index(0) && !stores_more_than_log(shared, wal, slot);
-        let peer = shared.cluster.peers.get(from);
+        let peer = shared.cluster.peers.of_group(replica.group, from);
         if is_empty || peer.is_some_and(|peer| !can_compare(peer)) {
             shared.groups[slot].compared_term = message.term;
             return true;
@@ -377,14 +374,14 @@ fn continue_confirmation(
     comparison: &mut Comparison,
     now: Time,
 ) {
-    let raft = &mut groups[slot].raft;
+    let (group, raft) = (groups[slot].group, &mut groups[slot].raft);
     comparison.is_copy &= raft.is_unconfirmed();
     if !comparison.is_copy {
         return;
     }
     let (mut term, mut floor) = (raft.term(), raft.last_id());
     for member in raft.membership().members() {
-        let peer = cluster.peers.get(member.node);
+        let peer = cluster.peers.of_group(group, member.node);
         let is_older = peer.is_some_and(|peer| peer.is_up() && !can_compare(peer));
         match comparison.answers.get(&member.node) {
             Some(theirs) if member.may_lead() => {

@@ -23,20 +23,29 @@
 //!   reply and compare their logs.
 //! - Nodes send each other their log positions a few times a second, and record them in the
 //!   watermarks beside the log.
+//! - A node that changes its number of cores gets new logs. A peer keeps the positions of the node's
+//!   other logs too, and includes them in its replies. They reveal a folder from before the change,
+//!   and let a new log check its *predecessors*, from which it was copied.
 
 mod found_log;
+pub(crate) mod position_marks;
 mod settling;
 
+use bytes::Bytes;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
+use net::placement::NodeCore;
 use net::transport::Outgoing;
 use raft::config::Damage;
-use raft::ids::{NodeId, Time};
+use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::Membership;
 use raft::state_machine::StateMachine;
 use wal::marks::{PeerMark, Trust};
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, IntoBytes};
 
 pub(crate) use self::found_log::FoundLog;
+use self::position_marks::{Owner, Position};
 use crate::group::Groups;
 use crate::group::replica::Replica;
 use crate::io::{DynIo, DynWal};
@@ -61,14 +70,14 @@ const LACKS_HISTORY: u64 = 8;
 /// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
 
-/// The state of the exchange of log positions with one node. The nodes are kept in the order of the
-/// layout, followed by those that joined later.
+/// The state of the exchange of log positions with one core of a node.
 #[derive(Clone, Copy, Debug)]
 struct PeerPosition {
     node: NodeId,
+    core: NodeCore,
     /// The log position that the node last reported. This node's own record has a position only if
     /// its disk is newer than the cluster.
-    reported: Option<PeerMark>,
+    reported: Option<Position>,
     /// True once the peer has replied with the position that it remembers of this node's log.
     has_answered: bool,
     /// True if the peer's reply stated that its own log is not a possibly outdated copy.
@@ -91,9 +100,10 @@ struct PeerPosition {
 }
 
 impl PeerPosition {
-    const fn of(node: NodeId) -> Self {
+    const fn of(node: NodeId, core: NodeCore) -> Self {
         Self {
             node,
+            core,
             reported: None,
             has_answered: false,
             is_original: false,
@@ -112,6 +122,8 @@ impl PeerPosition {
 pub(crate) struct PeerPositions {
     trust: Trust,
     found: FoundLog,
+    /// The records, in the order of their watermarks. The first are those of the layout's nodes, each
+    /// with this core's number.
     peers: Vec<PeerPosition>,
     /// True once the replicas of all groups that this node has joined are known to be complete, and
     /// the watermarks were updated to record that.
@@ -122,25 +134,26 @@ pub(crate) struct PeerPositions {
 }
 
 impl PeerPositions {
-    /// Creates the record for the nodes of the cluster. `reported` has the positions that they reported
-    /// before the restart.
+    /// Creates the record for the nodes of the cluster. `watermarks` has the positions that they
+    /// reported before the restart, and those of this log's predecessors.
     pub(crate) fn new(
         trust: Trust,
-        found: FoundLog,
-        nodes: &[NodeId],
-        reported: impl Iterator<Item = PeerMark>,
+        mut found: FoundLog,
+        setup: &Setup,
+        watermarks: impl Iterator<Item = PeerMark>,
     ) -> Self {
-        let mut peers: Vec<PeerPosition> = nodes.iter().copied().map(PeerPosition::of).collect();
-        for watermark in reported {
-            let Ok(node) = u32::try_from(watermark.node).map(NodeId) else {
-                continue;
-            };
-            match peers.iter_mut().find(|one| one.node == node) {
-                Some(peer) => peer.reported = peer.reported.or(Some(watermark)),
-                None => peers.push(PeerPosition {
-                    reported: Some(watermark),
-                    ..PeerPosition::of(node)
-                }),
+        let (own, is_confirmed) = (setup.node_core(), found.was_settled);
+        let mut peers = Vec::from_iter(setup.nodes.iter().map(|node| PeerPosition::of(*node, own)));
+        for (owner, position) in watermarks.filter_map(|one| position_marks::decode(&one, own)) {
+            match owner {
+                Owner::Core(node, core) => {
+                    let index = index_of(&mut peers, node, core);
+                    peers[index].reported.get_or_insert(position);
+                }
+                Owner::Predecessor { .. } if is_confirmed => {}
+                Owner::Predecessor { core, was_settled } => {
+                    found.add_predecessor(core, position, was_settled)
+                }
             }
         }
         Self {
@@ -155,13 +168,13 @@ impl PeerPositions {
 
     /// Adds a record for a node that has none. It reuses the record of a node for which `is_gone`
     /// returns true, if there is one.
-    pub(crate) fn add(&mut self, node: NodeId, is_gone: impl Fn(NodeId) -> bool) {
-        if self.at(node).is_some() {
+    pub(crate) fn add(&mut self, node: NodeId, own: NodeCore, is_gone: impl Fn(NodeId) -> bool) {
+        if self.peers.iter().any(|one| one.node == node) {
             return;
         }
         match self.peers.iter_mut().find(|one| is_gone(one.node)) {
-            Some(gone) => *gone = PeerPosition::of(node),
-            None => self.peers.push(PeerPosition::of(node)),
+            Some(gone) => *gone = PeerPosition::of(node, own),
+            None => self.peers.push(PeerPosition::of(node, own)),
         }
     }
 
@@ -190,58 +203,74 @@ impl PeerPositions {
         (self.peers.iter()).any(|one| one.node == node && one.lacks_history)
     }
 
-    fn at(&mut self, node: NodeId) -> Option<(usize, &mut PeerPosition)> {
-        let mut all = self.peers.iter_mut().enumerate();
-        all.find(|(_, one)| one.node == node)
+    /// Returns the index of the record of a node's core, which is added if necessary.
+    pub(crate) fn index_of(&mut self, node: NodeId, core: NodeCore) -> usize {
+        index_of(&mut self.peers, node, core)
     }
 
-    fn agrees(&self, node: NodeId) -> bool {
-        let mut all = self.peers.iter();
-        all.any(|one| one.node == node && one.has_answered && !one.abstains)
+    /// Iterates over the records of the cores that run a group, or did so before a change of cores.
+    fn running(&self, group: GroupId) -> impl Iterator<Item = &PeerPosition> {
+        self.peers.iter().filter(move |one| one.core.runs(group.0))
+    }
+
+    fn agrees(&self, group: GroupId, node: NodeId) -> bool {
+        (self.running(group)).any(|one| one.node == node && one.has_answered && !one.abstains)
     }
 
     /// Returns whether the peers with original logs can repair a copied replica without its help.
-    fn originals_suffice(&self, membership: &Membership, own: NodeId) -> bool {
-        let is_original = |node| (self.peers.iter()).any(|one| one.node == node && one.is_original);
+    fn originals_suffice(&self, group: GroupId, membership: &Membership, own: NodeId) -> bool {
+        let is_original = |node| {
+            self.running(group)
+                .any(|one| one.node == node && one.is_original)
+        };
         if !membership.is_voter(own) || is_planted(Mutant::MovedFolderLosesVotes) {
-            return self.peers.iter().any(|one| one.is_original);
+            return self.running(group).any(|one| one.is_original);
         }
         membership.is_election_quorum(is_original) && membership.is_commit_quorum(is_original)
     }
 
     /// Returns whether a replica should stop waiting for replies and recover from this leader,
     /// because the leader has replied and some peer's disk is too new to confirm this node's log.
-    fn gives_up(&self, leader: NodeId) -> bool {
-        let all = || self.peers.iter();
+    fn gives_up(&self, group: GroupId, leader: NodeId) -> bool {
+        let all = || self.running(group);
         all().any(|one| one.abstains) && all().any(|one| one.node == leader && one.has_answered)
     }
 
-    /// Records the log position that a peer reports. Returns the reply, which has the position that
-    /// this node remembered for that peer before.
+    /// Records the log position that a peer reports. Returns the reply, whose head has the position
+    /// that this node remembered for that peer before. Its body has the positions from the times when
+    /// the peer's node had another number of cores.
     pub(crate) fn record_report(
         &mut self,
         shared: &SharedState<impl StateMachine>,
         wal: &mut dyn DynWal,
         node: NodeId,
+        core: NodeCore,
         head: &FetchHead,
-    ) -> Option<Outgoing> {
+    ) -> Outgoing {
         let is_copy = self.trust == Trust::Copied && !self.is_sure;
         let is_young = self.note_newer_disk(shared, wal);
-        let (index, peer) = self.at(node)?;
-        let reported = PeerMark {
-            node: u64::from(node.0),
-            birth: head.offset,
-            lsn: head.number,
-        };
+        let mut others: Vec<[U64; 3]> = Vec::new();
+        let is_other = |one: &&mut PeerPosition| one.node == node && one.core.cores != core.cores;
+        for other in self.peers.iter_mut().filter(is_other) {
+            (other.doubts, other.lacks_history) = (false, false);
+            let position = other
+                .reported
+                .filter(|_| !is_planted(Mutant::OtherCoresForgotten));
+            let core = u64::from(position_marks::encode_core(other.core));
+            others.extend(position.map(|Position { birth, lsn }| [core, birth, lsn].map(U64::new)));
+        }
 
+        let index = self.index_of(node, core);
+        let peer = &mut self.peers[index];
         let before = peer.reported;
         peer.doubts = head.group & IS_SURE == 0;
         peer.lacks_history = head.group & LACKS_HISTORY > 0;
         // A peer that may have lost records must not overwrite the position that it reported
         // earlier.
-        if before.is_none() || !peer.doubts {
-            peer.reported = Some(reported);
-            wal.set_peer_watermark(index, &reported);
+        if before.is_none() && others.is_empty() || !peer.doubts {
+            let (birth, lsn) = (head.offset, head.number);
+            peer.reported = Some(Position { birth, lsn });
+            self.store_position(&shared.setup, wal, index);
         }
 
         let answer = PartHead {
@@ -251,7 +280,12 @@ impl PeerPositions {
             total: before.map_or(0, |before| before.birth),
             status: before.map_or(PartStatus::Missing, |_| PartStatus::Ok),
         };
-        Some(Outgoing::bare(Kind::PART, &answer.encode()))
+        let body = others.as_bytes();
+        Outgoing {
+            bulk: Vec::from_iter((!body.is_empty()).then(|| Bytes::copy_from_slice(body))),
+            bulk_crc: crc32fast::hash(body),
+            ..Outgoing::bare(Kind::PART, &answer.encode())
+        }
     }
 
     /// Returns whether this node's disk is newer than the cluster, and records that in the
@@ -262,29 +296,34 @@ impl PeerPositions {
         shared: &SharedState<impl StateMachine>,
         wal: &mut dyn DynWal,
     ) -> bool {
-        let (node, found) = (shared.setup.node, self.found);
         let mut replicas = shared.groups.replicas.iter();
-        let is_young = !found.was_settled
+        let is_young = !self.found.was_settled
             && !self.is_sure
             && replicas.any(|one| one.raft.damage() == Damage::Votes);
-        let Some((index, own)) = self.at(node) else {
-            return false;
-        };
-        if is_young && own.reported.is_none() {
-            let (node, birth, lsn) = (node.0.into(), found.birth, found.upto);
-            wal.set_peer_watermark(index, own.reported.insert(PeerMark { node, birth, lsn }));
+        let index = self.index_of(shared.setup.node, shared.setup.node_core());
+        if is_young && self.peers[index].reported.is_none() {
+            let (birth, lsn) = (self.found.birth, self.found.upto);
+            self.peers[index].reported = Some(Position { birth, lsn });
+            self.store_position(&shared.setup, wal, index);
         }
-        own.reported.is_some()
+        self.peers[index].reported.is_some()
     }
 
-    /// Rewrites the watermarks of the peers that are not in the layout, because their indexes in
-    /// the watermarks may have changed with the restart.
-    pub(super) fn record_later_peers(&self, setup: &Setup, wal: &mut dyn DynWal) {
-        let peers = self.peers.iter().enumerate();
-        for (index, peer) in peers.skip(setup.nodes.len()) {
-            if let Some(reported) = &peer.reported {
-                wal.set_peer_watermark(index, reported);
-            }
+    /// Rewrites all positions in the watermarks, because their indexes may have changed with the
+    /// restart. The predecessors come first, since they never change and must not be overwritten.
+    pub(super) fn store_positions(&self, setup: &Setup, wal: &mut dyn DynWal) {
+        for (index, watermark) in self.found.predecessor_marks().enumerate() {
+            wal.set_peer_watermark(index, &watermark);
+        }
+        (0..self.peers.len()).for_each(|index| self.store_position(setup, wal, index));
+    }
+
+    fn store_position(&self, setup: &Setup, wal: &mut dyn DynWal, index: usize) {
+        let peer = &self.peers[index];
+        if let Some(position) = peer.reported {
+            let owner = Owner::Core(peer.node, peer.core);
+            let watermark = position_marks::encode(owner, position, setup.node_core());
+            wal.set_peer_watermark(self.found.predecessor_count() + index, &watermark);
         }
     }
 
@@ -296,9 +335,10 @@ impl PeerPositions {
         comparisons: &mut Comparisons,
         wal: &mut dyn DynWal,
         head: &PartHead,
+        body: &[u8],
         now: Time,
     ) -> bool {
-        let found = self.found;
+        let found = &self.found;
         let mut all = self.peers.iter_mut();
         let Some(peer) = all.find(|one| one.request_id == head.id && head.id > 0) else {
             return false;
@@ -307,13 +347,21 @@ impl PeerPositions {
             return true;
         }
         let is_known = head.status == PartStatus::Ok;
-        let saw_more = is_known && found.lacks(head.total, head.number);
+        let others = <[[U64; 3]]>::ref_from_bytes(body).unwrap_or_default();
+        let lacks = |core, birth, lsn| found.lacks(core, Position { birth, lsn });
+        let lacks_other = |[core, birth, lsn]: &[U64; 3]| {
+            position_marks::decode_core(core.get() as u32)
+                .is_some_and(|core| lacks(core, birth.get(), lsn.get()))
+        };
+        let saw_more = is_known && lacks(shared.setup.node_core(), head.total, head.number)
+            || others.iter().any(lacks_other);
         peer.has_answered = true;
         peer.is_original = head.group & IS_COPY == 0;
         peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
         // An older version cannot compare logs, so a copy cannot find out whether that peer has
         // more entries.
-        let is_older = (shared.cluster.peers.get(peer.node)).is_some_and(|one| !can_compare(one));
+        let is_older = (shared.cluster.peers.on(peer.node))
+            .any(|one| one.core == Some(peer.core) && !can_compare(one));
         if saw_more || self.trust == Trust::Copied && peer.is_original && is_older {
             lose_votes_everywhere(&mut shared.groups, &mut shared.turn, now);
         } else {
@@ -337,11 +385,11 @@ impl PeerPositions {
             if !replica.raft.is_unconfirmed() {
                 continue;
             }
-            let own = shared.setup.node;
-            let agrees = |node: NodeId| node == own || self.agrees(node);
+            let (own, group) = (shared.setup.node, replica.group);
+            let agrees = |node: NodeId| node == own || self.agrees(group, node);
             let membership = replica.raft.membership();
-            let gives_up = |leader| self.gives_up(leader);
-            if is_copy && self.originals_suffice(membership, own) {
+            let gives_up = |leader| self.gives_up(group, leader);
+            if is_copy && self.originals_suffice(group, membership, own) {
                 replica.raft.lose_votes(now);
             } else if is_copy && (membership.members().iter()).all(|member| agrees(member.node)) {
                 comparisons.confirm_copy(slot);
@@ -387,7 +435,7 @@ impl PeerPositions {
             let peer = self.peers[at];
             let is_news = peer.sent_position < io.wal.durable().0;
             if peer.node != shared.setup.node && (is_news || !self.is_sure) {
-                self.send_report(shared, io, old, levels, peer.node);
+                self.send_report(shared, io, old, levels, at);
             }
         }
     }
@@ -404,33 +452,32 @@ impl PeerPositions {
         for at in 0..self.peers.len() {
             let peer = self.peers[at];
             if peer.node != shared.setup.node && peer.sent_lacking != old.is_lacking {
-                self.send_report(shared, io, old, levels, peer.node);
+                self.send_report(shared, io, old, levels, at);
             }
         }
     }
 
-    /// Sends this log's position to one peer. `levels` has the flags that announce this node's format
-    /// levels.
+    /// Sends this log's position to the peer whose record has this index. `levels` has the flags that
+    /// announce this node's format levels.
     pub(crate) fn send_report(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
         old: &OldHistories,
         levels: u64,
-        node: NodeId,
+        index: usize,
     ) {
-        let Some(connection) = shared.cluster.peers.get(node).and_then(|it| it.connection) else {
+        let peer = &mut self.peers[index];
+        let link = (shared.cluster.peers.on(peer.node)).find(|one| one.core == Some(peer.core));
+        let Some(connection) = link.and_then(|link| link.connection) else {
             return;
         };
         let fresh = shared.cluster.peer_fetch.next_id();
-        let Some((_, peer)) = self.at(node) else {
-            return;
-        };
         if peer.request_id == 0 {
             peer.request_id = fresh;
         }
         let id = peer.request_id;
-        let (is_sure, found) = (self.is_sure, self.found);
+        let (is_sure, found) = (self.is_sure, &self.found);
         let is_copy = self.trust == Trust::Copied && !is_sure;
         // A node that is not sure of its log yet reports the position that it found at startup.
         let upto = match is_sure {
@@ -450,12 +497,20 @@ impl PeerPositions {
             kind: POSITION,
         };
         let request = Outgoing::bare(Kind::FETCH, &head.encode());
-        if io.transport.send(connection, request).is_ok()
-            && let Some((_, peer)) = self.at(node)
-        {
+        if io.transport.send(connection, request).is_ok() {
             (peer.sent_position, peer.sent_lacking) = (upto, is_lacking);
         }
     }
+}
+
+fn index_of(peers: &mut Vec<PeerPosition>, node: NodeId, core: NodeCore) -> usize {
+    let found = peers
+        .iter()
+        .position(|one| (one.node, one.core) == (node, core));
+    found.unwrap_or_else(|| {
+        peers.push(PeerPosition::of(node, core));
+        peers.len() - 1
+    })
 }
 
 /// Marks all unconfirmed replicas as having lost their votes, because the disk was replaced or

@@ -12,10 +12,10 @@
 //!   refused.
 
 use bytes::Bytes;
-use net::transport::PeerChange;
+use net::transport::{ConnectionId, PeerChange};
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{Index, NodeId, Time};
+use raft::ids::{Index, Time};
 use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 
@@ -48,14 +48,14 @@ impl Members {
         shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         io: &mut DynIo<'_>,
-        node: NodeId,
+        connection: ConnectionId,
         flags: u64,
     ) {
         let reported = match flags.to_le_bytes() {
             [flags, 0, ..] if flags & READS_PACKED > 0 => (1, 1, false),
             [_, level, allowed, founder, ..] => (level, allowed, founder & 1 > 0),
         };
-        if let Some(peer) = shared.cluster.peers.get_mut(node)
+        if let Some(peer) = shared.cluster.peers.by_connection(connection)
             && (peer.level, peer.automatic_level, peer.is_founder) != reported
         {
             (peer.level, peer.automatic_level, peer.is_founder) = reported;
@@ -78,12 +78,12 @@ impl Members {
         self.is_founder = is_founder;
         let peers = &shared.cluster.peers;
         let has_founder = is_founder || peers.iter().any(|peer| peer.is_founder);
-        let allowed = peers.iter().map(|peer| peer.automatic_level);
+        let allowed = peers.nodes().map(|peer| peer.automatic_level);
         let allowed = allowed.fold(self.automatic_level, u8::min);
         let is_old = |peer: &Peer| peer.level > 0 && peer.automatic_level == 0;
         let may_be_new = self.automatic_level > 0
             && !peers.iter().any(is_old)
-            && (has_founder || peers.iter().any(|peer| !peer.is_up()));
+            && (has_founder || peers.nodes().any(|peer| !peer.is_up()));
         let mut highest = 0;
         for replica in &mut shared.groups.replicas {
             if let Some(target) = replica.committed_membership().target() {

@@ -158,7 +158,13 @@ impl Members {
         }
         membership.accepts(target)?;
         check_residency(shared, replica, target)?;
-        let level_of = |node| shared.cluster.peers.get(node).map_or(0, |peer| peer.level);
+        let level_of = |node| {
+            shared
+                .cluster
+                .peers
+                .of_group(group, node)
+                .map_or(0, |peer| peer.level)
+        };
         let knows = |node| node == shared.setup.node || level_of(node) >= target.level;
         if membership.is_election_quorum(knows) && membership.is_commit_quorum(knows) {
             shared.command(group, now, |raft| raft.set_target(target));

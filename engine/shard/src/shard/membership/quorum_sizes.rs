@@ -55,7 +55,7 @@ fn copy_ns<M: StateMachine>(
     if node == setup.node {
         return Some(0);
     }
-    let peer = cluster.peers.get(node)?;
+    let peer = cluster.peers.of_group(replica.group, node)?;
     let trip = peer
         .round_trip()
         .filter(|_| cluster.permits_peer(&replica.machine, node))?;
@@ -74,7 +74,7 @@ fn largest_site<M: StateMachine>(
     let (own, trips) = (setup.node, &cluster.balance.distances.trips);
     let site = |node| cluster.placements.named_site_of(own, node);
     let trip = |one: NodeId, other: NodeId| match one == own {
-        true => cluster.peers.get(other)?.round_trip(),
+        true => cluster.peers.of_group(replica.group, other)?.round_trip(),
         false => trips.get(&one)?.get(&other).copied(),
     };
     let share = |one: NodeId, other: NodeId| match site(one).zip(site(other)) {

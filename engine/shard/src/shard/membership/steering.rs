@@ -87,12 +87,13 @@ impl Members {
         now: Time,
     ) -> Step {
         let (own, peers, raft) = (shared.setup.node, &shared.cluster.peers, &replica.raft);
-        let is_reachable = |node| node == own || peers.get(node).is_some_and(Peer::is_reachable);
+        let peer = |node| peers.of_group(replica.group, node);
+        let is_reachable = |node| node == own || peer(node).is_some_and(Peer::is_reachable);
         let is_recent = |peer: &Peer| now.since(peer.alive_since) < SETTLING_NS;
         let is_settling = |node| {
             !raft.membership().is_voter(node)
                 && positions.is_unsettled(node)
-                && peers.get(node).is_some_and(is_recent)
+                && peer(node).is_some_and(is_recent)
         };
         // A lagging node is unfit, because commits would wait for it once the faster voters are
         // removed.

@@ -151,7 +151,7 @@ fn query_voters(
     id: u64,
 ) -> usize {
     let replica = &shared.groups[slot];
-    let peers = shared.cluster.peers.iter();
+    let peers = shared.cluster.peers.running(replica.group);
     let voters = peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
     let mut sent = 0;
     for connection in voters.filter_map(|peer| peer.connection) {

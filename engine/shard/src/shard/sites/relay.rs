@@ -42,8 +42,9 @@ pub(crate) fn pack_relayed(
             leader: shared.setup.node,
             receivers: equal.iter().map(|(.., to)| *to).collect(),
         };
-        let peer = (shared.cluster.peers.get_mut(*relay)).expect("it is reachable");
         let replica = &shared.groups[*slot];
+        let peer =
+            (shared.cluster.peers.connected_mut(replica.group, *relay)).expect("it is reachable");
         shared.metrics.counts.messages_out += 1;
         pack_message(peer, replica, &label.encode(), message, now);
     }
@@ -65,7 +66,12 @@ fn relay_for(
     };
     let first = replica.window.get(*append.entries()?.start())?.index;
     let member = replica.raft.peers().find(|member| member.node == to)?;
-    let is_up = |node| cluster.peers.get(node).is_some_and(Peer::is_reachable);
+    let is_up = |node| {
+        cluster
+            .peers
+            .of_group(replica.group, node)
+            .is_some_and(Peer::is_reachable)
+    };
     let is_elsewhere = |node| node == setup.node || is_up(node) && relays.get(&node) != Some(relay);
     let is_relayed = member.flow == Flow::Replicate
         && !member.damaged
@@ -91,7 +97,8 @@ pub(crate) fn forward(
     let mut receivers = label.receivers.clone();
     receivers.retain(|node| shared.cluster.permits_peer(machine, *node));
     for peer in shared.cluster.peers.iter_mut() {
-        if from == label.leader && receivers.contains(&peer.node) && peer.connection.is_some() {
+        let is_receiver = receivers.contains(&peer.node) && peer.runs(group);
+        if from == label.leader && is_receiver && peer.connection.is_some() {
             push_packet(peer, group, &received.message, entries, now);
         }
     }

@@ -50,7 +50,11 @@ impl Sites {
         let address = transport.remote_address(connection).or_else(listed);
         let known = &mut cluster.placements;
         known.sites.remove(&node);
-        self.informed.remove(&node);
+        let core = cluster
+            .peers
+            .by_connection(connection)
+            .and_then(|peer| peer.core);
+        self.informed.remove(&(node, core));
         known.addresses.remove(&node);
         known
             .addresses
@@ -140,7 +144,7 @@ impl Sites {
         let peers = cluster.peers.iter();
         for peer in peers.filter(|peer| Features::of(peer.level).rules) {
             if let Some(connection) = peer.connection
-                && !self.informed.contains(&peer.node)
+                && !self.informed.contains(&(peer.node, peer.core))
             {
                 let site = Bytes::from(cluster.placements.own.site.clone());
                 let frame = Outgoing {
@@ -149,7 +153,7 @@ impl Sites {
                     ..frames::request(SITE, 0, 0)
                 };
                 if transport.send(connection, frame).is_ok() {
-                    self.informed.insert(peer.node);
+                    self.informed.insert((peer.node, peer.core));
                 }
             }
         }
@@ -193,7 +197,7 @@ impl Sites {
         let peers = self.withheld.iter().filter(|(_, since)| is_lasting(since));
         let mut nodes = Vec::from_iter(peers.map(|((node, _), _)| *node));
         nodes.dedup();
-        nodes.retain(|node| cluster.peers.get(*node).is_some_and(|peer| peer.alive));
+        nodes.retain(|node| cluster.peers.on(*node).any(|peer| peer.alive));
         nodes.extend(self.outside.first().map(|_| setup.node));
         let mut found = Vec::from_iter(nodes.into_iter().map(|node| {
             let site = known.site_of(setup.node, node).unwrap_or_default();
@@ -295,7 +299,7 @@ pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
     }
     let replicas = shared.groups.replicas.iter();
     let rules = replicas.filter_map(|one| one.machine.residency());
-    let reachable = shared.cluster.peers.iter().filter(|peer| peer.is_up());
+    let reachable = shared.cluster.peers.nodes().filter(|peer| peer.is_up());
     rules
         .map(|rules| rules.sites_max())
         .max()

@@ -3,6 +3,7 @@
 //! Each follower computes the order from facts that all of them share, so no message is needed. If their
 //! views differ, two may campaign together, which costs time but never safety.
 
+use net::placement::NodeCore;
 use raft::ids::{NodeId, Time};
 use raft::state_machine::StateMachine;
 
@@ -12,9 +13,16 @@ use crate::shard::sites::residency;
 use crate::turn::decide;
 
 /// Starts the short election timers of the groups whose leader's connection has closed.
-pub(crate) fn lose_leader(shared: &mut SharedState<impl StateMachine>, node: NodeId, now: Time) {
+pub(crate) fn lose_leader(
+    shared: &mut SharedState<impl StateMachine>,
+    node: NodeId,
+    core: Option<NodeCore>,
+    now: Time,
+) {
     for slot in 0..shared.groups.replicas.len() {
-        if shared.groups.replicas[slot].raft.leader() == Some(node) {
+        let replica = &shared.groups.replicas[slot];
+        if replica.raft.leader() == Some(node) && core.is_none_or(|core| core.runs(replica.group.0))
+        {
             rank_as_successor(shared, slot);
             let replica = &mut shared.groups.replicas[slot];
             replica.raft.peer_closed(node, now);
@@ -35,8 +43,8 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slo
         return;
     };
     let (peers, placements) = (&shared.cluster.peers, &shared.cluster.placements);
-    let others = peers.iter().count();
-    let is_fit = |node: NodeId| match peers.get(node) {
+    let others = peers.nodes().count();
+    let is_fit = |node: NodeId| match peers.of_group(replica.group, node) {
         None => {
             !residency::is_outside(shared, replica)
                 && !lacks_links(shared.metrics.health.fitness(), others)
@@ -57,10 +65,8 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slo
     if let Some(position) = followers.iter().position(|node| *node == own) {
         // Skip rank 0 while the leader has a grace period for its stalling link. A node of that
         // rank would campaign while the others still wait for the leader.
-        let has_grace = shared.cluster.liveness.grace(leader).as_leader > 0
-            && peers
-                .get(leader)
-                .is_some_and(|peer| peer.connection.is_some());
+        let has_grace = (peers.of_group(replica.group, leader))
+            .is_some_and(|peer| peer.grace.as_leader > 0 && peer.connection.is_some());
         let rank = if has_grace {
             position as u32 + 1
         } else {

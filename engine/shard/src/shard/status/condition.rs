@@ -77,9 +77,8 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
         let can_write = match replica.raft.leader() {
             None => false,
             Some(leader) if leader == shared.setup.node => condition.room == SpaceLeft::Enough,
-            Some(leader) => {
-                (shared.cluster.peers.get(leader)).is_some_and(|peer| peer.alive && !peer.is_full)
-            }
+            Some(leader) => (shared.cluster.peers.of_group(replica.group, leader))
+                .is_some_and(|peer| peer.alive && !peer.is_full),
         };
         let has_work = replica.raft.last_index() > replica.applied
             || !replica.waiting.is_empty()

@@ -98,7 +98,7 @@ pub(crate) fn status<M: StateMachine>(
         peers: shard
             .cluster
             .peers
-            .iter()
+            .nodes()
             // Omit the unconnected peers of a core without groups, which needs no peers and does
             // not learn of membership changes.
             .filter(|peer| peer.connection.is_some() || !shard.groups.replicas.is_empty())

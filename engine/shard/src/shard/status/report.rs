@@ -49,14 +49,19 @@ impl<M: StateMachine> ShardView<'_, M> {
         }
         report.ahead_ns = self.cluster.time.lead;
         report.peers.clear();
-        report.peers.extend(self.cluster.peers.iter().map(|peer| {
+        report.peers.extend(self.cluster.peers.nodes().map(|peer| {
             let rank = self.setup.nodes.iter().position(|node| *node == peer.node);
             PeerReport {
                 node: peer.node.0,
                 address: rank.and_then(|rank| self.cluster.addresses.get(rank).copied()),
                 is_up: peer.is_up(),
                 distance: self.cluster.time.distance(peer.node, now, wall),
-                waiting_bytes: peer.outbox_bytes() as u64,
+                waiting_bytes: self
+                    .cluster
+                    .peers
+                    .on(peer.node)
+                    .map(|peer| peer.outbox_bytes() as u64)
+                    .sum(),
             }
         }));
         self.report_share(report, now, wall);
@@ -110,7 +115,12 @@ impl<M: StateMachine> ShardView<'_, M> {
     fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {
         let (raft, own) = (&replica.raft, self.setup.node);
         let is_damaged = raft.damage() != Damage::None;
-        let live_peer = |node: NodeId| self.cluster.peers.get(node).filter(|peer| peer.is_up());
+        let live_peer = |node: NodeId| {
+            self.cluster
+                .peers
+                .of_group(replica.group, node)
+                .filter(|peer| peer.is_up())
+        };
         let writes = |node| match node == own {
             true => !is_damaged && self.metrics.condition.room == SpaceLeft::Enough,
             false => live_peer(node).is_some_and(|peer| !peer.is_full),

@@ -161,7 +161,7 @@ impl SubRequests {
         );
         Effect::Ask {
             place: node_index,
-            core: self.routing.core_of(first.group),
+            core: self.routing.core_of(node_index, first.group),
             head: first.head(self.last_id, now),
             crc: net::checksum::crc(&body),
             body: body.into(),

@@ -160,12 +160,12 @@ impl ReadLeases {
 impl ReadLease {
     fn notify_all(&self, action: Action, sub_requests: &mut SubRequests) {
         let body = Bytes::from(action.body(self.origin));
-        let core = sub_requests.routing.core_of(0);
         for &node_index in sub_requests.routing.roster.members() {
             sub_requests.last_id += 1;
             sub_requests.outbox.push(Effect::Ask {
                 place: node_index,
-                core,
+                // Core 0 runs group 0 on every node.
+                core: 0,
                 head: RequestHead {
                     id: sub_requests.last_id,
                     ..self.head

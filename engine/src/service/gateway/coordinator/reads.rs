@@ -333,7 +333,7 @@ fn send_about(id: u64, group: u64, sub_requests: &mut SubRequests) {
     };
     sub_requests.outbox.push(Effect::Ask {
         place: node_index,
-        core: sub_requests.routing.core_of(sub_request.group),
+        core: sub_requests.routing.core_of(node_index, sub_request.group),
         head: reads::about(&sub_request.head(id, at), group, id | bit),
         body: Bytes::new(),
         crc: crc(&[]),

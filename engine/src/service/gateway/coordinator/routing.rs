@@ -6,7 +6,7 @@
 
 use net::demand::{Demand, Freshness};
 use net::request::{Consistency, ReplyHead, Status};
-use raft::ids::{GroupId, Time};
+use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::shard::reads::CLAIM;
 use transaction::address;
@@ -36,6 +36,8 @@ pub(super) struct Routing {
     pub(super) remote: Option<RemoteRegions>,
     /// Maps each group to the node index of its last known leader.
     pub(super) leaders: FxHashMap<u64, usize>,
+    /// Maps a node's index to its number of cores, where the connections have reported one.
+    pub(super) cores: FxHashMap<usize, u16>,
     pub(super) view: u32,
     /// The newest term of group 0.
     term: u64,
@@ -49,6 +51,7 @@ impl Routing {
             own,
             remote: None,
             leaders: FxHashMap::default(),
+            cores: FxHashMap::default(),
             view: 0,
             term: 0,
         }
@@ -118,10 +121,14 @@ impl Routing {
         }
     }
 
-    /// Returns the core that serves a group. A remote region's peering port counts as core 0.
-    pub(super) fn core_of(&self, group: u64) -> u16 {
+    pub(super) fn cores_of(&self, node: usize) -> u16 {
+        self.cores.get(&node).copied().unwrap_or(self.layout.cores)
+    }
+
+    /// Returns the core that serves a group on a node. A remote region's peering port counts as core 0.
+    pub(super) fn core_of(&self, node: usize, group: u64) -> u16 {
         match address::cluster(group) {
-            0 => self.layout.core_of(GroupId(group)),
+            0 => net::placement::core_of(group, self.cores_of(node)),
             _ => 0,
         }
     }
@@ -142,7 +149,7 @@ impl Routing {
         }
         Effect::Ask {
             place: node,
-            core: self.core_of(sub_request.group),
+            core: self.core_of(node, sub_request.group),
             head,
             body: sub_request.body.clone(),
             crc: sub_request.crc,

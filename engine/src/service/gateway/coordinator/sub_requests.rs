@@ -318,11 +318,28 @@ impl SubRequests {
         self.routing.roster.lost = Some((node, now));
         let is_lost = |one: &SubRequest| {
             matches!(one.state, SubRequestState::Sent(at, _) if at == node)
-                && self.routing.core_of(one.group) == core
+                && self.routing.core_of(node, one.group) == core
         };
         let lost = self.all.iter().filter(|(_, one)| is_lost(one));
         let lost: Vec<u64> = lost.map(|(id, _)| *id).collect();
         self.lose(&lost, now);
+    }
+
+    /// Records a node's number of cores, and repeats the sub-requests that belong at another core now.
+    pub(super) fn set_cores(&mut self, node: usize, cores: u16, now: Time) {
+        let before = self.routing.cores_of(node);
+        if before == cores {
+            return;
+        }
+        self.routing.cores.insert(node, cores);
+        let has_moved = |one: &SubRequest| {
+            matches!(one.state, SubRequestState::Sent(at, _) if at == node)
+                && self.routing.core_of(node, one.group)
+                    != net::placement::core_of(one.group, before)
+        };
+        let moved = self.all.iter().filter(|(_, one)| has_moved(one));
+        let moved = Vec::from_iter(moved.map(|(id, _)| *id));
+        self.lose(&moved, now);
     }
 
     pub(super) fn unreachable(&mut self, id: u64, now: Time) {

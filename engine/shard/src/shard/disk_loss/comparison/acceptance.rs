@@ -152,8 +152,8 @@ impl Comparison {
         if survivor.is_none() || !has_leader && before != (floor, own.last) {
             acceptance.steady_since = now;
         }
-        let have_all_answered =
-            (shared.cluster.peers.iter()).all(|peer| !peer.is_up() || all.contains_key(&peer.node));
+        let have_all_answered = (shared.cluster.peers.running(shared.groups[slot].group))
+            .all(|peer| !peer.is_up() || all.contains_key(&peer.node));
         // While a member is unreachable, only this node's own operator can accept the loss of all
         // entries.
         let may_accept = acceptance.is_local()

@@ -1,0 +1,47 @@
+//! Tells the origin of the cluster's timeline to nodes that have no replica of group 0.
+//!
+//! A node uses its object store only if the store's identity names that origin, which group 0 records.
+//! Any node that has recognized the store can pass the origin on.
+
+use net::transport::{ConnectionId, Transport};
+
+use crate::context::{Context, Interfaces};
+use crate::history::offload::Offloading;
+use crate::peers::frames;
+use crate::peers::request_kinds::ORIGIN;
+
+impl Offloading {
+    /// Asks all peers for the origin, if the node has lacked it for a while. Until the members have
+    /// changed, every node gets it from its own replica of group 0.
+    pub(super) fn request_origin<I: Interfaces>(&self, context: &mut Context<'_, I>) {
+        let mut replicas = context.groups.replicas.iter();
+        if self.standing.lacks_origin
+            && replicas.any(|one| one.raft.membership().target().is_some())
+        {
+            for connection in context
+                .cluster
+                .peers
+                .iter()
+                .filter_map(|peer| peer.connection)
+            {
+                // A request that cannot be sent is repeated a second later.
+                let _ = (context.io.transport).send(connection, frames::request(ORIGIN, 0, 0));
+            }
+        }
+    }
+
+    /// Handles a peer's report of the origin, or its request for one.
+    pub(crate) fn receive_origin(
+        &mut self,
+        transport: &mut dyn Transport,
+        connection: ConnectionId,
+        origin: u64,
+    ) {
+        if origin != 0 {
+            self.peers_origin = Some(origin);
+        } else if let Some(own) = self.standing.origin.filter(|own| *own != 0) {
+            // If the report cannot be sent, the peer repeats its request.
+            let _ = transport.send(connection, frames::request(ORIGIN, 0, own));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Copies the logs of a stopped node into logs for another number of cores.
+//!
+//! Each group's records are copied unchanged and in their order, together with its watermark. A new
+//! log therefore replays as the old one would have. The old logs are only read.
+//!
+//! - A log with damage is refused, because a new log cannot express which records are lost.
+//! - The new logs inherit the positions that the old ones remember of other nodes, so this node
+//!   still recognizes a peer that has lost its disk.
+//! - The old logs may themselves have been rolled back. Their positions are stored as the new logs'
+//!   predecessors, and the replicas vote only when the peers have confirmed those.
+
+use std::collections::BTreeMap;
+
+use net::placement::{self, NodeCore};
+use raft::ids::NodeId;
+use raft::levels::Features;
+use thiserror::Error;
+use wal::marks::{PeerMark, Trust};
+use wal::offline::{NewLog, StoppedLog};
+use wal::{Device, DeviceError, Kind, Lost, Options, Recovered, Visit, WalError};
+
+use crate::group::entry::EntryHead;
+use crate::mutants::{Mutant, is_planted};
+use crate::shard::disk_loss::peer_positions::FoundLog;
+use crate::shard::disk_loss::peer_positions::position_marks::{self, Owner, Position};
+
+/// The reason why a node's cores cannot be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CoreChangeError {
+    /// The cluster's level, which is given, is too low.
+    #[error(
+        "the cluster is at level {0}, but nodes may differ in their cores only from level 6 on"
+    )]
+    Level(u8),
+    /// The log of this core is damaged or missing.
+    #[error("the log of core {0} is damaged or missing")]
+    Damaged(u16),
+    /// The log of this core is a copy.
+    #[error(
+        "the log of core {0} was copied or moved, and the other nodes have not confirmed yet that it is current"
+    )]
+    Copied(u16),
+    /// The log of this core cannot be read.
+    #[error("the log of core {0} cannot be read: {1}")]
+    Unreadable(u16, WalError),
+    /// A new log cannot be written.
+    #[error("the new logs cannot be written: {0}")]
+    Unwritable(WalError),
+}
+
+/// The node whose cores change.
+#[derive(Clone, Copy, Debug)]
+pub struct CoreChange {
+    /// The node's id.
+    pub node: NodeId,
+    /// The number of groups in the cluster.
+    pub groups: u64,
+    /// The present number of cores.
+    pub from: u16,
+    /// The new number of cores.
+    pub to: u16,
+}
+
+/// Returns the device and the options of the log of the core with this number.
+pub type OpenLog<'a, D> = &'a mut dyn FnMut(u16) -> Result<(D, Options), WalError>;
+
+impl CoreChange {
+    /// Writes the new logs, whose devices must be empty. They are durable when this returns, except
+    /// for their watermarks.
+    ///
+    /// # Errors
+    /// Fails if the change is impossible. The new logs must then be discarded.
+    pub fn copy_logs<D: Device>(
+        self,
+        old: OpenLog<'_, D>,
+        new: OpenLog<'_, D>,
+        now_ns: u64,
+    ) -> Result<(), CoreChangeError> {
+        // A first pass finds every reason to refuse, and the creation times that the new logs must exceed.
+        let mut examiner = Examiner::default();
+        let mut found = Vec::new();
+        for core in 0..self.from {
+            let log = read(old, core, &mut examiner)?;
+            match log.opening.trust {
+                _ if examiner.has_loss || !log.opening.damage.is_empty() => {
+                    return Err(CoreChangeError::Damaged(core));
+                }
+                Trust::New => return Err(CoreChangeError::Damaged(core)),
+                Trust::Copied => return Err(CoreChangeError::Copied(core)),
+                Trust::Proven | Trust::Likely => found.push(log),
+            }
+        }
+        if let Some(level) = examiner
+            .level
+            .filter(|level| !Features::of(*level).own_cores)
+        {
+            return Err(CoreChangeError::Level(level));
+        }
+        let birth_min = found.iter().map(|log| log.birth + 1).max().unwrap_or(0);
+        let create = |core| {
+            let (device, options) = new(core)?;
+            NewLog::create(device, options, now_ns, birth_min)
+        };
+        let logs: Result<_, _> = (0..self.to).map(create).collect();
+        let mut copier = Copier {
+            logs: logs.map_err(CoreChangeError::Unwritable)?,
+            has_loss: false,
+            result: Ok(()),
+        };
+        let unwritable = |error: DeviceError| CoreChangeError::Unwritable(error.into());
+        for (core, first) in (0..).zip(&found) {
+            let second = read(old, core, &mut copier)?;
+            if copier.has_loss || second.upto != first.upto {
+                return Err(CoreChangeError::Damaged(core));
+            }
+            copier.result.map_err(unwritable)?;
+        }
+        for (core, mut log) in (0..).zip(copier.logs) {
+            let marked = |group: u64| {
+                let old = &found[usize::from(placement::core_of(group, self.from))];
+                let watermark = old.marked((group / u64::from(self.from)) as usize, group);
+                watermark.filter(|_| !is_planted(Mutant::CoreChangeForgetsVotes))
+            };
+            let groups = placement::groups_of(core, self.to, self.groups).map(marked);
+            log.mark(&Vec::from_iter(groups), &self.positions(&found, core));
+            log.finish().map_err(unwritable)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the watermarks with the positions that a new core inherits from the old logs.
+    fn positions(self, found: &[StoppedLog], core: u16) -> Vec<PeerMark> {
+        let own = NodeCore {
+            core,
+            cores: self.to,
+        };
+        let (mut watermarks, mut newest) = (Vec::new(), BTreeMap::new());
+        for (core, log) in (0..).zip(found) {
+            let old = NodeCore {
+                core,
+                cores: self.from,
+            };
+            let mut lineage = FoundLog::new(old, log.birth, log.upto, log.was_settled);
+            let decoded = log
+                .marked_peers()
+                .filter_map(|one| position_marks::decode(&one, old));
+            for (owner, position) in decoded {
+                let key = match owner {
+                    // A node's position of its own log records that its disk is newer than the cluster.
+                    Owner::Core(node, _) if node == self.node => (node, own),
+                    Owner::Core(node, core) if own.is_peer_of(core) => (node, core),
+                    Owner::Predecessor { core, was_settled } if !log.was_settled => {
+                        lineage.add_predecessor(core, position, was_settled);
+                        continue;
+                    }
+                    _ => continue,
+                };
+                let known = newest.entry(key).or_insert(position);
+                *known = position.max(*known);
+            }
+            let (birth, lsn) = (log.birth, log.upto);
+            lineage.add_predecessor(old, Position { birth, lsn }, lineage.was_settled);
+            watermarks.extend(lineage.predecessor_marks());
+        }
+        let encode = |((node, core), position)| {
+            position_marks::encode(Owner::Core(node, core), position, own)
+        };
+        watermarks.extend(newest.into_iter().map(encode));
+        watermarks
+    }
+}
+
+fn read<D: Device>(
+    old: OpenLog<'_, D>,
+    core: u16,
+    visit: &mut dyn Visit,
+) -> Result<StoppedLog, CoreChangeError> {
+    let log = old(core).and_then(|(device, options)| StoppedLog::read(device, &options, visit));
+    log.map_err(|error| CoreChangeError::Unreadable(core, error))
+}
+
+/// The visitor of the first pass.
+#[derive(Default)]
+struct Examiner {
+    /// The highest level of any entry, or `None` if the logs have no entries.
+    level: Option<u8>,
+    has_loss: bool,
+}
+
+impl Visit for Examiner {
+    fn shown(&mut self, recovered: &Recovered<'_>) {
+        if recovered.record.kind == Kind::Entry {
+            let head = EntryHead::parse(recovered.record.head);
+            self.level = self.level.max(head.ok().map(|head| head.level));
+        }
+    }
+
+    fn lost(&mut self, _lost: Lost) {
+        self.has_loss = true;
+    }
+}
+
+/// The visitor that appends each record to the new log of its group.
+struct Copier<D: Device> {
+    logs: Vec<NewLog<D>>,
+    has_loss: bool,
+    result: Result<(), DeviceError>,
+}
+
+impl<D: Device> Visit for Copier<D> {
+    fn shown(&mut self, recovered: &Recovered<'_>) {
+        let record = &recovered.record;
+        if record.kind == Kind::Meta && is_planted(Mutant::CoreChangeForgetsVotes) {
+            return;
+        }
+        let core = placement::core_of(record.group, self.logs.len() as u16);
+        let log = &mut self.logs[usize::from(core)];
+        self.result = self.result.and_then(|()| log.append(record));
+    }
+
+    fn lost(&mut self, _lost: Lost) {
+        self.has_loss = true;
+    }
+}

@@ -1,0 +1,229 @@
+//! Changes the number of cores in the data folder of a stopped node, in steps that a crash may interrupt.
+//!
+//! | step | after a crash |
+//! |---|---|
+//! | 1. The logs are copied into `cores-N.new`. | The next start removes that folder. |
+//! | 2. The description records `N`. | Whoever opens the data folder next takes the remaining steps. |
+//! | 3. The archives' files are renamed into `cores-N.new`, and the old cores' folders are removed. | |
+//! | 4. That folder is renamed to `cores-N.filled`, and its cores' folders move up. | |
+//!
+//! No snapshot, chapter or sealed segment is copied.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use net::placement::core_of;
+use shard::recovery::core_change::CoreChange;
+use wal::archive::Name;
+use wal::device::file::FileDevice;
+
+use crate::config::CORES_MAX;
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::config::files::sync_dir;
+use crate::storage::folder::{ARCHIVE, Folder, core_dir};
+use crate::storage::keys::FolderKeys;
+use crate::storage::{log, uploads};
+use crate::telemetry::notices::TARGET;
+
+/// The action that the error of a refused or failed change names.
+pub const CHANGE_CORES: &str = "change the cores of";
+/// The folders of an archive: that of the old history, and that of the files which were set aside.
+const OLD: &str = "old";
+const SET_ASIDE: &str = "set-aside";
+
+fn new_folder(dir: &Path, cores: u16) -> PathBuf {
+    dir.join(format!("cores-{cores}.new"))
+}
+
+impl Folder {
+    /// Removes the logs of changes that were interrupted before they took effect.
+    pub(crate) fn without_abandoned_cores(self) -> Result<Self, EngineError> {
+        let abandoned = (1..=CORES_MAX).map(|cores| new_folder(self.dir(), cores));
+        for path in abandoned.filter(|path| path.exists()) {
+            fs::remove_dir_all(&path).map_err(EngineError::file("remove", &path))?;
+        }
+        Ok(self)
+    }
+}
+
+/// Gives the folder another number of cores. An error before step 2 leaves it as it was.
+pub(crate) fn change(
+    folder: Folder,
+    cores: u16,
+    keys: Option<&FolderKeys>,
+) -> Result<(), EngineError> {
+    let (dir, from, began) = (folder.dir(), folder.layout().cores, SystemClock.now());
+    ::log::info!(target: TARGET, "changes from {from} to {cores} cores, and copies its logs for that");
+    let new = new_folder(dir, cores);
+    let copied =
+        check_one_file_system(&folder).and_then(|()| copy_logs(&folder, &new, cores, keys));
+    if let Err(error) = copied {
+        // The next start removes whatever stays.
+        let _ = fs::remove_dir_all(&new);
+        return Err(EngineError::file(CHANGE_CORES, dir)(error));
+    }
+    sync_dir(dir)?;
+    folder.record_cores(cores)?;
+    complete(dir, cores)?;
+    let took = Duration::from_nanos(SystemClock.now().since(began));
+    ::log::info!(target: TARGET, "has {cores} cores; the change took {took:.1?}");
+    Ok(())
+}
+
+/// Fails unless all files can be moved by renaming them.
+fn check_one_file_system(folder: &Folder) -> io::Result<()> {
+    let device = fs::metadata(folder.dir())?.dev();
+    for core in 0..folder.layout().cores {
+        let archive = folder.archive_dir(core);
+        for path in [folder.core_dir(core), archive.join(OLD), archive] {
+            if fs::symlink_metadata(&path).is_ok_and(|it| !it.is_dir() || it.dev() != device) {
+                let cause = format!(
+                    "{} is a link or is on another file system, so its files cannot be renamed",
+                    path.display()
+                );
+                return Err(io::Error::new(io::ErrorKind::CrossesDevices, cause));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn copy_logs(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>) -> io::Result<()> {
+    let (layout, node) = (folder.layout(), folder.node());
+    for core in 0..cores {
+        fs::create_dir_all(core_dir(new, core).join(ARCHIVE))?;
+    }
+    let open = |parent: &Path, core| {
+        // A new log may exceed the node's limit. The core truncates it before it accepts writes.
+        let options = log::options(layout, node, core, u64::MAX, 0);
+        let keys = keys.map(FolderKeys::of_log).transpose();
+        let keys = keys.map_err(|_| wal::WalError::KEY_MISSING)?;
+        let device = FileDevice::open(&core_dir(parent, core), layout.segment_bytes, 1, None)?;
+        Ok((device.with_keys(keys), options))
+    };
+    let change = CoreChange {
+        node,
+        groups: layout.groups,
+        from: layout.cores,
+        to: cores,
+    };
+    let (old, created) = (&mut |core| open(folder.dir(), core), &mut |core| {
+        open(new, core)
+    });
+    (change.copy_logs(old, created, SystemClock.wall())).map_err(io::Error::other)?;
+    for core in (0..cores).map(|core| core_dir(new, core)) {
+        // This includes the watermarks, which the log itself never waits for.
+        entries(&core)?.iter().try_for_each(|path| sync(path))?;
+        sync(&core)?;
+    }
+    sync(new)
+}
+
+/// Takes the remaining steps of a change to this number of cores, if there are any.
+pub(super) fn complete(dir: &Path, cores: u16) -> Result<(), EngineError> {
+    let new = new_folder(dir, cores);
+    let filled = new.with_extension("filled");
+    let steps = || {
+        if new.try_exists()? {
+            for core in (0..CORES_MAX).filter(|core| core_dir(dir, *core).exists()) {
+                dissolve_core(&core_dir(dir, core), &new, cores)?;
+            }
+            uploads::redistribute(dir, cores)?;
+            sync(dir)?;
+            fs::rename(&new, &filled)?;
+            sync(dir)?;
+        }
+        if filled.try_exists()? {
+            for core in entries(&filled)? {
+                move_into(dir, &core)?;
+            }
+            sync(dir)?;
+            fs::remove_dir(&filled)?;
+            sync(dir)?;
+        }
+        Ok(())
+    };
+    steps().map_err(EngineError::file("complete the change of cores in", dir))
+}
+
+/// Moves the files of an old core's groups to their new cores in `new`, and removes its log.
+fn dissolve_core(old: &Path, new: &Path, cores: u16) -> io::Result<()> {
+    let archive = old.join(ARCHIVE);
+    for subfolder in [OLD, SET_ASIDE, ""] {
+        let target = |core| core_dir(new, core).join(ARCHIVE).join(subfolder);
+        for path in entries(&archive.join(subfolder))? {
+            if let Some(group) = group_of(&path, subfolder) {
+                move_into(&target(core_of(group, cores)), &path)?;
+            }
+        }
+        (0..cores)
+            .map(target)
+            .filter(|it| it.exists())
+            .try_for_each(|it| sync(&it))?;
+    }
+    for path in entries(old)?.into_iter().chain(entries(&archive)?) {
+        if is_replaced(&path) {
+            fs::remove_file(&path)?;
+        }
+    }
+    for folder in [
+        archive.join(OLD),
+        archive.join(SET_ASIDE),
+        archive,
+        old.to_owned(),
+    ] {
+        // The removal fails if somebody has put other files there.
+        let _ = fs::remove_dir(folder);
+    }
+    if old.try_exists()? {
+        let kept = core_dir(new, 0).join("from-earlier-cores");
+        move_into(&kept, old)?;
+        [kept, core_dir(new, 0)]
+            .iter()
+            .try_for_each(|folder| sync(folder))?;
+    }
+    Ok(())
+}
+
+/// Returns the group to which an entry in this subfolder of an archive belongs.
+fn group_of(path: &Path, subfolder: &str) -> Option<u64> {
+    let name = path.file_name()?.to_str()?;
+    match subfolder {
+        OLD => name.parse().ok(),
+        SET_ASIDE => Some(Name::parse(name.split_once('.')?.0)?.group),
+        _ => Some(Name::parse(name)?.group),
+    }
+}
+
+/// Returns whether a file belongs to the log, is unfinished, or is the list of verified chapters.
+fn is_replaced(path: &Path) -> bool {
+    let name = path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
+    matches!(name, "lock" | "marks" | "unchanged")
+        || name.starts_with("segment-")
+        || name.ends_with(".partial")
+        || name.ends_with("unfinished")
+}
+
+/// Lists a folder, which may be missing.
+fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed?.map(|entry| Ok(entry?.path())).collect(),
+    }
+}
+
+fn move_into(folder: &Path, path: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    fs::rename(path, folder.join(path.file_name().unwrap_or_default()))
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}

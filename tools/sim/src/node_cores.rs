@@ -1,0 +1,55 @@
+//! A simulated client's knowledge of how many cores each node has.
+//!
+//! It follows the rule of the production clients. Every handshake names the number, and a node whose core
+//! cannot be reached counts as having one core, so that the next request goes to core 0.
+
+use std::collections::BTreeMap;
+
+use net::handshake::Welcome;
+
+use crate::network::Machine;
+use crate::plan::Plan;
+
+/// The numbers of cores that one client has learnt.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeCores {
+    pub(crate) initial: u16,
+    /// It is `None` in worlds without changes of cores, whose clients never doubt the number.
+    known: Option<BTreeMap<Machine, u16>>,
+}
+
+impl NodeCores {
+    pub(crate) fn of(plan: &Plan) -> Self {
+        Self {
+            initial: plan.cores,
+            known: plan.has_core_changes().then(BTreeMap::new),
+        }
+    }
+
+    pub(crate) const fn fixed(cores: u16) -> Self {
+        Self {
+            initial: cores,
+            known: None,
+        }
+    }
+
+    pub(crate) fn cores(&self, node: Machine) -> u16 {
+        let known = self.known.as_ref().and_then(|known| known.get(&node));
+        known.copied().unwrap_or(self.initial)
+    }
+
+    pub(crate) fn core_of(&self, node: Machine, group: u64) -> u16 {
+        net::placement::core_of(group, self.cores(node))
+    }
+
+    /// Learns from a stream to a core that has brought something, or has ended. `welcome` is its
+    /// handshake, if that was completed.
+    pub(crate) fn learn(&mut self, node: Machine, core: u16, welcome: Option<&Welcome>) {
+        let cores = welcome
+            .map(|welcome| welcome.cores)
+            .or((core > 0).then_some(1));
+        if let Some((known, cores)) = self.known.as_mut().zip(cores) {
+            known.insert(node, cores);
+        }
+    }
+}
