@@ -6,8 +6,6 @@
 //! - A write is durable on a quorum before it is answered.
 //! - The client remembers each group's leader. An unresponsive node uses up only a part of the
 //!   timeout before another is tried, and later requests try it last.
-//! - Every handshake names the node's number of cores. If a core cannot be reached, the node may
-//!   have fewer than before, so the next request goes to its core 0.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
 mod amendments;
@@ -39,6 +37,7 @@ use crate::client::leaders::{Attempts, Leaders, Outcome};
 use crate::client::search::{OVERDUE_NS, Search};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
+use crate::network::known_cores::KnownCores;
 use crate::network::tls::Tls;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -72,8 +71,7 @@ pub struct Client {
     number: u64,
     timeout: Duration,
     connections: BTreeMap<(NodeId, u16), ClientConnection>,
-    /// The number of cores that each node is taken to have, where that is not the layout's.
-    cores: BTreeMap<NodeId, u16>,
+    cores: BTreeMap<NodeId, KnownCores>,
     leaders: Leaders,
     search: Search,
     /// The time from which the current request is overdue.
@@ -345,8 +343,8 @@ impl Client {
 
     /// Returns the number of the core that runs a group on a node, as far as the client knows.
     fn core_of(&self, node: NodeId, group: u64) -> u16 {
-        let cores = self.cores.get(&node).unwrap_or(&self.layout.cores);
-        net::placement::core_of(group, *cores)
+        let cores = self.cores.get(&node).map(|known| known.count());
+        net::placement::core_of(group, cores.unwrap_or(self.layout.cores))
     }
 
     /// Removes and returns the open connection to a core, or opens one.
@@ -360,8 +358,11 @@ impl Client {
             Some(connection) => Ok(connection),
             None => self.connect_to(node, core, timeout),
         };
-        let cores = connection.as_ref().map_or(1, |open| open.welcome().cores);
-        self.cores.insert(node, cores.max(1));
+        let known = (self.cores.entry(node)).or_insert(KnownCores::of_layout(self.layout.cores));
+        match &connection {
+            Ok(open) => known.confirm(open.welcome().cores, SystemClock.now()),
+            Err(_) => known.miss(core, SystemClock.now()),
+        }
         connection
     }
 

@@ -2,5 +2,6 @@
 
 pub mod access;
 pub mod addresses;
+pub(crate) mod known_cores;
 pub mod local_users;
 pub mod tls;

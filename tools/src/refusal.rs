@@ -46,8 +46,9 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::WrongCluster { .. } => &disk::FOLDER_OF_ANOTHER,
         EngineError::File {
             action: CHANGE_CORES,
+            source,
             ..
-        } => &disk::CORES_UNCHANGED,
+        } => return of_core_change(error, source, location),
         EngineError::File { source, .. } => of_io(source),
         EngineError::Listen { .. } => &cluster::CANNOT_LISTEN,
         EngineError::Network { .. } => &usage::CONFIGURATION,
@@ -72,26 +73,24 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::Config(engine::config::ConfigError::CpusMismatch { .. }) => {
             failure.also_at("--cpus")
         }
-        EngineError::File {
-            action: CHANGE_CORES,
-            source,
-            ..
-        } => {
-            let remedy = match source.get_ref().and_then(|cause| cause.downcast_ref()) {
-                Some(CoreChangeError::Level(_)) => "run `quorate cluster upgrade`",
-                Some(CoreChangeError::Damaged(_) | CoreChangeError::Copied(_)) => {
-                    "wait until `quorate status` is healthy"
-                }
-                _ => return failure.also_at("--cores"),
-            };
-            let steps = format!(
-                "start the node without --cores, {remedy}, and then restart it with --cores"
-            );
-            failure.with_fix(vec![steps]).also_at("--cores")
-        }
         EngineError::WrongCluster { .. } => failure.also_at("--cluster"),
         _ => failure,
     }
+}
+
+fn of_core_change(error: &EngineError, source: &io::Error, location: &str) -> Failure {
+    let failure =
+        Failure::new(&disk::CORES_UNCHANGED, error.to_string(), location).also_at("--cores");
+    let remedy = match source.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(CoreChangeError::Level(_)) => "run `quorate cluster upgrade`",
+        Some(CoreChangeError::Damaged(_) | CoreChangeError::Copied(_)) => {
+            "wait until `quorate status` is healthy"
+        }
+        _ => return failure,
+    };
+    let steps =
+        format!("start the node without --cores, {remedy}, and then restart it with --cores");
+    failure.with_fix(vec![steps])
 }
 
 /// Returns the catalogue's entry for an error of the key handling.

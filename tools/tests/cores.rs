@@ -169,9 +169,7 @@ fn an_encrypted_node_renames_its_chapters_and_keeps_foreign_files() {
             .join("core-000/from-earlier-cores/core-000/notes.txt")
             .exists()
     );
-    cluster
-        .local()
-        .text("debug inspect --data-dir node-1 --keys file:node.keys");
+    cluster.local().text("debug inspect --data-dir node-1");
     cluster
         .local()
         .refused("start --data-dir node-1", &["E3051"]);
@@ -303,6 +301,7 @@ fn an_impossible_change_is_refused_with_its_cause_and_changes_nothing() {
         &["E3017", "at level 5", "quorate cluster upgrade"],
     );
     cluster.start(0, "");
+    cluster.remote().await_health();
     cluster.remote().json("upgrade --timeout 1m");
     cluster.stop(&[0]);
 
@@ -333,4 +332,18 @@ fn an_impossible_change_is_refused_with_its_cause_and_changes_nothing() {
 
     cluster.start(0, "--cores 2").says("has 2 cores");
     create_transfers(&mut cluster.client(2), &transfers(1, 1));
+}
+
+#[test]
+fn a_node_returns_to_the_formatted_cores_at_any_level() {
+    let mut cluster = Cluster::of(1).groups(2).formatted();
+    describe_as_level(&cluster.folder_of(0), 5);
+    let description = cluster.folder_of(0).join("quorate.toml");
+    let formatted = fs::read(&description).expect("readable");
+    for cores in [2, 1] {
+        cluster.start(0, &format!("--cores {cores}"));
+        create_accounts(&mut cluster.client(cores));
+        cluster.stop(&[0]);
+    }
+    assert_eq!(fs::read(&description).expect("readable"), formatted);
 }

@@ -115,8 +115,7 @@ impl NodeBuilder {
         self,
         machine: &dyn Fn() -> MakeMachine<M>,
     ) -> Result<Node, EngineError> {
-        let all = self.with_cold_keys()?;
-        all.change_cores()?;
+        let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let failed = |source| EngineError::Start { core: 0, source };

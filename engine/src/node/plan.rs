@@ -39,8 +39,7 @@ impl Plan {
     /// Validates the settings against the folder's layout, and changes nothing.
     pub(super) fn new(
         dir: &Path,
-        layout: &Layout,
-        founding_cores: u16,
+        (layout, founding_cores): (&Layout, u16),
         node: NodeId,
         options: &Options,
         addresses: Addresses,
@@ -67,17 +66,18 @@ impl Plan {
 
 impl NodeBuilder {
     /// Gives the folder the wanted number of cores, unless a start with that number would be refused.
-    pub(crate) fn change_cores(&self) -> Result<(), EngineError> {
+    pub(crate) fn with_changed_cores(self) -> Result<Self, EngineError> {
         let open = || Folder::open(&self.dir, self.options.cluster);
         let present = open()?.without_abandoned_cores()?.layout().cores;
         let Some(cores) = self.cores.filter(|cores| *cores != present) else {
-            return Ok(());
+            return Ok(self);
         };
         self.check(None, &[]).map_err(|error| match error {
             KeysError::Engine(error) => error,
             other => EngineError::file("decrypt", &self.dir)(io::Error::other(other)),
         })?;
-        core_change::change(open()?, cores, self.security.keys())
+        core_change::change(open()?, cores, self.security.keys())?;
+        Ok(self)
     }
 
     /// Returns the error with which a start would refuse these settings. See
@@ -93,15 +93,8 @@ impl NodeBuilder {
         formatted.cores = self.cores.unwrap_or(formatted.cores);
         let node = NodeId(folder::owner(dir)?.1);
         let addresses = self.addresses.clone();
-        let plan = Plan::new(
-            dir,
-            &formatted,
-            founding_cores,
-            node,
-            options,
-            addresses,
-            security,
-        )?;
+        let formatted = (&formatted, founding_cores);
+        let plan = Plan::new(dir, formatted, node, options, addresses, security)?;
         let layout = plan.layout;
         security.check_certificate(dir, &layout, node)?;
         match provider {

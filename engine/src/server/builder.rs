@@ -242,8 +242,7 @@ impl ServerBuilder {
     /// Runs the node and its services until they are stopped or fail permanently.
     fn run(mut self, started: impl Fn(&Node)) -> Result<(), EngineError> {
         self.open_folder()?;
-        self.node = self.node.with_cold_keys()?;
-        self.node.change_cores()?;
+        self.node = self.node.with_cold_keys()?.with_changed_cores()?;
         let folder = self.open_folder()?;
         rebuilding::tidy(&self.node.dir);
         let (origin, accounts) = (folder.origin(), self.memory.accounts.clone());

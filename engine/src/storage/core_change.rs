@@ -11,7 +11,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -34,6 +33,8 @@ pub const CHANGE_CORES: &str = "change the cores of";
 /// The folders of an archive: that of the old history, and that of the files which were set aside.
 const OLD: &str = "old";
 const SET_ASIDE: &str = "set-aside";
+/// The empty file with which renaming is tried.
+const TRIAL: &str = "trial.partial";
 
 fn new_folder(dir: &Path, cores: u16) -> PathBuf {
     dir.join(format!("cores-{cores}.new"))
@@ -57,10 +58,13 @@ pub(crate) fn change(
     keys: Option<&FolderKeys>,
 ) -> Result<(), EngineError> {
     let (dir, from, began) = (folder.dir(), folder.layout().cores, SystemClock.now());
+    if from == cores {
+        // Another process has made the change since the caller looked.
+        return Ok(());
+    }
     ::log::info!(target: TARGET, "changes from {from} to {cores} cores, and copies its logs for that");
     let new = new_folder(dir, cores);
-    let copied =
-        check_one_file_system(&folder).and_then(|()| copy_logs(&folder, &new, cores, keys));
+    let copied = check_renaming(&folder, &new).and_then(|()| copy_logs(&folder, &new, cores, keys));
     if let Err(error) = copied {
         // The next start removes whatever stays.
         let _ = fs::remove_dir_all(&new);
@@ -74,20 +78,34 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Fails unless all files can be moved by renaming them.
-fn check_one_file_system(folder: &Folder) -> io::Result<()> {
-    let device = fs::metadata(folder.dir())?.dev();
+/// Fails unless all files can be moved to `new` by renaming them. Only a trial reveals a second mount of
+/// the same file system.
+fn check_renaming(folder: &Folder, new: &Path) -> io::Result<()> {
+    fs::create_dir_all(new)?;
+    let (trial, mut sources) = (new.join(TRIAL), Vec::new());
     for core in 0..folder.layout().cores {
         let archive = folder.archive_dir(core);
-        for path in [folder.core_dir(core), archive.join(OLD), archive] {
-            if fs::symlink_metadata(&path).is_ok_and(|it| !it.is_dir() || it.dev() != device) {
-                let cause = format!(
-                    "{} is a link or is on another file system, so its files cannot be renamed",
-                    path.display()
-                );
-                return Err(io::Error::new(io::ErrorKind::CrossesDevices, cause));
+        sources.extend([
+            folder.core_dir(core),
+            archive.join(OLD),
+            archive.join(SET_ASIDE),
+            archive,
+        ]);
+    }
+    for path in sources.into_iter().filter(|path| path.exists()) {
+        File::create(&trial)?;
+        let renamed = match path.is_symlink() {
+            true => Err(io::ErrorKind::CrossesDevices.into()),
+            false => fs::rename(&trial, path.join(TRIAL)),
+        };
+        renamed.map_err(|error| match error.kind() {
+            io::ErrorKind::CrossesDevices => {
+                let cause = "is a link or a mount point, so its files cannot be renamed";
+                io::Error::new(error.kind(), format!("{} {cause}", path.display()))
             }
-        }
+            _ => error,
+        })?;
+        fs::remove_file(path.join(TRIAL))?;
     }
     Ok(())
 }
@@ -108,6 +126,7 @@ fn copy_logs(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>)
     let change = CoreChange {
         node,
         groups: layout.groups,
+        founding: folder.founding_cores,
         from: layout.cores,
         to: cores,
     };

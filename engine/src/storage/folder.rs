@@ -52,7 +52,7 @@ const FORMAT_ENCRYPTED: u64 = 2;
 const FORMAT_RESTORED: u64 = 3;
 /// The format of a restored and encrypted folder.
 const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
-/// The amount by which a change of the node's cores raises any of these formats.
+/// The amount by which any of these formats is higher if the node has other cores than the layout.
 const FORMAT_STEP_OF_CORES: u64 = 4;
 /// The newest format that `Folder::open` reads.
 const FORMAT_MAX: u64 = FORMAT_RESTORED_ENCRYPTED + FORMAT_STEP_OF_CORES;
@@ -338,8 +338,12 @@ impl Folder {
         let is_kept =
             |line: &&str| !line.starts_with(CORES_LINE) && !line.starts_with(CHECKSUM_LINE);
         let body = String::from_iter(text.split_inclusive('\n').skip(1).filter(is_kept));
-        let version = without_cores(version_of(&text)) + FORMAT_STEP_OF_CORES;
-        let text = format!("{VERSION_LINE}{version}\n{CORES_LINE}{cores}\n{body}");
+        let (step, line) = match cores == self.founding_cores {
+            true => (0, String::new()),
+            false => (FORMAT_STEP_OF_CORES, format!("{CORES_LINE}{cores}\n")),
+        };
+        let version = without_cores(version_of(&text)) + step;
+        let text = format!("{VERSION_LINE}{version}\n{line}{body}");
         replace_file(&self.dir, DESCRIPTION, &guarded(text))
     }
 

@@ -290,6 +290,8 @@ impl World {
             0
         };
         self.fit_disks(node, disks.len());
+        // An old image often returns on another machine, whose cores no peer has seen yet.
+        self.draw_cores(node);
         let machine = &mut self.nodes[node];
         machine.known_store.take_if(|_| form == 0);
         let disks = disks.into_iter().enumerate();

@@ -172,7 +172,7 @@ mod list {
         (
             "cores-of-earlier-times-are-forgotten",
             Turn(T::OtherCoresForgotten),
-            &[9_700_000],
+            &[9_700_011],
         ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),

@@ -56,6 +56,8 @@ pub struct CoreChange {
     pub node: NodeId,
     /// The number of groups in the cluster.
     pub groups: u64,
+    /// The number of cores with which the cluster was founded, to which a node may return at any level.
+    pub founding: u16,
     /// The present number of cores.
     pub from: u16,
     /// The new number of cores.
@@ -93,7 +95,7 @@ impl CoreChange {
         }
         if let Some(level) = examiner
             .level
-            .filter(|level| !Features::of(*level).own_cores)
+            .filter(|level| !Features::of(*level).own_cores && self.to != self.founding)
         {
             return Err(CoreChangeError::Level(level));
         }

@@ -6,8 +6,6 @@
 //! - Upstreams speak the client side of Quorate's protocol.
 //! - Connections are opened on demand, and again after they break. Requests are queued in order.
 //!   When a connection breaks, its queue is dropped and the coordinator retries.
-//! - Every handshake names the node's number of cores. If a core cannot be reached, its node may have
-//!   fewer than before. The node then counts as having one, until an answer shows the true number.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -32,8 +30,9 @@ use raft::caller::Caller;
 use raft::ids::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
-use crate::config::{CORES_MAX, Layout};
+use crate::config::Layout;
 use crate::network::addresses::host_name::HostName;
+use crate::network::known_cores::KnownCores;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::coordinator::roster::Found;
 use crate::service::gateway::limits;
@@ -122,9 +121,9 @@ pub struct Upstream {
 pub struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
-    /// The number of cores of the layout, and the one that was last reported for each node.
+    /// The number of cores of the layout, and what is known of each node's own.
     layout_cores: u16,
-    cores: FxHashMap<usize, u16>,
+    cores: FxHashMap<usize, KnownCores>,
     /// The changes of these numbers that [`Self::take_cores`] has not returned yet.
     new_cores: Vec<(usize, u16)>,
     base: usize,
@@ -253,7 +252,7 @@ impl Upstreams {
             let upstream = &mut self.upstreams[at];
             if is_mute(upstream) && !upstream.waiting.is_empty() {
                 unsent.extend(upstream.waiting.drain(..).map(|request| request.0.head.id));
-                self.doubt_cores(at);
+                self.doubt_cores(at, now);
             }
         }
         unsent
@@ -305,8 +304,8 @@ impl Upstreams {
         std::mem::take(&mut self.new_cores)
     }
 
-    /// Records the number of cores of an upstream's node, and adds the upstreams that are missing.
-    fn note_cores(&mut self, at: usize, cores: u16) {
+    /// Updates what is known of the cores of an upstream's node, and adds the upstreams that are missing.
+    fn note_cores(&mut self, at: usize, learn: impl FnOnce(&mut KnownCores)) {
         let Upstream {
             place,
             core,
@@ -315,9 +314,12 @@ impl Upstreams {
             region,
             ..
         } = self.upstreams[at];
-        let cores = cores.clamp(1, CORES_MAX);
-        if region.is_some() || self.cores.insert(place, cores).unwrap_or(self.layout_cores) == cores
-        {
+        let node_cores =
+            (self.cores.entry(place)).or_insert(KnownCores::of_layout(self.layout_cores));
+        let before = node_cores.count();
+        learn(node_cores);
+        let cores = node_cores.count();
+        if region.is_some() || cores == before {
             return;
         }
         self.new_cores.push((place, cores));
@@ -424,7 +426,7 @@ impl Upstreams {
             };
             let session = Session::new(cluster, codec, self.pool.clone());
             if !upstream.dial(session, reception, token, registry, now) {
-                self.doubt_cores(at);
+                self.doubt_cores(at, now);
                 return false;
             }
         }
@@ -489,20 +491,16 @@ impl Upstreams {
         lives &= welcome.is_none_or(|welcome| upstream.core == 0 || welcome.core == upstream.core);
         lives = lives && upstream.write(now);
         if let Some(welcome) = welcome.filter(|_| lives) {
-            self.note_cores(at, welcome.cores);
+            self.note_cores(at, |known| known.confirm(welcome.cores, now));
         }
         lives
     }
 
-    /// Lets a node count as having one core, unless the upstream leads to the expected core.
-    fn doubt_cores(&mut self, at: usize) {
-        let upstream = &self.upstreams[at];
-        if upstream.core > 0
-            && upstream
-                .welcome()
-                .is_none_or(|welcome| welcome.core != upstream.core)
-        {
-            self.note_cores(at, 1);
+    /// Records that an upstream's core cannot be reached, unless it has completed the handshake.
+    fn doubt_cores(&mut self, at: usize, now: Time) {
+        let (core, welcome) = (self.upstreams[at].core, self.upstreams[at].welcome());
+        if welcome.is_none_or(|welcome| welcome.core != core) {
+            self.note_cores(at, |known| known.miss(core, now));
         }
     }
 
@@ -541,7 +539,7 @@ impl Upstreams {
 
     /// Drops a lost connection and its queued requests.
     pub fn lose(&mut self, at: usize, now: Time) {
-        self.doubt_cores(at);
+        self.doubt_cores(at, now);
         let upstream = &mut self.upstreams[at];
         upstream.connection = None;
         upstream.waiting.clear();

@@ -409,7 +409,8 @@ impl Work {
         self.act(now);
     }
 
-    fn act(&mut self, now: Time) {
+    /// Passes on what the coordinator and the upstreams have learnt about the nodes.
+    fn share_news_of_nodes(&mut self, now: Time) {
         let found = self.coordinator.take_found();
         if let Route::Demanding(demands) = &mut self.route {
             found
@@ -420,6 +421,10 @@ impl Work {
         for (node_index, cores) in self.upstreams.take_cores() {
             self.coordinator.set_cores(node_index, cores, now);
         }
+    }
+
+    fn act(&mut self, now: Time) {
+        self.share_news_of_nodes(now);
         let mut touched = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {

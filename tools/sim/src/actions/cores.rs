@@ -31,11 +31,18 @@ impl World {
             return false;
         }
         let node = self.random.place(self.nodes.len());
-        self.nodes[node].flags.cores = Some(1 + self.random.below(CORES_MAX.into()) as u16);
+        self.draw_cores(node);
         // A machine is often rebooted to get its new processors.
         let ending = self.random.pick(&[Ending::Killed, Ending::PowerLoss]);
         self.end(node, ending, "gets another number of cores");
         true
+    }
+
+    /// Sets a random number of cores for a node's next start, if the run has changes of cores.
+    pub(crate) fn draw_cores(&mut self, node: usize) {
+        if self.plan.has_core_changes() {
+            self.nodes[node].flags.cores = Some(1 + self.random.below(CORES_MAX.into()) as u16);
+        }
     }
 
     /// Gives a node that is about to start the number of cores that its operator has set. The setting
@@ -61,6 +68,7 @@ impl World {
         let change = CoreChange {
             node: node.id,
             groups: node.groups,
+            founding: plan.cores,
             from,
             to,
         };

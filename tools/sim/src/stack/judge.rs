@@ -227,6 +227,26 @@ impl Payments {
         transfers
     }
 
+    /// Returns how long a request with these payments may wait for its answer.
+    fn wait_max_ns(&self, payments: &[usize]) -> u64 {
+        if !self.has_dead_decider {
+            return FAILOVER_NS;
+        }
+        // A balancing or closing transfer waits for all open payments on its account. The gateway
+        // of each may have to detect separately that the decision cluster is dead.
+        let exclusive = TransferFlags::BALANCING | TransferFlags::CLOSING;
+        let payments = || payments.iter().map(|number| &self.all[*number]);
+        let mut events = payments().flat_map(|payment| &payment.events);
+        if events.any(|(_, event)| event.flags().has(exclusive)) {
+            return u64::MAX;
+        }
+        // Likewise, a request waits for another session that has sent one of its payments.
+        match payments().any(|payment| payment.attempts.len() > 1) {
+            true => 2 * FAILOVER_NS,
+            false => FAILOVER_NS,
+        }
+    }
+
     /// Records the answer to a payer's request, and runs the checks that need not wait for the end
     /// of the run.
     pub(super) fn answered(
@@ -239,20 +259,7 @@ impl Payments {
         use CreateTransferStatus as S;
         let may_reconcile = world.plan.has_backup() && !self.restored.is_empty();
         self.requests.answered(world, payer, results, may_reconcile);
-        // A balancing or closing transfer waits for all open payments on its account. The gateway
-        // of each may have to detect separately that the decision cluster is dead.
-        let exclusive = TransferFlags::BALANCING | TransferFlags::CLOSING;
-        let mut events = payments.iter().flat_map(|number| &self.all[*number].events);
-        let awaits_failovers =
-            self.has_dead_decider && events.any(|(_, event)| event.flags().has(exclusive));
-        // Likewise, a request waits for the other sessions that have sent one of its payments.
-        let sessions = payments
-            .iter()
-            .map(|number| self.all[*number].attempts.len() as u64);
-        let sessions = sessions
-            .max()
-            .filter(|_| self.has_dead_decider)
-            .unwrap_or(1);
+        let wait_max_ns = self.wait_max_ns(payments);
         for &number in payments {
             let own = results
                 .split_off(..self.all[number].events.len())
@@ -275,7 +282,7 @@ impl Payments {
             let attempt = attempt.expect("the payer has sent it");
             attempt.answer = Some(answer);
             let sent_at = attempt.sent_at;
-            let is_late = world.now - sent_at > sessions.min(2) * FAILOVER_NS && !awaits_failovers;
+            let is_late = world.now - sent_at > wait_max_ns;
             let is_untrue = answer == PaymentAnswer::Refused
                 && attempt.had_happened
                 && !world.plan.has_reservations();
