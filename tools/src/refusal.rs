@@ -79,18 +79,28 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
 }
 
 fn of_core_change(error: &EngineError, source: &io::Error, location: &str) -> Failure {
-    let failure =
-        Failure::new(&disk::CORES_UNCHANGED, error.to_string(), location).also_at("--cores");
+    let refused = |cause| Failure::new(&disk::CORES_UNCHANGED, cause, location).also_at("--cores");
     let remedy = match source.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(CoreChangeError::Level(_)) => "run `quorate cluster upgrade`",
         Some(CoreChangeError::Damaged(_) | CoreChangeError::Copied(_)) => {
             "wait until `quorate status` is healthy"
         }
-        _ => return failure,
+        Some(
+            CoreChangeError::Unreadable(_, WalError::Device(device))
+            | CoreChangeError::Unwritable(WalError::Device(device)),
+        ) => {
+            let errno = std::error::Error::source(device).map(|errno| format!(": {errno}"));
+            let cause = format!("{error}: {device}{}", errno.unwrap_or_default());
+            return match device.shortage() {
+                Some(shortage) => Failure::of_shortage(shortage, &cause, location),
+                None => refused(cause),
+            };
+        }
+        _ => return refused(error.to_string()),
     };
-    let steps =
-        format!("start the node without --cores, {remedy}, and then restart it with --cores");
-    failure.with_fix(vec![steps])
+    let keep = disk::CORES_UNCHANGED.fix[0].to_owned();
+    let then = format!("then {remedy}, and restart the node with the new number");
+    refused(error.to_string()).with_fix(vec![keep, then])
 }
 
 /// Returns the catalogue's entry for an error of the key handling.

@@ -326,6 +326,12 @@ fn an_impossible_change_is_refused_with_its_cause_and_changes_nothing() {
     fs::remove_dir_all(folder.join("core-000")).expect("it is ours");
     fs::rename(cluster.path("link"), folder.join("core-000")).expect("it is ours");
     assert_refused(&cluster, "--cores 2", &["E3017", "core-000 is a link"]);
+    fs::write(
+        cluster.path("node.toml"),
+        "data_dir = \"node-1\"\ncores = 2\n",
+    )
+    .expect("room");
+    (cluster.local()).refused("config check --config node.toml", &["core-000 is a link"]);
     fs::remove_dir_all(&folder)
         .and_then(|()| fs::rename(&moved, &folder))
         .expect("both are ours");

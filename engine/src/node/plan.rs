@@ -90,7 +90,10 @@ impl NodeBuilder {
         let (dir, options, security) = (&*self.dir, &self.options, &self.security);
         let (mut formatted, founding_cores) =
             Folder::peek_with_founding_cores(dir, options.cluster)?;
-        formatted.cores = self.cores.unwrap_or(formatted.cores);
+        if let Some(cores) = self.cores.filter(|cores| *cores != formatted.cores) {
+            core_change::check_links(dir, formatted.cores)?;
+            formatted.cores = cores;
+        }
         let node = NodeId(folder::owner(dir)?.1);
         let addresses = self.addresses.clone();
         let formatted = (&formatted, founding_cores);

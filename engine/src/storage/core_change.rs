@@ -78,31 +78,45 @@ pub(crate) fn change(
     Ok(())
 }
 
+/// Returns the folders of a node with this many cores from which a change moves files.
+fn source_folders(dir: &Path, cores: u16) -> impl Iterator<Item = PathBuf> {
+    let of_core = |core| {
+        let archive = core_dir(dir, core).join(ARCHIVE);
+        [
+            core_dir(dir, core),
+            archive.join(OLD),
+            archive.join(SET_ASIDE),
+            archive,
+        ]
+    };
+    (0..cores).flat_map(of_core).filter(|path| path.exists())
+}
+
+fn not_renameable(path: &Path) -> io::Error {
+    let cause = "is a link or a mount point, so its files cannot be renamed";
+    io::Error::new(
+        io::ErrorKind::CrossesDevices,
+        format!("{} {cause}", path.display()),
+    )
+}
+
+/// Fails if a link prevents a change of this many cores. It writes nothing.
+pub(crate) fn check_links(dir: &Path, cores: u16) -> Result<(), EngineError> {
+    match source_folders(dir, cores).find(|path| path.is_symlink()) {
+        Some(link) => Err(EngineError::file(CHANGE_CORES, dir)(not_renameable(&link))),
+        None => Ok(()),
+    }
+}
+
 /// Fails unless all files can be moved to `new` by renaming them. Only a trial reveals a second mount of
 /// the same file system.
 fn check_renaming(folder: &Folder, new: &Path) -> io::Result<()> {
     fs::create_dir_all(new)?;
-    let (trial, mut sources) = (new.join(TRIAL), Vec::new());
-    for core in 0..folder.layout().cores {
-        let archive = folder.archive_dir(core);
-        sources.extend([
-            folder.core_dir(core),
-            archive.join(OLD),
-            archive.join(SET_ASIDE),
-            archive,
-        ]);
-    }
-    for path in sources.into_iter().filter(|path| path.exists()) {
+    let trial = new.join(TRIAL);
+    for path in source_folders(folder.dir(), folder.layout().cores) {
         File::create(&trial)?;
-        let renamed = match path.is_symlink() {
-            true => Err(io::ErrorKind::CrossesDevices.into()),
-            false => fs::rename(&trial, path.join(TRIAL)),
-        };
-        renamed.map_err(|error| match error.kind() {
-            io::ErrorKind::CrossesDevices => {
-                let cause = "is a link or a mount point, so its files cannot be renamed";
-                io::Error::new(error.kind(), format!("{} {cause}", path.display()))
-            }
+        fs::rename(&trial, path.join(TRIAL)).map_err(|error| match error.kind() {
+            io::ErrorKind::CrossesDevices => not_renameable(&path),
             _ => error,
         })?;
         fs::remove_file(path.join(TRIAL))?;

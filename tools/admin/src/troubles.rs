@@ -102,7 +102,15 @@ fn no_answer(watch: &Watch) -> Option<Trouble> {
         true => format!("no answer from {last}"),
         false => format!("no answer from {} and {last}", names.join(", ")),
     };
-    let fix = "start Quorate there again: `systemctl restart quorate`. If it runs, check the network and the firewall";
+    let mut peers = watch.reading.peers.values();
+    let fix = match peers.all(|peer| peer.is_up() || peer.cores_up > 0) {
+        true => {
+            "restart no node yet, because these run. Each core needs a port of its own, so check the firewalls at both ends, and run `quorate status`"
+        }
+        false => {
+            "start Quorate there again: `systemctl restart quorate`. If it runs, check the network, and that the firewall lets through one port for each core"
+        }
+    };
     Some(Trouble::failure(kinds::NO_ANSWER, text, fix))
 }
 

@@ -89,7 +89,7 @@ entries! {
         explanation: "The file or the device behind standard output has refused a write, so the output is incomplete. The \
             cluster is not affected, and whatever the command has changed there stays changed." }
     CORES_UNCHANGED { code: "E3017", title: "the node's number of cores cannot be changed", exit: Failed,
-        fix: ["start the node without --cores, so that it keeps its present number",
+        fix: ["start the node with no number in --cores, QUORATE_CORES or the settings file, so that it keeps its present cores",
               "or remove the cause that the message names, and start it again"],
         explanation: "A start with a new number of cores copies the logs, and then moves the other files by renaming them. \
             That needs level 6, intact logs, free space for a copy of the logs, and a data folder on one file system. \

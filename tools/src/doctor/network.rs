@@ -164,12 +164,29 @@ fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> PeerProbe
         None => ClientConnection::connect_with(peer, options),
         Some(tls) => ClientConnection::connect_secured(peer, options, tls.credentials()),
     };
-    match connected {
-        Ok(connection) => greet(connection).map_or_else(PeerProbe::Foreign, |greeting| {
-            PeerProbe::Node(link, greeting)
-        }),
-        Err(error) => PeerProbe::Foreign(error),
+    let connection = match connected {
+        Ok(connection) => connection,
+        Err(error) => return PeerProbe::Foreign(error),
+    };
+    let welcome = connection.welcome();
+    if let Err(error) = reach_cores(peer, welcome.cores.saturating_sub(welcome.core)) {
+        return PeerProbe::Closed(error);
     }
+    greet(connection).map_or_else(PeerProbe::Foreign, |greeting| {
+        PeerProbe::Node(link, greeting)
+    })
+}
+
+/// Connects to the ports that follow a core's, which belong to its node's further cores.
+fn reach_cores(first: SocketAddr, cores: u16) -> io::Result<()> {
+    (1..cores).try_for_each(|core| {
+        let address = SocketAddr::new(first.ip(), first.port().saturating_add(core));
+        let connected = TcpStream::connect_timeout(&address, TIMEOUT);
+        connected.map(drop).map_err(|error| {
+            let cause = format!("another core of that node listens on {address}: {error}");
+            io::Error::new(error.kind(), cause)
+        })
+    })
 }
 
 /// Requests a node's status without its groups, and compares its clock with this machine's.
@@ -353,5 +370,8 @@ mod tests {
         assert!(matches!(visit(peer, None, None), PeerProbe::Open(_)));
         drop(listener);
         assert!(matches!(visit(peer, None, None), PeerProbe::Closed(_)));
+        let before = SocketAddr::new(peer.ip(), peer.port() - 1);
+        let closed = reach_cores(before, 2).expect_err("the second core's port is closed");
+        assert!(closed.to_string().contains(&peer.to_string()), "{closed}");
     }
 }

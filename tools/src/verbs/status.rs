@@ -11,7 +11,7 @@ use admin::cluster::{self, Answered, Cluster, Page};
 use admin::summary::Trouble;
 use clap::Args;
 use engine::client::discovery;
-use net::client::ClientConnection;
+use net::client::{ClientConnection, ClientError};
 use net::inspect::{InspectHead, Topic};
 
 use self::roll_call::{MemberPoll, NodeAnswer};
@@ -134,12 +134,18 @@ fn query_node(
         let mut at = address;
         at.set_port(address.port().saturating_add(core));
         let connection = contact.connect(at, timeout).map_err(QueryError::from);
+        let is_closed = matches!(connection, Err(QueryError::Connection(ClientError::Io(_))));
         let queried =
             connection.and_then(|mut connection| query_core(&mut connection, timeout, &mut pages));
         if let (Err(silence), Some(page)) = (queried, pages.first_mut()) {
-            page.add_trouble(Trouble::core_stuck(format!(
-                "core {core} does not answer at {at}: {silence}"
-            )));
+            let mut trouble =
+                Trouble::core_stuck(format!("core {core} does not answer at {at}: {silence}"));
+            if is_closed {
+                let (port, otherwise) = (at.port(), trouble.what_to_do);
+                trouble.what_to_do =
+                    format!("open port {port} in the firewall. If it is open, {otherwise}");
+            }
+            page.add_trouble(trouble);
         }
     }
     Ok(NodeAnswer {
