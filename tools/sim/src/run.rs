@@ -34,6 +34,8 @@ const SECOND: u64 = 1_000 * MILLISECOND;
 const CALM_NS: u64 = 3 * SECOND;
 /// The time after the faults within which every node has learned the time of the majority's clocks.
 const WELL_CLOCKS_NS: u64 = 2 * SECOND;
+/// The further time that a dial needs to time out, if it began while the other node's machine was off.
+const DIAL_TIMEOUT_NS: u64 = 2 * SECOND;
 /// The interval at which a run checks whether a phase is complete.
 const LOOK_NS: u64 = 50 * MILLISECOND;
 /// The time after the last fault within which a cluster must recover. Round trips and the time to
@@ -155,6 +157,7 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
         return crate::stack::stores::live(world);
     }
     world.run_until(world.plan.asked.faulty_ns)?;
+    let dials_ns = u64::from(!world.nodes.iter().all(|node| node.is_up())) * DIAL_TIMEOUT_NS;
     world.calm()?;
     let healed_at = world.now();
     *recovered_ns = recover(world, healed_at)?;
@@ -172,7 +175,10 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
     world.judge_old_history()?;
     world.logs()?;
     world.judge_pasts()?;
-    wall_judge::judge(world, healed_at + WELL_CLOCKS_NS + travel_ns(world))?;
+    wall_judge::judge(
+        world,
+        healed_at + dials_ns + WELL_CLOCKS_NS + travel_ns(world),
+    )?;
     if !world.plan.has_stack() {
         finals::judge(world.plan.model(), &world.chronicle, &world.history)?;
     }

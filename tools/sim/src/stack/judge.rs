@@ -96,6 +96,9 @@ pub(super) struct Payments {
     pub(super) dark_at: Option<u64>,
     /// True if a decision cluster is dead, so that the bank is not healthy.
     pub(super) has_dead_decider: bool,
+    /// For each account, the last time at which a request was answered that had a balancing or closing
+    /// transfer on it while a decision cluster was dead.
+    released_at: BTreeMap<(Scope, u128), u64>,
     /// The changes that a reader had seen of a group, just before its cluster was restored.
     readers: Vec<(Scope, Vec<Change>)>,
 }
@@ -227,24 +230,28 @@ impl Payments {
         transfers
     }
 
-    /// Returns how long a request with these payments may wait for its answer.
-    fn wait_max_ns(&self, payments: &[usize]) -> u64 {
+    /// Returns whether the request with these payments, which is answered now, has waited too long.
+    fn has_waited_too_long(&mut self, payments: &[usize], sent_at: u64, now: u64) -> bool {
         if !self.has_dead_decider {
-            return FAILOVER_NS;
+            return now - sent_at > FAILOVER_NS;
         }
+        let payments = || payments.iter().map(|number| &self.all[*number]);
+        let events = || payments().flat_map(|payment| &payment.events);
+        let accounts = |(scope, event): &(Scope, Transfer)| {
+            [event.debit_account_id, event.credit_account_id].map(|id| (*scope, id.get()))
+        };
         // A balancing or closing transfer waits for all open payments on its account. The gateway
         // of each may have to detect separately that the decision cluster is dead.
         let exclusive = TransferFlags::BALANCING | TransferFlags::CLOSING;
-        let payments = || payments.iter().map(|number| &self.all[*number]);
-        let mut events = payments().flat_map(|payment| &payment.events);
-        if events.any(|(_, event)| event.flags().has(exclusive)) {
-            return u64::MAX;
-        }
-        // Likewise, a request waits for another session that has sent one of its payments.
-        match payments().any(|payment| payment.attempts.len() > 1) {
-            true => 2 * FAILOVER_NS,
-            false => FAILOVER_NS,
-        }
+        let exclusive = events().filter(|(_, event)| event.flags().has(exclusive));
+        let held = Vec::from_iter(exclusive.flat_map(accounts));
+        (self.released_at).extend(held.iter().map(|account| (*account, now)));
+        // The time of a request that is queued behind such a transfer begins when that is answered.
+        let released = (events().flat_map(accounts)).filter_map(|one| self.released_at.get(&one));
+        let began_at = released.fold(sent_at, |latest, at| latest.max(*at));
+        // A request also waits for another session that has sent one of its payments.
+        let sessions = 1 + u64::from(payments().any(|payment| payment.attempts.len() > 1));
+        now - began_at > sessions * FAILOVER_NS
     }
 
     /// Records the answer to a payer's request, and runs the checks that need not wait for the end
@@ -259,7 +266,6 @@ impl Payments {
         use CreateTransferStatus as S;
         let may_reconcile = world.plan.has_backup() && !self.restored.is_empty();
         self.requests.answered(world, payer, results, may_reconcile);
-        let wait_max_ns = self.wait_max_ns(payments);
         for &number in payments {
             let own = results
                 .split_off(..self.all[number].events.len())
@@ -282,10 +288,11 @@ impl Payments {
             let attempt = attempt.expect("the payer has sent it");
             attempt.answer = Some(answer);
             let sent_at = attempt.sent_at;
-            let is_late = world.now - sent_at > wait_max_ns;
-            let is_untrue = answer == PaymentAnswer::Refused
-                && attempt.had_happened
-                && !world.plan.has_reservations();
+            let had_happened = attempt.had_happened;
+            let is_late = self.has_waited_too_long(payments, sent_at, world.now);
+            let payment = &self.all[number];
+            let is_untrue =
+                answer == PaymentAnswer::Refused && had_happened && !world.plan.has_reservations();
             if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
                 return Err(
                     payment.broken(number, "it was refused, although it had happened before")
