@@ -169,6 +169,8 @@ impl OldHistory for Ledger {
             conditions,
             requests,
         );
+        // A chapter may have been attached since the last command, and an idle group gets no further one.
+        self.books.transfers.forget();
         self.books.transfers.unmap();
     }
 
