@@ -14,7 +14,7 @@
 //!   with that file has never held data, so another `format` may discard what the first one left.
 //! - A folder with `restore.json` and no description is an unfinished restore, which neither a start
 //!   nor `format` accepts.
-//! - A folder `cores-N.*` belongs to an interrupted change of cores; see [`super::core_change`].
+//! - A folder `cores-N.*` belongs to an interrupted change of cores, which the next start completes or discards.
 //! - The description's first line is the format version, which is read before anything else. Its
 //!   last line is the CRC-32 of all bytes before that line.
 //! - At most one process has a folder open. The lock is released when that process ends.
