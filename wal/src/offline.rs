@@ -10,7 +10,7 @@ use crate::record::Record;
 use crate::recovery::{self, Opening, ShownOnly, Visit};
 use crate::wal::Wal;
 
-/// What was found in a stopped log and in its watermarks.
+/// Holds the result of reading a stopped node's log: its creation time, its end and its watermarks.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StoppedLog {
@@ -58,7 +58,7 @@ impl StoppedLog {
         (self.watermarks.group(index, group)).filter(|_| self.opening.is_marked)
     }
 
-    /// Returns what other nodes had reported about their logs.
+    /// Returns the log positions that other nodes had reported to this one.
     pub fn marked_peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
         self.watermarks.peers()
     }

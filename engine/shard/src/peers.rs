@@ -56,7 +56,7 @@ pub struct Peer {
     /// False if the peer's node has several peers, and this one runs none of this core's groups as a
     /// member. It may then never connect.
     pub(crate) is_needed: bool,
-    /// The grace period that the stalls of the link justify.
+    /// The failure detector waits this much longer for the peer, because its link has stalled before.
     pub(crate) grace: Grace,
     /// The connection to the peer, if one is open.
     pub connection: Option<ConnectionId>,

@@ -1,4 +1,4 @@
-//! A caller's knowledge of how many cores a node has.
+//! Tracks how many cores a remote node has, for clients and gateways.
 //!
 //! Every handshake names the number. A core that cannot be reached may be gone, because its node has
 //! restarted with fewer. The node then counts as having one core, until its core 0 tells the true number.
@@ -7,10 +7,11 @@ use raft::ids::Time;
 
 use crate::config::CORES_MAX;
 
-/// The time after a sign of life from one of a node's cores in which their number is not doubted.
+/// After a connection to a node has worked, failed connections to its other cores are ignored for this
+/// many nanoseconds.
 const CERTAIN_NS: u64 = 200_000_000;
 
-/// What is known of one node's cores.
+/// Tracks how many cores a remote node has, so that a client can send each request to the right port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KnownCores {
     named: u16,
@@ -27,12 +28,12 @@ impl KnownCores {
         }
     }
 
-    /// Returns the number by which requests are routed.
+    /// Returns the number of cores that the caller must assume when it routes a request.
     pub(crate) const fn count(self) -> u16 {
         if self.is_doubted { 1 } else { self.named }
     }
 
-    /// Records that a connection works, whose handshake has named this number.
+    /// Records that a connection to the node works, and that its handshake reported `cores` cores.
     pub(crate) fn confirm(&mut self, cores: u16, now: Time) {
         (self.named, self.is_doubted) = (cores.clamp(1, CORES_MAX), false);
         self.certain_until = now.plus(CERTAIN_NS);

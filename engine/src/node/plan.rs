@@ -47,7 +47,8 @@ impl Plan {
     ) -> Result<Self, EngineError> {
         let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
         let addresses = addresses.or(Addresses::read(dir)?);
-        // Only this node's own number of cores is known, so the others count with at most the founding one.
+        // The other nodes' cores are unknown here. So their ports are checked with the smaller of this
+        // node's number and the number with which the cluster was formatted.
         let (cores, mut layout) = (layout.cores, layout.clone());
         layout.cores = cores.min(founding_cores);
         let mut layout = addresses.apply(&layout)?;

@@ -1,7 +1,7 @@
 //! A simulated client's knowledge of how many cores each node has.
 //!
-//! It follows the rule of the production clients. Every handshake names the number, and a node whose core
-//! cannot be reached counts as having one core, so that the next request goes to core 0.
+//! Every handshake names the number. A node whose core cannot be reached counts as having one core, so
+//! that the next request goes to core 0. The production clients wait a moment before they do so.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,8 @@ impl NodeCores {
         net::placement::core_of(group, self.cores(node))
     }
 
-    /// Learns from a stream to a core that has brought something, or has ended. `welcome` is its
-    /// handshake, if that was completed.
+    /// Updates a node's number of cores after a connection to one of them has delivered a reply or has
+    /// closed. `welcome` is the connection's handshake, if that was completed.
     pub(crate) fn learn(&mut self, node: Machine, core: u16, welcome: Option<&Welcome>) {
         let cores = welcome
             .map(|welcome| welcome.cores)

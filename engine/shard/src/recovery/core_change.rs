@@ -28,7 +28,7 @@ use crate::shard::disk_loss::peer_positions::position_marks::{self, Owner, Posit
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CoreChangeError {
-    /// The cluster's level, which is given, is too low.
+    /// The cluster is at this format level, which is too low for nodes to differ in their cores.
     #[error(
         "the cluster is at level {0}, but nodes may differ in their cores only from level 6 on"
     )]

@@ -121,10 +121,10 @@ pub struct Upstream {
 pub struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
-    /// The number of cores of the layout, and what is known of each node's own.
+    /// A node is assumed to have this many cores until `cores` has an entry for its index.
     layout_cores: u16,
     cores: FxHashMap<usize, KnownCores>,
-    /// The changes of these numbers that [`Self::take_cores`] has not returned yet.
+    /// Each node whose number of cores has changed waits here until [`Self::take_cores`] returns it.
     new_cores: Vec<(usize, u16)>,
     base: usize,
     pool: Pool,
@@ -304,7 +304,7 @@ impl Upstreams {
         std::mem::take(&mut self.new_cores)
     }
 
-    /// Updates what is known of the cores of an upstream's node, and adds the upstreams that are missing.
+    /// Updates the number of cores of an upstream's node, and adds an upstream for each new core.
     fn note_cores(&mut self, at: usize, learn: impl FnOnce(&mut KnownCores)) {
         let Upstream {
             place,
@@ -358,7 +358,7 @@ impl Upstreams {
         found.expect("every core of every node has an upstream")
     }
 
-    /// Returns the number of a core, or 0 if the node has no upstream to that core.
+    /// Returns `core` if there is an upstream to that core of the node, and 0 otherwise.
     pub(crate) fn core_or_first(&self, node_index: usize, core: u16) -> u16 {
         let mut ends = self
             .upstreams

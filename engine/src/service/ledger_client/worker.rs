@@ -409,7 +409,7 @@ impl Work {
         self.act(now);
     }
 
-    /// Passes on what the coordinator and the upstreams have learnt about the nodes.
+    /// Gives new node addresses to the upstreams, and new numbers of cores to the coordinator.
     fn share_news_of_nodes(&mut self, now: Time) {
         let found = self.coordinator.take_found();
         if let Route::Demanding(demands) = &mut self.route {
