@@ -17,6 +17,8 @@
 //!   results of all requests on those accounts uncertain.
 //! - Every choice follows from the groups' records, so several coordinators can run one request.
 
+use std::cell::Cell;
+
 use ledger::instruction::operation::CHECK_ACCOUNT_IDS;
 use ledger::status::CreateResult;
 use ledger::transaction::ID_EXISTS;
@@ -32,9 +34,11 @@ use crate::{Ask, Garbled, address};
 
 pub use self::IntentCoordinator as Sequence;
 
-/// The smallest number of events that are worth the round trips of splitting a request. Tests split
-/// small requests too.
-const SPLIT_EVENTS_MIN: usize = if cfg!(debug_assertions) { 12 } else { 256 };
+/// The smallest number of events that are worth the round trips of splitting a request. All
+/// coordinators of a request must agree on it, so it does not depend on the build.
+const SPLIT_EVENTS_MIN: usize = 256;
+/// The number that takes its place after [`split_small_requests`].
+const SMALL_SPLIT_EVENTS_MIN: usize = 12;
 /// The number of times that a request may be split. Each split sends the rest of the request again.
 const SPLITS_MAX: usize = 3;
 /// The smallest number of chains that are sent after some had to wait.
@@ -48,6 +52,17 @@ const STALLS_MAX: u32 = 2;
 /// The interval in nanoseconds at which a long request renews its intents, which a resolver would
 /// otherwise take for abandoned.
 const RENEWAL_NS: u64 = PATIENCE_NS / 3;
+
+thread_local! {
+    static SPLITS_SMALL_REQUESTS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Sets whether this thread's coordinators split even small requests. It is for tests that run all
+/// coordinators on one thread, and whose requests would otherwise never be split.
+#[doc(hidden)]
+pub fn split_small_requests(is_on: bool) {
+    SPLITS_SMALL_REQUESTS.set(is_on);
+}
 
 /// A chain of a request, with what a group must know about its events.
 #[derive(Clone, Debug)]
@@ -208,11 +223,14 @@ impl IntentCoordinator {
     fn after_splits(mut self, splits: usize) -> Self {
         self.splits = Some(splits);
         if self.is_combined {
-            let is_worth_it =
-                splits < SPLITS_MAX && self.chains[0].ids().count() >= SPLIT_EVENTS_MIN;
+            let events_min = match SPLITS_SMALL_REQUESTS.get() {
+                true => SMALL_SPLIT_EVENTS_MIN,
+                false => SPLIT_EVENTS_MIN,
+            };
+            let is_worth_it = splits < SPLITS_MAX && self.chains[0].ids().count() >= events_min;
             // A failure of the first event suggests a repeated request, and one soon after another suggests
             // many failures. Both are served faster chain by chain.
-            let first = if splits == 0 { 1 } else { SPLIT_EVENTS_MIN };
+            let first = if splits == 0 { 1 } else { events_min };
             self.chains[0].use_last_agent(is_worth_it.then_some(first));
         }
         self

@@ -184,6 +184,12 @@ impl Plan {
         !self.has_stack_seed() && !self.asked.faults.is_empty() && self.seed % 4 < 2
     }
 
+    /// Returns whether coordinators split even small requests at a failed event. The other seeds have
+    /// the production threshold.
+    pub(crate) const fn splits_small_requests(&self) -> bool {
+        self.seed % 10_000 < 5_000
+    }
+
     /// Returns whether the clusters make backups, from which the operator restores them.
     pub(crate) fn has_backup(&self) -> bool {
         has_backup(self.seed, &self.asked)

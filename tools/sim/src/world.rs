@@ -151,6 +151,7 @@ impl World {
     /// # Errors
     /// Fails if a process cannot be started.
     pub fn new(plan: Plan) -> Result<Self, Broken> {
+        transaction::sequence::split_small_requests(plan.splits_small_requests());
         let topology = &plan.asked.topology;
         let clients = topology.clusters.len() * plan.clients;
         let network = Network::new(topology.nodes() + clients, plan.seed);

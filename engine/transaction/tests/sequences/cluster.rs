@@ -132,6 +132,7 @@ impl Coordinator {
     pub(crate) fn new(members: Vec<Member>, has_last_agent: bool) -> Self {
         let mut sequence = IntentCoordinator::new(members, 0, &[]);
         if has_last_agent {
+            transaction::sequence::split_small_requests(true);
             sequence = sequence.with_last_agent();
         }
         Self {
