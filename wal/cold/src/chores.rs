@@ -249,7 +249,8 @@ impl GroupMaintenance {
         }
         let sweep = |context: &mut Context| {
             let before = context.second.saturating_sub(grace);
-            context.jobs.sweep_part(self.group, before, merged)
+            let limit = self.state.lock().expiry_limits.get(&self.group).copied();
+            context.jobs.sweep_part(self.group, before, merged, limit)
         };
         let Finished::Swept(swept) = self.scope.run(sweep).await? else {
             return Err(JobError::Confused);

@@ -547,3 +547,22 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
     let back = driven.fetch(manifest.segments()[0].segment);
     assert_eq!(back.as_ref(), Ok(&*content));
 }
+
+#[test]
+fn a_segment_that_expired_before_the_backup_began_stays_while_retention_needs_it() {
+    let mut world = World::new(Faults::default(), 1, Policy::Expire(5));
+    let (mut scheduler, mut random) = (world.scheduler(), seeded_random(1));
+    let old = world.offload(&mut scheduler, 1, 10);
+    world.pass(6);
+    world.offload(&mut scheduler, 11, 20);
+    scheduler.tend(GROUP, world.second);
+    while !scheduler.is_idle() {
+        world.turn(&mut scheduler, &mut random);
+    }
+    assert!(!world.check("after the expiry").names(&old));
+    for (limit, is_kept) in [(0, true), (9, true), (10, false)] {
+        scheduler.limit_expiry(GROUP, Some(limit));
+        world.maintain(&mut scheduler, &mut random);
+        assert_eq!(world.store.borrow().has(&old.object()), is_kept, "{limit}");
+    }
+}

@@ -12,6 +12,8 @@
 //!   was first, the sweep sees its reference. Safety therefore never depends on clocks.
 //! - The grace period only spares uploads in progress and readers of an older manifest.
 //! - If the manifest is absent or lacks edits, the references are unknown and nothing is deleted.
+//! - An expired segment stays while the backup's retention needs its entries. It may have left the
+//!   manifest before the backup began, and a restore finds it by a listing.
 //! - If the store refuses to delete an object, the sweep counts it and continues.
 //! - A *partial* sweep of a manifest with pages lists a bounded number of referenced objects. It
 //!   makes three passes: from the start, where segments expire; from the oldest recent merge; and
@@ -141,6 +143,8 @@ pub(crate) struct Partial {
     pub(crate) cursors: Shared<Option<SweepCursors>>,
     /// The lowest log index in the segments that were merged since the previous sweep.
     pub(crate) merged: Option<u64>,
+    /// The highest log index that may expire, if there is such a limit.
+    pub(crate) expiry_limit: Option<u64>,
 }
 
 /// The procedure that sweeps one group.
@@ -151,6 +155,7 @@ pub(crate) struct Sweeper {
     before: u64,
     /// The sizes of new pages, if the caller allows pages.
     sizes: Option<PageSizes>,
+    expiry_limit: Option<u64>,
     manifest: Manifest,
     /// `None` if every object is listed.
     passes: Option<Passes>,
@@ -166,6 +171,7 @@ impl Sweeper {
             group,
             before,
             sizes,
+            expiry_limit: None,
             manifest: Manifest::empty(group),
             passes: None,
             refused: BTreeSet::new(),
@@ -180,6 +186,7 @@ impl Sweeper {
             return Ok(self.swept);
         }
         self.check_for_later_edits().await?;
+        self.expiry_limit = partial.as_ref().and_then(|partial| partial.expiry_limit);
         let cursors = match partial {
             Some(partial) if !self.manifest.links().is_empty() => self.plan_passes(partial),
             _ => Shared::default(),
@@ -271,7 +278,7 @@ impl Sweeper {
             self.swept.named += u64::from(is_named);
             self.swept.young += u64::from(is_young);
             // An object whose name has another form is not ours and is never deleted.
-            let Some((first, _)) = name::range_of(self.group, name) else {
+            let Some((first, last)) = name::range_of(self.group, name) else {
                 continue;
             };
             if let Some(passes) = &mut self.passes {
@@ -279,12 +286,21 @@ impl Sweeper {
                 passes.reached = first;
                 passes.young = passes.young.or(is_young.then_some(first));
             }
+            let is_kept = is_named || is_young || self.is_needed(first, last);
             // Passes may overlap, so an object may have been refused already.
-            if !is_named && !is_young && !self.refused.contains(name) {
+            if !is_kept && !self.refused.contains(name) {
                 doomed.insert(name.clone());
             }
         }
         doomed
+    }
+
+    /// Returns whether an unreferenced segment has old entries that the manifest lacks, and that may
+    /// not expire yet.
+    fn is_needed(&self, first: u64, last: u64) -> bool {
+        self.expiry_limit.is_some_and(|limit| limit < last)
+            && last < self.manifest.last_index()
+            && self.manifest.holding(first).is_none()
     }
 
     /// Releases segments with an edit, and deletes those that nobody has referenced in the meantime.

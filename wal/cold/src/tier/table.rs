@@ -164,9 +164,15 @@ impl JobTable {
         group: u64,
         before: u64,
         merged: Option<u64>,
+        expiry_limit: Option<u64>,
     ) -> Result<JobId, TierBusy> {
         let cursors = Shared::new(self.cursors.get(&group).copied());
-        self.sweep(group, before, Some(Partial { cursors, merged }))
+        let partial = Partial {
+            cursors,
+            merged,
+            expiry_limit,
+        };
+        self.sweep(group, before, Some(partial))
     }
 
     /// Starts a sweep of the objects that were written before the Unix time `before`.
