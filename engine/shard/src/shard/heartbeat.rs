@@ -71,7 +71,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         condition::check_storage(shared, io, background, is_full, now);
         disk_loss.admission.check(shared, &mut io.transport, now);
         condition::check_stalls(shared, now);
-        send_heartbeats(shared, is_full, now);
+        let reports_full = is_full || condition::is_held_up_leader(shared, now);
+        send_heartbeats(shared, reports_full, now);
         if !is_leaving {
             rebalance(shared, is_full, now);
         }

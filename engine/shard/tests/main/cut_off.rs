@@ -4,8 +4,10 @@
 //! and leader changes in between.
 
 use net::request::Status;
+use raft::ids::Time;
 use raft::levels::MANIFEST_PAGES_LEVEL;
 use sealed::Codec;
+use shard::metrics::report::CoreReport;
 use shard::sealed_segments::History;
 use wal::device::memory::Crash;
 
@@ -13,7 +15,7 @@ use crate::sealed_segments::{TINY, whole_archived_log};
 use crate::snapshots::{SMALL, numbers, payload};
 use crate::tally::ADD;
 use crate::vault::Vault;
-use crate::world::{SECOND, World};
+use crate::world::{SECOND, WALL, World};
 
 const ARCHIVED_LOG: History = History {
     codec: Codec::Plain,
@@ -211,4 +213,25 @@ fn a_leader_that_reaches_the_store_goes_on_where_its_predecessor_did_not() {
     cut.world.start(leader);
     cut.goes_on(20, 400);
     cut.ends_well();
+}
+
+#[test]
+fn followers_report_a_stall_while_their_leader_waits_for_the_store() {
+    let stalls = |world: &World| {
+        [1, 2, 3].map(|node| {
+            let (mut report, now) = (CoreReport::default(), world.now());
+            world.shard(node).report(&mut report, Time(now), WALL + now);
+            report.groups[0].is_stalled
+        })
+    };
+    let vault = Vault::default();
+    vault.fail(&all_steps(), &[]);
+    let mut cut = Cut::new(3, vault);
+    cut.fill();
+    cut.world.run_for(5 * SECOND);
+    assert_eq!(stalls(&cut.world), [true; 3]);
+    cut.vault.fail(&[], &[]);
+    cut.goes_on(5, 400);
+    cut.world.run_for(5 * SECOND);
+    assert_eq!(stalls(&cut.world), [false; 3]);
 }

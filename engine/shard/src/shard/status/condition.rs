@@ -1,6 +1,7 @@
 //! Checks with every heartbeat whether a problem has begun or ended.
 
 use net::transport::Transport;
+use raft::effects::Role;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use wal::{Device, Shortage};
@@ -22,6 +23,8 @@ const STALL_CHECKS_MAX: usize = 256;
 /// The minimum time without progress after which a stall is reported, in nanoseconds. Three
 /// election timeouts are used if they take longer.
 const STALL_NS_MIN: u64 = 3_000_000_000;
+/// The nanoseconds for which writes may wait for uploads before the peers are told.
+const HELD_UP_NS: u64 = 1_000_000_000;
 
 /// Checks the log's space, the disk and the object store, and reports the changes since the last
 /// heartbeat as notices.
@@ -65,6 +68,15 @@ pub(crate) fn check_storage(
             shared.turn.notices.tell(notice);
         }
     }
+}
+
+/// Returns whether this core leads a group, and has long kept the rest of its log for receipts. It must
+/// then report its log as full, because its followers would take the group for idle and stay ready.
+pub(crate) fn is_held_up_leader(shared: &SharedState<impl StateMachine>, now: Time) -> bool {
+    let condition = &shared.metrics.condition;
+    condition.room == SpaceLeft::HeldUp
+        && now.since(condition.room_since) >= HELD_UP_NS
+        && (shared.groups.replicas.iter()).any(|replica| replica.raft.role() == Role::Leader)
 }
 
 /// Checks the next batch of replicas for stalls.
