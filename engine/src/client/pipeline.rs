@@ -53,6 +53,15 @@ impl Client {
                 );
                 let is_open = matches!(outcome, Outcome::Elsewhere(_) | Outcome::Failed(_));
                 pause = pause.max(self.leaders.record(group, node, outcome, attempts));
+                // Followers serve linearizable reads too, but only the leader knows which barriers
+                // and snapshots it is going to upload. The next request therefore goes there.
+                if let Some((head, _)) = reply.as_ref().filter(|it| it.0.status == Status::Ok)
+                    && ![0, node.0].contains(&head.leader)
+                    && self.knows(NodeId(head.leader))
+                {
+                    let leader = Outcome::Elsewhere(Some(NodeId(head.leader)));
+                    self.leaders.record(group, node, leader, attempts);
+                }
                 results[*index] =
                     reply.and_then(|(head, body)| (head.status == Status::Ok).then_some(body));
                 is_open

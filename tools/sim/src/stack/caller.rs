@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ledger::instruction::operation::GET_MARKS;
 use net::placement;
 use net::request::{Consistency, RequestHead, Status};
 use transaction::{Ask, address};
@@ -16,6 +17,9 @@ use crate::world::World;
 const ATTEMPT_NS: u64 = 700 * MILLISECOND;
 /// The time after which a request is given up, as in production.
 const TIMEOUT_NS: u64 = 5 * SECOND;
+/// The number of reads of barriers in a row that a follower answers before the next goes to the
+/// leader. The production client turns to the leader after one, so the maker sees more outdated answers here.
+const FOLLOWER_READS_MAX: u32 = 8;
 
 struct Call {
     request: Ask,
@@ -31,6 +35,8 @@ pub(super) struct Caller {
     members: usize,
     /// The node that gets the next request, by group.
     leaders: BTreeMap<u64, usize>,
+    /// The number of reads of barriers in a row that followers have answered, by group.
+    follower_reads: BTreeMap<u64, u32>,
     calls: BTreeMap<u64, Call>,
     /// The factor by which both timeouts are multiplied.
     pub(super) timeout_factor: u64,
@@ -44,6 +50,7 @@ impl Caller {
             wires: Wires::towards(world, node, member),
             members: member.members.len(),
             leaders: BTreeMap::new(),
+            follower_reads: BTreeMap::new(),
             calls: BTreeMap::new(),
             timeout_factor: 1,
         }
@@ -72,6 +79,9 @@ impl Caller {
             let hint = (head.leader as usize).checked_sub(1);
             match hint.filter(|_| head.status == Status::NotLeader) {
                 _ if head.status == Status::Ok => {
+                    if let Some(leader) = hint.filter(|_| call.request.operation == GET_MARKS) {
+                        self.note_leader(head.group, leader);
+                    }
                     self.calls.remove(&head.id);
                     ended.push((head.id, Some(body)));
                 }
@@ -96,6 +106,16 @@ impl Caller {
             self.send(token, now);
         }
         ended
+    }
+
+    /// Handles the leader hint in the answer to a read of barriers.
+    fn note_leader(&mut self, group: u64, leader: usize) {
+        let asked = self.leaders.entry(group).or_default();
+        let reads = self.follower_reads.entry(group).or_default();
+        *reads = if *asked == leader { 0 } else { *reads + 1 };
+        if *reads >= FOLLOWER_READS_MAX {
+            *asked = leader;
+        }
     }
 
     fn send(&mut self, id: u64, now: u64) {
