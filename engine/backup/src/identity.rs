@@ -193,6 +193,9 @@ impl Expectation {
 
     pub(crate) fn standing(&self, now: u64) -> Standing {
         let (known, mut standing) = (self.known(), Standing::default());
+        if let Found::Identified(identity) = known.remembered {
+            standing.store = identity.store;
+        }
         let Some((at, verdict)) = &known.checked else {
             return standing;
         };

@@ -11,6 +11,7 @@ pub mod merge;
 pub mod offload;
 pub mod orders;
 mod origin;
+mod peer_stores;
 pub(crate) mod reader;
 pub(crate) mod retention;
 pub(crate) mod sealing;

@@ -72,6 +72,12 @@ pub(super) fn explain(group: u64, mismatch: Mismatch) -> String {
                  another timeline; give this node the keys of the store, or {NEW_PREFIX}"
             );
         }
+        Mismatch::OtherStore => {
+            return format!(
+                "other nodes of group {group} have another store, so this node does not upload \
+                 the group's log; give all nodes the same store in --cold"
+            );
+        }
         _ => "its log is not this cluster's".to_owned(),
     };
     format!(

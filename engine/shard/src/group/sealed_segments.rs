@@ -145,6 +145,12 @@ impl SealedSegments {
         self.stored.remove(last + 1, u64::MAX);
     }
 
+    /// Returns the highest index that is sealed or in the object store, or 0.
+    pub(crate) fn last_index(&self) -> u64 {
+        let stored = self.stored.all().last().map_or(0, |(_, last)| *last);
+        (self.files.iter().map(|file| file.last)).fold(stored, u64::max)
+    }
+
     /// Returns the files with entries that are not in the object store.
     pub(crate) fn unstored(&self) -> impl Iterator<Item = &SealedSegment> {
         let files = self.files.iter();

@@ -63,6 +63,12 @@ impl ArchivedLogs {
         }
         let sealed = &replica.files.sealed;
         let log = context.io.wal.entries(replica.group.0);
+        // The wanted entry may have gone to another store. A later entry is then uploaded, because
+        // only that shows the gap to the maker of restore points, which asks for a new snapshot.
+        let wanted = match log {
+            Some((first, _)) if sealed.last_index() < wanted => wanted.max(first),
+            _ => wanted,
+        };
         let is_sealed = log.is_some_and(|(first, _)| sealed.reach(first) >= wanted);
         // Seal only if no file waits for its upload, or if a single full-size file does. A full
         // file indicates a backlog, so the next file is sealed while it is uploaded.

@@ -31,6 +31,7 @@ use crate::context::{Context, Interfaces};
 use crate::group::receipt::Receipt;
 use crate::history::ArchivedLogs;
 use crate::history::orders::{Event, Order, Standing};
+use crate::history::peer_stores::PeerStores;
 use crate::history::survey::{LedGroup, Survey};
 use crate::io::Io;
 use crate::limits;
@@ -221,6 +222,7 @@ pub(crate) struct Offloading {
     /// The store client's replies to commands about old history, each with its token.
     pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
+    pub(super) peer_stores: PeerStores,
     /// The origin of the cluster's timeline, if a peer has reported it.
     pub(crate) peers_origin: Option<u64>,
     /// The number of the cluster, once it was sent to the store client.

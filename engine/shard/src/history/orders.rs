@@ -65,6 +65,8 @@ pub enum Mismatch {
     Differs(u64),
     /// The stored entry with this index cannot be read, and no receipt confirms it.
     Unreadable(u64),
+    /// The store lacks earlier uploads, and too many of the group's voters have another store.
+    OtherStore,
 }
 
 /// The result of a node's latest check of its store's identity.
@@ -84,6 +86,8 @@ pub struct Standing {
     pub fault: Option<Arc<str>>,
     /// The seconds between two runs of the store maintenance.
     pub chores_every: u64,
+    /// The store's number in the identity that the node has last found at its address, or 0.
+    pub store: u64,
 }
 
 /// A command of a group's leader to the store client.

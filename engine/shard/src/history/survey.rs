@@ -9,10 +9,12 @@
 //!   and every receipt that a predecessor can have stored.
 //! - If the last stored entry is the leader's own, so are all earlier ones.
 //! - If no copy of that entry is left on this node, only its term can be checked.
-//! - Receipts beyond the end of the stored log are from another store, and are forgotten.
+//! - Receipts beyond the end of the stored log are from another store, and are forgotten. From
+//!   level 6 on, the other voters must first accept the change of stores.
 
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
+use raft::levels::Features;
 use wal::ReadError;
 use zerocopy::IntoBytes;
 
@@ -21,7 +23,7 @@ use crate::group::replica::Replica;
 use crate::history::ArchivedLogs;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Fingerprint, Mismatch, Order, StoredLog};
-use crate::io::LogRead;
+use crate::io::{DynWal, LogRead};
 use crate::limits;
 
 /// The bit that marks the token of a log read as belonging to a survey.
@@ -213,8 +215,18 @@ impl ArchivedLogs {
         own: Option<Fingerprint>,
         now: Time,
     ) -> Survey {
-        let replica = &mut context.groups[slot];
-        let (group, mismatch) = (replica.group.0, mismatch(replica, log, own));
+        let replica = &context.groups[slot];
+        let (group, mut mismatch) = (replica.group.0, mismatch(replica, log, own));
+        if mismatch.is_none()
+            && Features::of(replica.level).origins
+            && may_lack_uploads(replica, &context.io.wal, log)
+        {
+            match self.offloading.is_store_shared(context, slot, now) {
+                Some(true) => {}
+                Some(false) => mismatch = Some(Mismatch::OtherStore),
+                None => return Survey::Read(log.clone(), own),
+            }
+        }
         let is_beyond = matches!(mismatch, Some(Mismatch::Beyond { .. }));
         let led = self.offloading.led.get_mut(&slot).expect("it is surveyed");
         let was_beyond = std::mem::replace(&mut led.was_beyond, is_beyond);
@@ -226,13 +238,13 @@ impl ArchivedLogs {
         if let Some(mismatch) = mismatch {
             self.offloading.send_command(group, Order::Refuse(mismatch));
             return Survey::Due(now.plus(match mismatch {
-                Mismatch::Unreadable(_) => limits::STORE_RETRY_NS,
+                Mismatch::Unreadable(_) | Mismatch::OtherStore => limits::STORE_RETRY_NS,
                 _ => REFUSED_RETRY_NS,
             }));
         }
         led.newest_state = log.newest_state;
         self.offloading.send_command(group, Order::Accept(log.last));
-        let sealed = &mut replica.files.sealed;
+        let sealed = &mut context.groups[slot].files.sealed;
         if log.is_new || log.last > 0 {
             sealed.forget_stored_after(log.last);
         }
@@ -242,6 +254,16 @@ impl ArchivedLogs {
         }
         Survey::Passed
     }
+}
+
+/// Returns whether entries after the end of the stored log seem to have been uploaded to another store.
+fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) -> bool {
+    let (sealed, next) = (&replica.files.sealed, log.last + 1);
+    let has_receipt = (sealed.stored().all().last()).is_some_and(|(_, last)| *last >= next);
+    let has_next = (wal.entries(replica.group.0)).is_some_and(|(first, _)| first <= next)
+        || sealed.files().iter().any(|file| file.holds(next));
+    // A replica that has loaded a snapshot does not know the receipts before it.
+    has_receipt || replica.files.snapshot_index().0 > next && (log.is_new || !has_next)
 }
 
 /// Compares the end of the stored log with the leader's own entry at that index.

@@ -51,6 +51,9 @@ pub(crate) const SITE: u8 = 33;
 /// there asks for such a report.
 pub(crate) const ORIGIN: u8 = 34;
 
+/// The request kind that asks which object store the receiver has, or answers that question.
+pub(crate) const STORE: u8 = 35;
+
 /// Returns the kind of file that a request kind fetches, if it fetches a file.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

@@ -13,7 +13,7 @@ use crate::metrics::notice::Notice;
 use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::request_kinds::{
-    CLOCK, DISTANCES, ENCRYPTION, LOG_END, ORIGIN, POSITION, SITE, STANDINGS,
+    CLOCK, DISTANCES, ENCRYPTION, LOG_END, ORIGIN, POSITION, SITE, STANDINGS, STORE,
 };
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
@@ -144,6 +144,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 connection,
                 head.number,
             ),
+            STORE => {
+                let offloading = &mut self.background.archived_log.offloading;
+                offloading.receive_store(io.transport, connection, &head, clock.now());
+            }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {
                 let (comparisons, now) = (&mut disk_loss.comparisons, clock.now());

@@ -193,3 +193,46 @@ fn a_cluster_that_is_formatted_again_differs_although_its_terms_and_commands_are
     assert_eq!(vault.mismatches().last(), Some(&Mismatch::Differs(stored)));
     assert_eq!(vault.files(0), [(1, stored)]);
 }
+
+/// Returns a cluster that has uploaded to `right`, and its leader, which alone has the store `wrong`.
+fn with_leader_at(wrong: &Vault, right: &Vault) -> (World, u32) {
+    let mut world = cluster(3, SMALL, right);
+    world.run_for(2 * SECOND);
+    let index = write_barrier(&mut world, false);
+    await_stored(&mut world, right, index);
+    world.run_for(SECOND);
+    let leader = world.elect();
+    world.vault = Some(wrong.clone());
+    world.restart(leader, Crash::Everything);
+    world.run_until(60 * SECOND, "it leads again", |it| {
+        it.leader(0) == Some(leader)
+    });
+    world.run_for(SECOND);
+    (world, leader)
+}
+
+#[test]
+fn a_leader_changes_stores_only_together_with_a_majority() {
+    let (new, old) = (Vault::default(), Vault::identified(7));
+    let (mut world, leader) = with_leader_at(&new, &old);
+    let index = write_barrier(&mut world, false);
+    world.run_for(10 * SECOND);
+    assert_eq!(new.files(0), []);
+    assert_eq!(new.mismatches().last(), Some(&Mismatch::OtherStore));
+    world.restart(leader % 3 + 1, Crash::Everything);
+    await_stored(&mut world, &new, index);
+}
+
+#[test]
+fn the_stored_log_passes_a_barrier_that_went_to_another_store() {
+    // Stores without identities cannot be told apart.
+    let (wrong, right) = (Vault::default(), Vault::default());
+    let (mut world, leader) = with_leader_at(&wrong, &right);
+    let index = write_barrier(&mut world, false);
+    await_stored(&mut world, &wrong, index);
+    add_many(&mut world, 0..40, 30_000);
+    world.run_for(5 * SECOND);
+    world.kill(leader, Crash::Everything);
+    let has_passed = |_: &World| right.files(0).last().is_some_and(|it| it.1 >= index);
+    world.run_until(10 * SECOND, "a later entry is stored", has_passed);
+}

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use sealed::SegmentReader;
-use shard::history::orders::{Event, Fingerprint, Mismatch, Order, StoredLog};
+use shard::history::orders::{Event, Fingerprint, Mismatch, Order, Standing, StoredLog};
 use shard::manifest::{FileId, Manifest};
 use shard::offload::{LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 use shard::receipt::Receipt;
@@ -38,6 +38,8 @@ struct Inner {
     /// True while the files of snapshots are not read.
     holds_states: bool,
     mismatches: Vec<Mismatch>,
+    /// The number in the store's identity, or 0 if it has none.
+    identity: u64,
 }
 
 /// A handle to the in-memory object store. All clones share the same store.
@@ -56,6 +58,13 @@ pub(crate) struct VaultClient {
 }
 
 impl Vault {
+    /// Returns an empty store whose identity has this number.
+    pub(crate) fn identified(identity: u64) -> Self {
+        let vault = Self::default();
+        vault.0.borrow_mut().identity = identity;
+        vault
+    }
+
     /// Returns an independent copy of the stored files, without uploads in flight or planned
     /// failures.
     pub(crate) fn copy(&self) -> Self {
@@ -313,6 +322,11 @@ impl StoreClient for VaultClient {
             Order::Survey { term, .. } => {
                 let log = Some(inner.survey(group));
                 self.events.push((group, Event::Surveyed { term, log }));
+            }
+            Order::Identify { .. } if inner.identity != 0 => {
+                let mut standing = Standing::default();
+                standing.store = inner.identity;
+                self.events.push((group, Event::Identified(standing)));
             }
             Order::Refuse(mismatch) => inner.mismatches.push(mismatch),
             Order::StoreState { manifest, .. } => self.state = Some((*manifest, 0)),

@@ -1,0 +1,114 @@
+//! Compares a leader's object store with those of its group's other voters.
+//!
+//! A receipt makes every replica delete its copies, whichever store the leader has. A store that lacks
+//! earlier uploads is either the target of a move or a mistake in one node's settings, and only the
+//! other nodes can tell which. So a leader asks them before it continues the log in such a store.
+//!
+//! - A voter objects if its store has an identity that the leader's store does not have.
+//! - The leader needs a quorum of voters who do not object, and they must outnumber those who do.
+//! - Only recent answers on the present connections count.
+
+use net::fetch::FetchHead;
+use net::transport::{ConnectionId, Transport};
+use raft::ids::Time;
+
+use crate::context::{Context, Interfaces};
+use crate::history::offload::Offloading;
+use crate::peers::frames;
+use crate::peers::request_kinds::STORE;
+
+/// The ids that tell a question from an answer.
+const QUESTION: u64 = 0;
+const ANSWER: u64 = 1;
+/// The nanoseconds between two questions to a peer, and for which an answer counts.
+const ASK_EVERY_NS: u64 = 500_000_000;
+const VALID_NS: u64 = 3_000_000_000;
+
+/// One shard's questions about its peers' stores.
+#[derive(Default)]
+pub(crate) struct PeerStores {
+    ask_at: Time,
+    /// The last answer on each connection.
+    answers: Vec<Answer>,
+}
+
+struct Answer {
+    connection: ConnectionId,
+    received_at: Time,
+    /// The number in the identity of the peer's store, or 0 if it knows none.
+    store: u64,
+}
+
+impl PeerStores {
+    fn store_of(&self, connection: ConnectionId, now: Time) -> Option<u64> {
+        let answer = (self.answers.iter()).find(|one| one.connection == connection)?;
+        (now.since(answer.received_at) < VALID_NS).then_some(answer.store)
+    }
+
+    fn ask<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+        if now < self.ask_at {
+            return;
+        }
+        self.ask_at = now.plus(ASK_EVERY_NS);
+        let peers = context.cluster.peers.iter();
+        for connection in peers.filter_map(|peer| peer.connection) {
+            // A question that cannot be sent is repeated for as long as a survey waits.
+            let _ = (context.io.transport).send(connection, frames::request(STORE, QUESTION, 0));
+        }
+    }
+}
+
+impl Offloading {
+    /// Returns whether a group's voters accept this node's store, or `None` while answers are missing.
+    pub(super) fn is_store_shared<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        now: Time,
+    ) -> Option<bool> {
+        let (replica, own) = (&context.groups[slot], self.standing.store);
+        let membership = replica.raft.membership();
+        let (mut voters, mut accepting, mut objecting, mut is_awaited) = (0, 0, 0, false);
+        for voter in membership.members().iter().filter(|one| one.votes()) {
+            voters += 1;
+            let peer = context.cluster.peers.of_group(replica.group, voter.node);
+            match peer.and_then(|peer| self.peer_stores.store_of(peer.connection?, now)) {
+                _ if voter.node == context.setup.node => accepting += 1,
+                Some(store) if store == 0 || store == own => accepting += 1,
+                Some(_) => objecting += 1,
+                None => is_awaited |= peer.is_some_and(|peer| peer.alive),
+            }
+        }
+        // A group that commits with a minority must also be able to upload with it.
+        let has_quorum = accepting >= membership.quorum().commit() && accepting > objecting;
+        if 2 * accepting > voters || has_quorum && !is_awaited {
+            return Some(true);
+        }
+        self.peer_stores.ask(context, now);
+        (objecting > 0 && !is_awaited).then_some(false)
+    }
+
+    /// Handles a peer's question about this node's store, or its answer about its own.
+    pub(crate) fn receive_store(
+        &mut self,
+        transport: &mut dyn Transport,
+        connection: ConnectionId,
+        head: &FetchHead,
+        now: Time,
+    ) {
+        if head.id == QUESTION {
+            let answer = frames::request(STORE, ANSWER, self.standing.store);
+            // If the answer cannot be sent, the peer repeats its question.
+            let _ = transport.send(connection, answer);
+            return;
+        }
+        let answers = &mut self.peer_stores.answers;
+        answers.retain(|one| one.connection != connection && now.since(one.received_at) < VALID_NS);
+        answers.push(Answer {
+            connection,
+            received_at: now,
+            store: head.number,
+        });
+        self.look_again = true;
+    }
+}
