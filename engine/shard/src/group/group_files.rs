@@ -56,6 +56,12 @@ pub struct GroupFiles {
 }
 
 impl GroupFiles {
+    /// Records the receipts that recovery has found in the log after the snapshot.
+    pub(crate) fn recovered(&mut self, receipts: &[Receipt]) {
+        self.sealed.skipped_upto = self.snapshot_index().0;
+        receipts.iter().for_each(|one| self.received(one));
+    }
+
     /// Records that the entries named by an applied receipt are in the object store.
     pub(crate) fn received(&mut self, receipt: &Receipt) {
         let (first, last) = receipt.range();

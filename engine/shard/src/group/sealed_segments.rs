@@ -114,6 +114,8 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
+    /// The index of the snapshot that the replica has last loaded. Receipts up to there may be unknown.
+    pub(crate) skipped_upto: u64,
 }
 
 impl SealedSegments {

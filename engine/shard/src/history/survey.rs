@@ -263,7 +263,7 @@ fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) 
     let has_next = (wal.entries(replica.group.0)).is_some_and(|(first, _)| first <= next)
         || sealed.files().iter().any(|file| file.holds(next));
     // A replica that has loaded a snapshot does not know the receipts before it.
-    has_receipt || replica.files.snapshot_index().0 > next && (log.is_new || !has_next)
+    has_receipt || sealed.skipped_upto > next && (log.is_new || !has_next)
 }
 
 /// Compares the end of the stored log with the leader's own entry at that index.

@@ -125,7 +125,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
             set_aside_strays(&mut replica.files, archive)?;
         }
-        receipts.iter().for_each(|one| replica.files.received(one));
+        replica.files.recovered(&receipts);
         replicas.push(replica);
     }
     Ok(Recovered {

@@ -212,6 +212,7 @@ impl Snapshots {
         replica.applied = replica.applied.max(last.index);
         replica.commit = replica.commit.max(last.index);
         replica.files.log_bytes = 0;
+        replica.files.sealed.skipped_upto = last.index.0;
         context.metrics.maintenance.installs += 1;
         self.resume(context, slot, manifest, now);
         FetchStep::Ends
