@@ -9,6 +9,10 @@
 use crate::ids::Index;
 use crate::membership::Membership;
 use crate::rare::Rare;
+use crate::wire::CONFIGURATIONS_MAX;
+
+/// The bytes of configurations that fit into one message beside the descriptors of its entries.
+const APPEND_BYTES_MAX: usize = 6_000;
 
 /// The configuration as of the snapshot, and those in the log after it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -110,6 +114,26 @@ impl Configurations {
         self.note_latest();
     }
 
+    /// Returns the last of the entries `first..=last` up to which their configurations fit into one
+    /// `Append`. A configuration that is too large to share one is sent alone.
+    #[inline]
+    pub(crate) fn fit(&self, first: Index, last: Index) -> Index {
+        if self.latest_index() < first {
+            return last;
+        }
+        let from = self.newer.partition_point(|(at, _)| *at < first);
+        let mut within = self.newer[from..]
+            .iter()
+            .take_while(|(at, _)| *at <= last)
+            .enumerate();
+        let mut bytes = Vec::new();
+        let excess = within.find(|(count, (_, membership))| {
+            membership.encode(&mut bytes);
+            *count == CONFIGURATIONS_MAX || bytes.len() > APPEND_BYTES_MAX
+        });
+        excess.map_or(last, |(_, (at, _))| at.prev().max(first))
+    }
+
     /// Returns the configurations among the entries `first..=last`.
     #[inline]
     pub(crate) fn within(&self, first: Index, last: Index) -> Rare<(Index, Membership)> {
@@ -125,4 +149,25 @@ impl Configurations {
         let upto = self.newer.partition_point(|(at, _)| *at <= last);
         self.newer[from..upto.max(from)].to_vec().into()
     }
+}
+
+#[test]
+fn an_append_has_no_more_configurations_than_its_receiver_reads() {
+    use crate::ids::NodeId;
+    use crate::target::Target;
+
+    let small = Membership::of_voters(&[NodeId(1)]).expect("one voter");
+    let mut large = small.clone();
+    let addresses = (1..=40)
+        .map(|node| (NodeId(node), "h".repeat(200)))
+        .collect();
+    large.target = Some(Box::new(Target {
+        addresses,
+        ..Target::default()
+    }));
+    let newer = (1..=100).map(|index| (Index(index), small.clone()));
+    let newer = newer.chain([(Index(200), large)]).collect();
+    let all = Configurations::new(small, Index(0), newer).expect("they are in order");
+    let ends = [1, 65, 200, 201].map(|first| all.fit(Index(first), Index(300)).0);
+    assert_eq!(ends, [64, 199, 200, 300]);
 }

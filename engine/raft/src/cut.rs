@@ -38,7 +38,9 @@ impl AppendRange {
     pub(crate) fn fill(&mut self, view: &View<'_>, first: Index) {
         let prev = first.prev();
         let most = Index(prev.0 + u64::from(view.config.max_append_entries));
-        let last = view.log.last_index().min(most);
+        let last = view
+            .configurations
+            .fit(first, view.log.last_index().min(most));
         let (last, mut bytes) = view.tail.fit(first, last, view.config.max_append_bytes);
         let described = view.log.describe(first, last, &mut self.runs);
         if described < last {
