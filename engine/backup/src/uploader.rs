@@ -46,6 +46,9 @@ const POLL_INTERVAL_NS: u64 = 50_000_000;
 /// The nanoseconds after which a refusal is no longer reported. A leader tries again within half that
 /// time, so a core that has not done so has stopped leading the group.
 const REFUSED_FOR_NS: u64 = 60_000_000_000;
+/// The same for a store that the other voters do not have yet. A leader checks that much more often, and every
+/// move to another store passes through it.
+const OTHER_STORE_FOR_NS: u64 = 3 * shard::limits::STORE_RETRY_NS;
 
 /// The settings of an uploader.
 #[non_exhaustive]
@@ -148,7 +151,7 @@ pub struct Uploader<S> {
     lookups: BTreeMap<u64, (u64, u64)>,
     last_lookup: u64,
     answers: VecDeque<(u64, Answer)>,
-    /// The monotonic time and the cause of each refusal that no success has followed.
+    /// The monotonic time until which each refusal is reported, unless a success follows, and its cause.
     refusals: BTreeMap<(u64, Work), (u64, String)>,
     trouble: Option<String>,
     /// The scheduler's last error.
@@ -295,8 +298,7 @@ impl<S: ObjectStore> Uploader<S> {
         self.run_procedures(now, wall);
         self.read_previous(now, wall);
         self.report_standing(now);
-        self.refusals
-            .retain(|_, (at, _)| now < *at + REFUSED_FOR_NS);
+        self.refusals.retain(|_, (until, _)| now < *until);
     }
 
     fn uploaded(&mut self, group: u64, result: &Result<cold::offload::Receipt, JobError>) {
@@ -332,7 +334,8 @@ impl<S: ObjectStore> Uploader<S> {
     }
 
     fn refuse(&mut self, group: u64, work: Work, cause: String) {
-        self.refusals.insert((group, work), (self.now, cause));
+        self.refusals
+            .insert((group, work), (self.now + REFUSED_FOR_NS, cause));
     }
 
     /// Records a failure that the scheduler knows nothing about.

@@ -7,10 +7,10 @@ use std::task::Poll;
 use cold::manifest::Manifest;
 use cold::store::ObjectStore;
 use foundation::executor;
-use shard::history::orders::{Event, Order, StoredLog};
+use shard::history::orders::{Event, Mismatch, Order, StoredLog};
 
 use super::survey::{explain, survey};
-use super::{Answer, Uploader, Work};
+use super::{Answer, OTHER_STORE_FOR_NS, Uploader, Work};
 use crate::catalog::newest_moment;
 use crate::error::ObjectError;
 use crate::ownership::ClaimError;
@@ -93,7 +93,14 @@ impl<S: ObjectStore> Uploader<S> {
                 self.scheduler().offloads().trust_upto(group, last);
                 self.refusals.remove(&(group, Work::Survey));
             }
-            Order::Refuse(mismatch) => self.fail(group, Work::Survey, explain(group, mismatch)),
+            Order::Refuse(mismatch) => {
+                self.fail(group, Work::Survey, explain(group, mismatch));
+                if mismatch == Mismatch::OtherStore
+                    && let Some((until, _)) = self.refusals.get_mut(&(group, Work::Survey))
+                {
+                    *until = self.now + OTHER_STORE_FOR_NS;
+                }
+            }
             Order::KeepForBackup => self.keep_for_backup(group),
             Order::StoreState {
                 cluster,
