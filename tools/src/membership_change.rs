@@ -5,6 +5,8 @@
 //!   serializes them.
 //! - All state is in the groups' logs, so the command may be interrupted and repeated at any time.
 
+mod plan;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::thread;
@@ -13,15 +15,19 @@ use std::time::Duration;
 use engine::NodeId;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
+use engine::members::GroupVoters;
 use engine::members::{self, Placed, Placement, Progress, Target, TargetError};
 use net::client::ClientError;
 use net::handshake::LEVEL_OF_MEMBERS;
 use net::refusal::Refusal;
 use net::session::SessionError;
+use raft::pool::Pool;
 
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 use crate::nodes::{Contact, Nodes, QueryError, in_parallel, unanswered};
+
+pub(crate) use self::plan::Plan;
 
 /// The timeout for a request to one core.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,8 +37,6 @@ const LOG_EVERY_NS: u64 = 2_000_000_000;
 
 /// The error with which older versions answer any request under an operator's certificate.
 const REQUESTS_FORBIDDEN: SessionError = SessionError::ToldOff(Refusal::NotAllowed(3));
-
-type TargetCommand<'a> = Option<(u64, &'a Target)>;
 
 /// The latest reports of a cluster's nodes about their membership.
 pub(crate) struct Survey<'a> {
@@ -47,6 +51,12 @@ pub(crate) struct Survey<'a> {
     pub(crate) placements: BTreeMap<u32, Placement>,
     /// The most up-to-date answer from core 0 of any node.
     pub(crate) newest: Progress,
+    /// The pool in that answer, unless every node has every group.
+    pool: Option<Pool>,
+    /// The newest known voters of each group.
+    pub(crate) group_voters: BTreeMap<u64, GroupVoters>,
+    /// The site of each node, as the node itself or else a peer has reported it.
+    sites: BTreeMap<u32, String>,
 }
 
 impl<'a> Survey<'a> {
@@ -60,13 +70,16 @@ impl<'a> Survey<'a> {
             answers: BTreeMap::new(),
             placements: BTreeMap::new(),
             newest: Progress::default(),
+            pool: None,
+            group_voters: BTreeMap::new(),
+            sites: BTreeMap::new(),
         };
         let mut silent = Vec::new();
         for (host, answer) in
             contact
                 .addresses
                 .iter()
-                .zip(query_all(contact, &contact.addresses, None))
+                .zip(query_all(contact, &contact.addresses, &[]))
         {
             match answer {
                 Ok((node, cores)) => {
@@ -89,7 +102,7 @@ impl<'a> Survey<'a> {
         // appears.
         loop {
             let newest_number = survey.newest.nodes.order;
-            survey.again(None);
+            survey.again(&[]);
             if survey.newest.nodes.order == newest_number {
                 return Ok(survey);
             }
@@ -126,6 +139,9 @@ impl<'a> Survey<'a> {
     /// Returns the latest target configuration, or the initial configuration if there has been no
     /// change yet.
     pub(crate) fn target(&self) -> Target {
+        if let Some(pool) = &self.pool {
+            return pool.cluster.clone();
+        }
         let nodes = &self.newest.nodes;
         Target::decode(&self.newest.target).unwrap_or_else(|_| Target {
             level: self.level(),
@@ -137,6 +153,15 @@ impl<'a> Survey<'a> {
                 .collect(),
             ..Target::default()
         })
+    }
+
+    /// Returns the number of nodes that have each group, unless all of them do.
+    pub(crate) fn copies(&self) -> Option<u8> {
+        self.pool.as_ref().map(|pool| pool.copies)
+    }
+
+    pub(crate) fn groups(&self) -> u64 {
+        self.reached(0).1
     }
 
     /// Sums a counter over the cores of a node.
@@ -198,28 +223,25 @@ impl<'a> Survey<'a> {
         open
     }
 
-    /// Sends the target repeatedly until all groups have reached it. A target that differs from the
-    /// current one gets the next number.
+    /// Sends the change repeatedly until all groups have carried it out.
     pub(crate) fn carry_out(
         &mut self,
-        mut target: Target,
+        plan: &Plan,
         timeout: Option<Duration>,
     ) -> Result<(), Failure> {
-        target.number += u64::from(target != self.target() || target.number == 0);
+        let target = plan.target();
         let began = SystemClock.now();
         let (mut logged_at, mut logged) = (began, String::new());
         let mut was_reached = false;
         loop {
             let present = self.target();
-            if present.number >= target.number && present != target {
+            let is_accepted = present == *target && self.copies() == plan.copies();
+            if present.number >= target.number && !is_accepted {
                 return Err(
                     self.failure(&cluster::ORDER_REFUSED, TargetError::Superseded.to_string())
                 );
             }
-            self.again(Some((
-                if present == target { u64::MAX } else { 1 },
-                &target,
-            )));
+            self.again(&plan.body(if is_accepted { u64::MAX } else { 1 }));
             if let Some(cause) = self
                 .answers
                 .values()
@@ -228,7 +250,7 @@ impl<'a> Survey<'a> {
             {
                 return Err(self.failure(&cluster::ORDER_REFUSED, cause));
             }
-            let (open, now) = (self.open(&target).join("; "), SystemClock.now());
+            let (open, now) = (self.open(target).join("; "), SystemClock.now());
             // Require two successful rounds, so that all answers in the survey are from after the
             // change.
             if std::mem::replace(&mut was_reached, open.is_empty()) && was_reached {
@@ -250,11 +272,25 @@ impl<'a> Survey<'a> {
     /// Returns the id of the node that answers at an address.
     pub(crate) fn node_at(&self, host: &Place) -> Result<u32, QueryError> {
         let (_, (node, _)) =
-            Nodes::query_at(host, |address| query_node(self.contact, address, None))?;
+            Nodes::query_at(host, |address| query_node(self.contact, address, &[]))?;
         Ok(node)
     }
 
-    fn again(&mut self, command: TargetCommand<'_>) {
+    /// Returns the site of the node at an address. It waits a moment, because the node may be starting.
+    fn site_at(&self, host: &Place) -> Option<String> {
+        let began = SystemClock.now();
+        loop {
+            match Nodes::query_at(host, |address| query_node(self.contact, address, &[])) {
+                Ok((_, (_, mut cores))) => return Some(cores.pop()?.placement.site),
+                Err(_) if Duration::from_nanos(SystemClock.now().since(began)) > TIMEOUT => {
+                    return None;
+                }
+                Err(_) => thread::park_timeout(PAUSE),
+            }
+        }
+    }
+
+    fn again(&mut self, command: &[u8]) {
         let nodes = &self.newest.nodes.nodes;
         let address_of = |node: &members::Node| {
             self.given
@@ -279,14 +315,26 @@ impl<'a> Survey<'a> {
     fn note(&mut self, node: u32, cores: Vec<Placed>) {
         self.placements
             .extend(cores.first().map(|core| (node, core.placement.clone())));
-        let cores = Vec::from_iter(cores.into_iter().map(|core| core.progress));
-        let knowledge = |core: &Progress| (core.nodes.order, core.removed.len(), core.reached);
-        if let Some(first) = cores
-            .first()
-            .filter(|first| knowledge(first) >= knowledge(&self.newest))
-        {
-            self.newest = first.clone();
+        for (voters, groups) in cores.iter().flat_map(|core| &core.group_voters) {
+            for group in groups {
+                let known = self.group_voters.entry(*group).or_default();
+                if *known < *voters {
+                    known.clone_from(voters);
+                }
+            }
         }
+        if let Some(first) = cores.first() {
+            for (peer, site) in &first.peer_sites {
+                self.sites.entry(*peer).or_insert_with(|| site.clone());
+            }
+            self.sites.insert(node, first.placement.site.clone());
+            let knowledge = |core: &Progress| (core.nodes.order, core.removed.len(), core.reached);
+            if knowledge(&first.progress) >= knowledge(&self.newest) {
+                self.newest = first.progress.clone();
+                self.pool = Pool::decode(&first.pool).ok();
+            }
+        }
+        let cores = Vec::from_iter(cores.into_iter().map(|core| core.progress));
         self.answers.insert(node, cores);
     }
 }
@@ -294,7 +342,7 @@ impl<'a> Survey<'a> {
 fn query_all(
     contact: &Contact,
     hosts: &[Place],
-    command: TargetCommand<'_>,
+    command: &[u8],
 ) -> Vec<Result<(u32, Vec<Placed>), QueryError>> {
     in_parallel(hosts, |host| {
         Nodes::query_at(host, |address| query_node(contact, address, command))
@@ -305,7 +353,7 @@ fn query_all(
 fn query_node(
     contact: &Contact,
     mut address: SocketAddr,
-    command: TargetCommand<'_>,
+    command: &[u8],
 ) -> Result<(u32, Vec<Placed>), QueryError> {
     let mut connection = contact.connect(address, TIMEOUT)?;
     let welcome = *connection.welcome();
@@ -316,7 +364,7 @@ fn query_node(
             address.set_port(base.saturating_add(core));
             connection = contact.connect(address, TIMEOUT)?;
         }
-        match members::placed_progress(&mut connection, command, TIMEOUT) {
+        match members::send_change(&mut connection, command.to_vec().into(), TIMEOUT) {
             Ok(Some(core_report)) if core_report.progress.groups > 0 => cores.push(core_report),
             Ok(_) | Err(ClientError::Session(REQUESTS_FORBIDDEN)) => break,
             Err(error) => return Err(error.into()),

@@ -5,50 +5,17 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use engine::{
-    Account, Client, CreateTransferStatus, GroupId, LedgerClient, Transfer, TransferFlags,
-};
+use engine::{Account, GroupId, LedgerClient, Transfer};
 use ledger::instruction::operation;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::IntoBytes;
 
+use crate::chain_load::{GROUPS, assert_paid, credits_in, while_paying};
 use crate::cluster::Cluster;
 use crate::levels::describe_as_level;
 use crate::processes::{
-    SetOnDrop, copy, count_found, create_accounts, create_transfers, files_below, results_of,
-    transfers, until,
+    copy, count_found, create_accounts, create_transfers, files_below, transfers, until,
 };
-
-const GROUPS: u32 = 6;
-
-/// Returns the ledger of a group, and the id of its payee. The payer's id is one less.
-fn payee_in(group: u32) -> (u32, u128) {
-    (GROUPS + group, 2 * u128::from(group) + 2)
-}
-
-/// Returns a chain that pays 1 in every group.
-fn chain(number: u64) -> Vec<Transfer> {
-    let leg = |group| {
-        let (ledger, payee) = payee_in(group);
-        let id = u128::from(number * u64::from(GROUPS) + u64::from(group) + 1);
-        let mut leg = Transfer::new(id, ledger, 1)
-            .between(payee - 1, payee)
-            .with_amount(1);
-        if group + 1 < GROUPS {
-            leg = leg.with_flags(TransferFlags::LINKED);
-        }
-        leg
-    };
-    (0..GROUPS).map(leg).collect()
-}
-
-fn credits_in(client: &mut Client, group: u32) -> u128 {
-    let id = payee_in(group).1.as_bytes().to_vec();
-    let found = client.request(GroupId(group.into()), operation::LOOKUP_ACCOUNTS, id);
-    let payee = Account::read_from_bytes(&found.expect("an answer")).expect("the account");
-    payee.credits_posted.get()
-}
 
 #[test]
 fn nodes_take_other_numbers_of_cores_in_turn_while_chains_are_paid() {
@@ -58,57 +25,23 @@ fn nodes_take_other_numbers_of_cores_in_turn_while_chains_are_paid() {
         .with_gateways()
         .started();
     let ledger = LedgerClient::new(cluster.layout()).expect("a client");
-    let accounts = (0..GROUPS)
-        .map(payee_in)
-        .flat_map(|(ledger, id)| [id - 1, id].map(|id| Account::new(id, ledger, 1)));
-    results_of(ledger.create_accounts(&Vec::from_iter(accounts)));
-    let (paid, is_done, mut reader) =
-        (AtomicU64::new(0), AtomicBool::new(false), cluster.client(1));
-    std::thread::scope(|scope| {
-        let _stop = SetOnDrop(&is_done);
-        scope.spawn(|| {
-            while !is_done.load(Ordering::Relaxed) {
-                for result in
-                    results_of(ledger.create_transfers(&chain(paid.load(Ordering::Relaxed))))
-                {
-                    assert_eq!(
-                        result.transfer_status(),
-                        Some(CreateTransferStatus::Created)
-                    );
-                }
-                paid.fetch_add(1, Ordering::Relaxed);
-            }
-        });
+    let mut reader = cluster.client(1);
+    let paid = while_paying(&ledger, |await_payments| {
         for (node, cores) in [(0, 3), (1, 1), (2, 4), (0, 1), (2, 1)] {
             cluster.stop(&[node]);
             cluster.start(node, &format!("--cores {cores}"));
             cluster.remote().await_health();
             assert_eq!(cluster.status(node)["cores"], cores);
-            let before = paid.load(Ordering::Relaxed);
-            until("payments go on", || {
-                paid.load(Ordering::Relaxed) > before + 10
-            });
-            (0..GROUPS)
-                .for_each(|group| assert!(credits_in(&mut reader, group) > u128::from(before)));
+            let before = await_payments();
+            (0..GROUPS).for_each(|group| assert!(credits_in(&mut reader, group) > before));
         }
     });
     // Each node keeps its number, and a client that expects the founding number finds the groups.
     cluster.start_all("");
-    let mut client = cluster.client(2);
-    for group in 0..GROUPS {
-        assert_eq!(
-            credits_in(&mut client, group),
-            u128::from(paid.load(Ordering::Relaxed))
-        );
-    }
+    assert_paid(&ledger, &mut cluster.client(2), paid);
     assert_eq!(
         [0, 1, 2].map(|node| cluster.status(node)["cores"].clone()),
         [1, 1, 1]
-    );
-    let results = results_of(ledger.create_transfers(&chain(0)));
-    assert_eq!(
-        results[0].transfer_status(),
-        Some(CreateTransferStatus::Exists)
     );
 }
 

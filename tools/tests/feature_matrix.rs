@@ -126,6 +126,10 @@ impl Bank {
 
     fn undergo(&mut self, procedure: &Procedure) {
         self.step(procedure.name, procedure.run);
+        self.check_everything();
+    }
+
+    fn check_everything(&mut self) {
         self.deployment.await_health();
         self.connect();
         self.step("  the answers", Self::compare);

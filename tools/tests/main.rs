@@ -17,10 +17,12 @@ mod books;
 #[path = "../../engine/tests/gateway/caller.rs"]
 #[allow(dead_code, reason = "the engine's tests need more of it")]
 mod caller;
+mod chain_load;
 mod changes;
 mod cluster;
 mod cold_store;
 mod command_line;
+mod copies;
 mod cores;
 mod corruption;
 mod crossing;

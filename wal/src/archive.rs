@@ -334,6 +334,13 @@ pub trait Archive {
         let _ = (now_ns, name);
     }
 
+    /// Starts to remove all finished files of a group, whether listed or retired. No completion follows,
+    /// but that of a later [`Archive::remove`] shows that it has ended. The default removes nothing.
+    #[doc(hidden)]
+    fn remove_group(&mut self, now_ns: u64, group: u64) {
+        let _ = (now_ns, group);
+    }
+
     /// Hints that a mapped file will rarely be read, so that its pages can be evicted from memory.
     fn cool(&mut self, now_ns: u64, name: Name) {
         let _ = (now_ns, name);

@@ -264,7 +264,11 @@ impl Membership {
         Ok(())
     }
 
-    fn retire(&mut self, node: NodeId) {
+    /// Records that a node has left the cluster, unless it has only left this group.
+    pub(crate) fn retire(&mut self, node: NodeId) {
+        if self.pool().is_some_and(|pool| pool.has(node)) {
+            return;
+        }
         if self.retired.len() == RETIRED_MAX {
             self.retired.remove(0);
         }

@@ -51,6 +51,8 @@ pub mod membership;
 pub mod message;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+#[doc(hidden)]
+pub mod pool;
 pub mod progress;
 pub mod quorum;
 pub mod quorum_read;

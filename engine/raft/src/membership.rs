@@ -9,8 +9,11 @@
 //! - `generation` numbers the configurations of a group without gaps.
 //! - Every `Membership` is checked against these rules when it is built, changed or decoded.
 
+use std::sync::Arc;
+
 use crate::durability::{CLASSES_MAX, Class};
 use crate::ids::{Index, NodeId};
+use crate::pool::Pool;
 use crate::quorum::{Quorum, QuorumError, VOTERS_MAX, VoteResult, committed};
 use crate::target::Target;
 
@@ -96,6 +99,7 @@ pub struct Membership {
     pub(crate) classes: Vec<Class>,
     pub(crate) retired: Vec<NodeId>,
     pub(crate) target: Option<Box<Target>>,
+    pub(crate) pool: Option<Arc<Pool>>,
 }
 
 /// The reason why a configuration is invalid.
@@ -167,6 +171,7 @@ impl Membership {
             classes: Vec::new(),
             retired: Vec::new(),
             target: None,
+            pool: None,
         };
         membership.check()?;
         Ok(membership)

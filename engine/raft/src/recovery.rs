@@ -21,7 +21,7 @@
 //! repaired once its log is durable up to that end.
 
 use crate::alarm::Alarms;
-use crate::config::Damage;
+use crate::config::{Damage, Restored};
 use crate::effects::{Made, Role};
 use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::membership::Membership;
@@ -138,6 +138,19 @@ impl Raft {
         self.damage = Damage::Votes;
         self.persist_hard_state_again();
         self.follow(self.term, self.leader);
+    }
+
+    /// Discards the log of a replica that its group has removed, which then starts again from the
+    /// group's `founding` configuration. Like a replica on a new disk, it counts in no quorum until a
+    /// leader has repaired it. No persist request may be in flight.
+    #[doc(hidden)]
+    pub fn discard_log(&mut self, founding: Membership, seed: u64) {
+        let mut restored = Restored {
+            damage: Damage::Votes,
+            ..Restored::initial(founding)
+        };
+        (restored.hard_state.term, restored.hard_state.vote) = (self.term, self.vote);
+        *self = Self::new(self.config, restored, seed, self.now).expect("an empty log is valid");
     }
 
     /// Returns whether it is still unknown if this replica has lost durable state; see
@@ -364,7 +377,7 @@ impl Raft {
 
 #[test]
 fn lost_entries_do_not_continue_what_a_later_leader_may_have_sent() {
-    use crate::config::{Config, Restored};
+    use crate::config::Config;
 
     let id = |term, index| EntryId {
         term: Term(term),
@@ -390,7 +403,7 @@ fn lost_entries_do_not_continue_what_a_later_leader_may_have_sent() {
 
 #[test]
 fn a_survivor_campaigns_soon_after_a_loss_is_accepted() {
-    use crate::config::{Config, Restored};
+    use crate::config::Config;
 
     let membership = Membership::of_voters(&[1, 2, 3].map(NodeId)).expect("three voters");
     let restored = Restored::initial(membership);

@@ -105,9 +105,14 @@ impl Target {
     /// Checks that the target is valid in itself, regardless of a group's current configuration.
     pub fn check(&self) -> Result<(), TargetError> {
         self.quorum(false)?;
+        self.check_lists(2 * MEMBERS_MAX)
+    }
+
+    /// Checks the lists of nodes, each of which may have `nodes_max` entries.
+    pub(crate) fn check_lists(&self, nodes_max: usize) -> Result<(), TargetError> {
         let is_list = |nodes: &[NodeId]| {
             let is_new = |(at, node): (usize, &NodeId)| node.0 > 0 && !nodes[..at].contains(node);
-            nodes.len() <= 2 * MEMBERS_MAX && nodes.iter().enumerate().all(is_new)
+            nodes.len() <= nodes_max && nodes.iter().enumerate().all(is_new)
         };
         let found: Vec<NodeId> = self.addresses.iter().map(|(node, _)| *node).collect();
         let is_sound = [&self.voters, &self.resting, &found]
@@ -147,6 +152,7 @@ impl Membership {
                 || self
                     .member(**node)
                     .is_some_and(|member| member.incoming.is_none())
+                    && self.pool().is_none_or(|pool| !pool.has(**node))
         };
         let spent = target.voters.iter().find(is_spent);
         spent.map_or(Ok(()), |node| Err(TargetError::Retired(*node)))

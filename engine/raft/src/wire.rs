@@ -29,11 +29,15 @@
 //! membership     generation u64 | bits u8 | sizes 3 u8 | outgoing sizes 3 u8 if joint
 //!                | members u8 | (node u32, site u16, region u16, kinds u8)*
 //!                | classes u8 | (count u8, sites u8, regions u8, witnesses u8)*
-//!                | retired u16 | node u32 * | target if bit 2
+//!                | retired u16 | node u32 * | target if bit 2 | pool if bit 3
 //! target         number u64 | level u8 | election u8 | commit u8 (0 0: majorities, 0 1: automatic)
 //!                | voters u8 | node u32 * | resting u8 | node u32 *
 //!                | addresses u8 | (node u32, bytes u16, UTF-8)*
+//! pool           target | copies u8
+//! assignment     pool | removed u16 | node u32 * | groups u32 | (position in the pool u8, for each copy)*
 //! ```
+
+use std::sync::Arc;
 
 use crate::durability::Class;
 use crate::ids::{EntryId, Index, NodeId, ReadId, Term};
@@ -41,6 +45,7 @@ use crate::membership::{Kind, Member, Membership, MembershipError, Place};
 use crate::message::{
     Append, AppendOutcome, AppendReply, Body, Message, RUNS_MAX, Runs, SUCCESSORS_MAX, Successors,
 };
+use crate::pool::{self, Assignment, Pool};
 use crate::quorum::Quorum;
 use crate::target::{Sizes, Target};
 
@@ -216,6 +221,7 @@ impl Membership {
             self.outgoing.is_some(),
             self.auto_leave,
             self.target.is_some(),
+            self.pool.is_some(),
         ]);
         to.sizes(self.quorum);
         if let Some(outgoing) = self.outgoing {
@@ -240,6 +246,9 @@ impl Membership {
         }
         if let Some(target) = &self.target {
             target.encode(to.0);
+        }
+        if let Some(pool) = &self.pool {
+            pool.encode(to.0);
         }
     }
 
@@ -281,6 +290,69 @@ impl Target {
         let target = from.target()?;
         from.end()?;
         Ok(target)
+    }
+}
+
+impl Pool {
+    /// Appends the pool's encoding to `to`. The pool must have passed `Pool::check`.
+    pub fn encode(&self, to: &mut Vec<u8>) {
+        self.cluster.encode(to);
+        to.push(self.copies);
+    }
+
+    /// Reads a pool that fills `bytes` exactly.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let mut from = Reader(bytes);
+        let pool = from.pool()?;
+        from.end()?;
+        Ok(pool)
+    }
+}
+
+impl Assignment {
+    /// Appends the assignment's encoding to `to`.
+    ///
+    /// # Panics
+    /// Panics unless the assignment has passed `Assignment::check`.
+    pub fn encode(&self, to: &mut Vec<u8>) {
+        self.pool.encode(to);
+        let mut to = Writer(to);
+        to.u16(self.removed.len() as u16);
+        self.removed.iter().for_each(|node| to.u32(node.0));
+        to.u32(self.voters.len() as u32);
+        for voter in self.voters.iter().flatten() {
+            let position = self
+                .pool
+                .cluster
+                .voters
+                .iter()
+                .position(|node| node == voter);
+            to.u8(position.expect("all voters are in the pool") as u8);
+        }
+    }
+
+    /// Reads an assignment that fills `bytes` exactly.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let mut from = Reader(bytes);
+        let pool = Arc::new(from.pool()?);
+        let removed = from.u16().and_then(|count| from.nodes(count))?;
+        let (groups, copies) = (from.u32()? as usize, usize::from(pool.copies));
+        if groups > pool::GROUPS_MAX || from.0.len() != groups * copies {
+            return Err(WireError::Field);
+        }
+        let node = |position: &u8| pool.cluster.voters.get(usize::from(*position)).copied();
+        let voters = from
+            .0
+            .chunks(copies)
+            .map(|group| group.iter().map(node).collect());
+        let voters = voters.collect::<Option<_>>().ok_or(WireError::Field)?;
+        let assignment = Self {
+            pool,
+            removed,
+            voters,
+        };
+        assignment.check().map_err(|_| WireError::Field)?;
+        Ok(assignment)
     }
 }
 
@@ -511,6 +583,21 @@ impl Reader<'_> {
     }
 
     fn target(&mut self) -> Result<Target, WireError> {
+        let target = self.unchecked_target()?;
+        target.check().map_err(|_| WireError::Field)?;
+        Ok(target)
+    }
+
+    fn pool(&mut self) -> Result<Pool, WireError> {
+        let pool = Pool {
+            cluster: self.unchecked_target()?,
+            copies: self.u8()?,
+        };
+        pool.check().map_err(|_| WireError::Field)?;
+        Ok(pool)
+    }
+
+    fn unchecked_target(&mut self) -> Result<Target, WireError> {
         let mut target = Target {
             number: self.u64()?,
             level: self.u8()?,
@@ -531,14 +618,13 @@ impl Reader<'_> {
             let text = str::from_utf8(text).map_err(|_| WireError::Field)?;
             target.addresses.push((node, text.to_owned()));
         }
-        target.check().map_err(|_| WireError::Field)?;
         Ok(target)
     }
 
     fn membership(&mut self) -> Result<Membership, WireError> {
         let generation = self.u64()?;
-        let [joint, auto_leave, has_target] = self.bits()?;
-        if auto_leave && !joint {
+        let [joint, auto_leave, has_target, has_pool] = self.bits()?;
+        if auto_leave && !joint || has_pool && !has_target {
             return Err(WireError::Field);
         }
         let sizes = self.take::<3>()?;
@@ -574,6 +660,7 @@ impl Reader<'_> {
         }
         let retired = self.u16().and_then(|count| self.nodes(count))?;
         let target = has_target.then(|| self.target()).transpose()?;
+        let pool = has_pool.then(|| self.pool()).transpose()?;
         let quorum = |voters: usize, [election, commit, read]: [u8; 3]| {
             Quorum::new(voters, election.into(), commit.into(), read.into())
                 .map_err(MembershipError::from)
@@ -593,6 +680,7 @@ impl Reader<'_> {
             classes,
             retired,
             target: target.map(Box::new),
+            pool: pool.map(Arc::new),
         };
         membership.check()?;
         Ok(membership)

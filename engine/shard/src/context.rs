@@ -47,8 +47,24 @@ impl<I: Interfaces> Context<'_, I> {
     /// Returns the next connected node after `from` in round-robin order, or `from` itself if no
     /// node is connected.
     pub(crate) fn other_peer(&self, from: NodeId) -> NodeId {
+        self.next_peer(from, &|_| true)
+    }
+
+    /// Acts as [`Self::other_peer`], but skips the nodes that have no copy of the group.
+    pub(crate) fn other_holder(&self, slot: u32, from: NodeId) -> NodeId {
+        let membership = self.groups[slot].known_membership();
+        self.next_peer(from, &|node| {
+            membership.pool().is_none() || membership.member(node).is_some()
+        })
+    }
+
+    fn next_peer(&self, from: NodeId, is_wanted: &dyn Fn(NodeId) -> bool) -> NodeId {
         let connected = || {
-            let peers = self.cluster.peers.iter();
+            let peers = self
+                .cluster
+                .peers
+                .iter()
+                .filter(|peer| is_wanted(peer.node));
             (peers.filter(|peer| peer.connection.is_some())).map(|peer| peer.node)
         };
         let after = connected().find(|node| *node > from);

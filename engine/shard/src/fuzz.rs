@@ -22,6 +22,7 @@ use crate::peers::relay::Label;
 use crate::peers::{distances, packet};
 use crate::sessions::snapshot::{self, Restoring};
 use crate::sessions::table::Table;
+use crate::shard::copies::announcements;
 
 /// Parses `bytes` as an entry head, a hard state, a manifest, and a packet whose payloads are in
 /// `bulk`.
@@ -41,7 +42,7 @@ pub fn check_record(bytes: &[u8], bulk: &[u8]) {
 }
 
 /// Parses `bytes` as a packed payload, a receipt, a list of round-trip times, a relay label, a
-/// single entry, and a reply to a read of the archived log.
+/// single entry, a leader's announcements, an assignment, and a reply to a read of the archived log.
 ///
 /// # Panics
 /// If a relay label is accepted but does not encode back to the same bytes.
@@ -49,6 +50,8 @@ pub fn check_payload(bytes: &[u8]) {
     let _ = Packed::parse(bytes).map(|packed| packed.unpack(&mut Vec::new()).len());
     let _ = Receipt::parse(bytes);
     let _ = distances::decode(bytes);
+    let _ = announcements::parse(bytes);
+    let _ = raft::pool::Assignment::decode(bytes);
     if let Some((label, packet)) = Label::parse(bytes) {
         assert_eq!([&label.encode(), packet].concat(), bytes);
     }

@@ -1,5 +1,6 @@
 //! The Raft groups of a core: their entries, their replicas, and the files that hold their state.
 
+pub(crate) mod absence;
 pub mod chapter_list;
 pub mod entry;
 pub(crate) mod era;

@@ -108,6 +108,10 @@ pub enum Mutant {
     OtherCoresForgotten,
     /// A change of cores copies the entries, but neither the hard states nor the groups' watermarks.
     CoreChangeForgetsVotes,
+    /// A node deletes its copy of a group that has moved away without asking the new voters.
+    CopiesUnconfirmed,
+    /// A node keeps the files of a group that has moved away.
+    FilesLeftBehind,
 }
 
 foundation::mutant_switch!(pub(crate));

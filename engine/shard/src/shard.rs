@@ -13,6 +13,7 @@ pub(crate) mod background;
 mod between_turns;
 pub(crate) mod clients;
 mod configure;
+pub(crate) mod copies;
 pub(crate) mod disk_loss;
 mod envelopes;
 mod heartbeat;
@@ -46,6 +47,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::shard::background::Background;
 use crate::shard::clients::Clients;
+use crate::shard::copies::Copies;
 use crate::shard::disk_loss::DiskLoss;
 pub use crate::shard::disk_loss::comparison::SetAside;
 use crate::shard::leaving::Shutdown;
@@ -84,6 +86,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) clients: Clients,
     pub(crate) replication: Replication,
     pub(crate) members: Members,
+    pub(crate) copies: Copies<M>,
     pub(crate) disk_loss: DiskLoss,
     pub(crate) sites: Sites,
     pub(crate) shutdown: Shutdown,

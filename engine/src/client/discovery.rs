@@ -32,6 +32,8 @@ pub struct Discovery {
     given: Vec<Place>,
     /// The address or host name of each node, as the cluster has reported it.
     reported: Vec<(u32, Place)>,
+    /// The number of nodes that have each group, if that is known to be fewer than all.
+    pub(crate) copies: Option<u8>,
 }
 
 /// The error for a cluster of which no node answers.
@@ -55,6 +57,7 @@ pub(super) struct ClusterAnswer {
     places: Vec<String>,
     cores: u16,
     groups_total: u64,
+    copies: Option<u8>,
 }
 
 impl Discovery {
@@ -119,6 +122,7 @@ impl Discovery {
             tls,
             given: endpoints.to_vec(),
             reported: best_answer.members(),
+            copies: best_answer.copies,
         })
     }
 
@@ -131,6 +135,7 @@ impl Discovery {
                 .map(|node| node.address.into())
                 .collect(),
             reported: Vec::new(),
+            copies: None,
             layout,
             tls,
         }
@@ -236,6 +241,7 @@ mod tests {
             places: endpoints.iter().map(ToString::to_string).collect(),
             cores: 1,
             groups_total: 1,
+            copies: None,
         }
     }
 

@@ -4,6 +4,7 @@
 //! The founding layout remains the cluster's identity. A joining node stores that layout with
 //! itself appended.
 
+use std::fs::File;
 use std::io::{Error, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
@@ -15,7 +16,9 @@ use net::request::{ReplyHead, RequestHead, Status};
 pub use raft::target::{Sizes, Target, TargetError};
 #[doc(hidden)]
 pub use shard::peers::placement::{Placement, count_sites};
-use shard::shard::orders::{CORE, ORDER, order_body};
+use shard::shard::orders::{CORE, ORDER};
+#[doc(hidden)]
+pub use shard::shard::orders::{GroupVoters, assignment_body, order_body};
 pub use shard::shard::orders::{Node, Nodes, Placed, Progress};
 
 use crate::config::error::EngineError;
@@ -24,6 +27,7 @@ use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
 use crate::network::addresses::{Addresses, nowhere};
 use crate::storage::folder::FormatOptions;
+use crate::storage::folder::POOL_FILE;
 
 /// Queries the progress of a membership change in a core's groups. If `change` is given as
 /// `(number, target)`, the core first proposes the target to each group that it leads and whose
@@ -50,7 +54,19 @@ pub fn placed_progress(
     timeout: Duration,
 ) -> Result<Option<Placed>, ClientError> {
     let body = change.map(|(below, target)| order_body(below, target));
-    let body = Bytes::from(body.unwrap_or_default());
+    send_change(core, body.unwrap_or_default().into(), timeout)
+}
+
+/// Acts as [`placed_progress`] for a change that [`order_body`] or [`assignment_body`] has encoded.
+///
+/// # Errors
+/// Fails like [`progress`].
+#[doc(hidden)]
+pub fn send_change(
+    core: &mut ClientConnection,
+    body: Bytes,
+    timeout: Duration,
+) -> Result<Option<Placed>, ClientError> {
     core.send(&head(ORDER), std::slice::from_ref(&body), crc(&body))?;
     let frame = core.receive(timeout)?;
     match ReplyHead::decode(&frame.head).map(|reply| reply.status) {
@@ -133,4 +149,15 @@ pub fn format_joining_with_origin(
         }
     }
     crate::storage::log::format_among(dir, &options, &names, founders, origin)
+}
+
+/// Marks a folder from [`format_joining`] as belonging to a cluster whose groups live on some of the
+/// nodes. The node then waits to be told which groups it has, even if it is a founder.
+///
+/// # Errors
+/// Fails if the folder cannot be written.
+#[doc(hidden)]
+pub fn mark_as_in_pool(dir: &Path) -> Result<(), Error> {
+    File::create(dir.join(POOL_FILE))?.sync_all()?;
+    File::open(dir)?.sync_all()
 }

@@ -73,18 +73,34 @@ impl Client {
         }
     }
 
-    /// Reads one node's replica. Returns the reply, and the group's leader as that node knows it.
+    /// Reads one node's replica, or the leader's if that node has none. Returns the reply, and the
+    /// group's leader as the answering node knows it.
     pub(crate) fn read_with_leader(
         &mut self,
         node: NodeId,
         request: &Ask,
     ) -> Option<(Bytes, Option<NodeId>)> {
-        self.learn_cores(node);
-        let (head, body) = self
-            .exchange(&[(node, request)], Consistency::Local, ATTEMPT_MIN)
-            .pop()??;
+        let (mut head, mut body) = self.read_at(node, request)?;
+        if head.status == Status::UnknownGroup
+            && head.leader != 0
+            && self.knows(NodeId(head.leader))
+        {
+            (head, body) = self.read_at(NodeId(head.leader), request)?;
+        }
         let leader = Some(NodeId(head.leader)).filter(|leader| leader.0 != 0);
         (head.status == Status::Ok).then_some((body, leader))
+    }
+
+    /// Returns whether a node answers a read by saying that the group lives on other nodes.
+    pub(crate) fn lacks_copy(&mut self, node: NodeId, request: &Ask) -> bool {
+        self.read_at(node, request)
+            .is_some_and(|(head, _)| head.status == Status::UnknownGroup)
+    }
+
+    fn read_at(&mut self, node: NodeId, request: &Ask) -> Option<(ReplyHead, Bytes)> {
+        self.learn_cores(node);
+        self.exchange(&[(node, request)], Consistency::Local, ATTEMPT_MIN)
+            .pop()?
     }
 
     /// Sends a read without a body to each node in turn, and returns the reply of the group's

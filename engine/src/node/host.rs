@@ -30,7 +30,7 @@ use crate::runtime::core::patiently;
 use crate::runtime::driver::wake::Wake;
 use crate::runtime::driver::{Build, CoreIo, Turn};
 use crate::service::gateway::counters::Counters;
-use crate::storage::folder::ARCHIVE;
+use crate::storage::folder::{ARCHIVE, POOL_FILE};
 use crate::storage::keys::{FolderKeys, KeysError, NodeEncryption};
 use crate::storage::log;
 use crate::storage::offload_thread::OffloadThread;
@@ -159,11 +159,14 @@ impl<M: StateMachine> Hosted<M> {
         let Some(mut peers) = self.shard.take_nodes() else {
             return;
         };
+        if self.core == 0 {
+            self.gateway.set_copies(self.shard.copies());
+        }
         peers.retain(|(node, _)| *node != self.node);
         let mut replicas = self.shard.replicas().iter();
         if self.core == 0
             && peers.is_empty()
-            && replicas.all(|one| one.raft.membership().retired().contains(&self.node))
+            && replicas.all(|one| one.known_membership().retired().contains(&self.node))
         {
             let text = "was removed from the cluster".to_owned();
             self.notices.say(Severity::Warning, "removed", 0, text);
@@ -298,7 +301,8 @@ impl<M: StateMachine + 'static> Host<M> {
         let (most, scrub) = (timing.log_bytes_max.0, timing.scrub_bytes_per_second.0);
         let options = log::options(&self.layout, self.node, self.core, most, scrub);
         let core = self.core;
-        let machine = |group| (self.machine)(group, self.layout.limits);
+        let (make, limits) = (self.machine, self.layout.limits);
+        let machine = move |group| make(group, limits);
         let path = self.path.join(ARCHIVE);
         let keys = self.keys.as_ref().map(FolderKeys::of_files);
         let archive =
@@ -321,7 +325,7 @@ impl<M: StateMachine + 'static> Host<M> {
             Box::new(archive),
             options,
             transport,
-            machine,
+            &machine,
             Meanwhile {
                 clock: &SystemClock,
                 addresses: if may_be_copy { &[] } else { &addresses },
@@ -330,6 +334,10 @@ impl<M: StateMachine + 'static> Host<M> {
         let (mut shard, opening) = opened.map_err(|source| EngineError::Open { core, source })?;
         recovery.ends(opening.records, opening.bytes);
         shard.set_addresses(addresses);
+        shard.make_machines_with(machine);
+        if self.path.with_file_name(POOL_FILE).exists() {
+            shard.await_announcements(SystemClock.now());
+        }
         shard.set_aside_with(setting_aside(self.path.clone(), self.notices.clone()));
         let listen = self.addresses.listen(&self.layout, self.node).ok();
         // The peers look for a moved node at the address that `--nodes` gives it.
@@ -360,7 +368,9 @@ impl<M: StateMachine + 'static> Host<M> {
         let first = shard.replicas().first();
         let is_as_founded = self.founding.nodes == self.layout.nodes
             && !self.losses.is_disk_lost
-            && first.is_some_and(|first| first.raft.membership().target().is_none());
+            && first.is_some_and(|first| {
+                first.raft.membership().target().is_none() && !first.is_vacant()
+            });
         for (node, endpoint) in self.addresses.endpoints() {
             if core == 0 && is_as_founded && self.layout.address_of(node, 0).is_none() {
                 let text = super::plan::not_in_layout(node);

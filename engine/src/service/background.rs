@@ -6,7 +6,7 @@
 pub(crate) mod links;
 pub(crate) mod thread;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
@@ -43,6 +43,7 @@ struct RunnerState {
     layout: Layout,
     node_index: usize,
     clock: Clock,
+    has_pool: Cell<bool>,
     map: RefCell<Option<Arc<Regions>>>,
     /// The time until which each cluster is skipped.
     skipped: RefCell<BTreeMap<u32, Time>>,
@@ -64,6 +65,11 @@ impl Calls {
     /// Returns the index of the local node in the layout.
     pub(crate) fn node_index(&self) -> usize {
         self.shared.node_index
+    }
+
+    /// Returns whether each group lives on only some of the nodes.
+    pub(crate) fn has_pool(&self) -> bool {
+        self.shared.has_pool.get()
     }
 
     /// Returns the current map of regions, if the cluster is a region.
@@ -93,7 +99,7 @@ impl Calls {
         self.port.send((call, Consistency::Linearizable)).await
     }
 
-    /// Reads the local node's replica of a group.
+    /// Reads the local node's replica of a group. The status is `UnknownGroup` if it has none.
     pub(crate) async fn read_local(&self, group: u64, operation: u8, body: Vec<u8>) -> Outcome {
         let call = Ask {
             group,
@@ -103,7 +109,7 @@ impl Calls {
         self.port.send((call, Consistency::Local)).await
     }
 
-    /// Returns the groups that have open transactions in the local node's replicas, each with its
+    /// Returns the groups that have open transactions as far as the local node knows, each with its
     /// current time. Cores that do not answer are left out.
     pub(crate) async fn unfinished_groups(&self) -> Vec<(u64, u64)> {
         let (layout, mut groups) = (self.layout(), Vec::new());
@@ -179,6 +185,7 @@ impl Runner {
             layout: layout.clone(),
             node_index,
             clock: Clock::default(),
+            has_pool: Cell::new(false),
             map: RefCell::new(map.cloned()),
             skipped: RefCell::default(),
             spawned: RefCell::default(),
@@ -226,6 +233,7 @@ impl Runner {
         self.answered_at = now;
         self.coordinator
             .answer(from, head, body, now, &mut self.effects);
+        self.calls.shared.has_pool.set(self.coordinator.has_pool());
     }
 
     /// Learns that the request with this id could not be sent.

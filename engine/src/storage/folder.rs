@@ -67,6 +67,8 @@ const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
+/// The empty file that marks a folder as formatted for a cluster whose groups live on some of the nodes.
+pub(crate) const POOL_FILE: &str = "pool";
 const CORES_LINE: &str = "# cores ";
 const CHECKSUM_LINE: &str = "# crc32 ";
 /// The size limit of a description file. A valid one has at most a few hundred bytes per node.

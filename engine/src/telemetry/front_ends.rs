@@ -5,6 +5,7 @@
 //! - Far more slow requests are kept than are listed, so that a caller can find its own by its trace id.
 //! - No request holds an account, an amount or the name of a client.
 
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::ids::Time;
@@ -142,9 +143,13 @@ pub fn trace_id(traceparent: &str) -> Option<u128> {
     (is_complete && version != 0xff && trace != 0 && parent != 0).then_some(trace)
 }
 
-/// The times of a node's front ends. Clones share them.
+/// The times of a node's front ends, and what its cores tell them. Clones share both.
 #[derive(Clone, Debug, Default)]
-pub struct FrontEnds(Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>);
+pub struct FrontEnds {
+    recorded: Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>,
+    /// The number of nodes that have each group, or 0 if all do.
+    copies: Arc<AtomicU8>,
+}
 
 /// The times of one kind of request.
 #[derive(Debug, Default)]
@@ -159,7 +164,18 @@ struct Recorded {
 
 impl FrontEnds {
     fn of(&self, kind: RequestKind) -> MutexGuard<'_, Recorded> {
-        (self.0[kind as usize].lock()).unwrap_or_else(PoisonError::into_inner)
+        (self.recorded[kind as usize].lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_copies(&self, copies: Option<u8>) {
+        self.copies.store(copies.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Returns the number of nodes that have each group, if that is fewer than all.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copies(&self) -> Option<u8> {
+        Some(self.copies.load(Ordering::Relaxed)).filter(|copies| *copies > 0)
     }
 
     /// Sets how many slow requests of each kind are listed. With 0, none is kept.

@@ -188,7 +188,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
     let total = pages().map(|page| page.groups_total).max().unwrap_or(0);
     // A core without groups does not learn who the members are.
     let members = pages()
-        .filter(|page| !page.groups.is_empty() || page.storage == "starting")
+        .filter(|page| u64::from(page.core) < page.groups_total || page.storage == "starting")
         .map(|page| page.peers.len() as u32 + 1)
         .max()
         .unwrap_or(0);
@@ -203,7 +203,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
     let without: Vec<u64> = (0..total)
         .filter(|group| !leader.contains_key(group) && !elsewhere.contains(group))
         .collect();
-    let (fewest, spare) = redundancy(pages(), total, members);
+    let (is_complete, spare) = redundancy(pages(), total, members);
     let tolerated = spare.filter(|_| without.is_empty());
     let mut leaders = BTreeMap::new();
     for (_, node) in leader.values() {
@@ -219,7 +219,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
     let troubles = troubles::find(answers, &commit, &without, members);
     let failures = || troubles.iter().filter(|found| found.trouble.is_failure);
     let works = failures().all(|found| kinds::spares_replication(&found.trouble.what));
-    let replicated = whole && works && tolerated.is_some() && fewest >= members;
+    let replicated = whole && works && tolerated.is_some() && is_complete;
     let healthy = replicated && failures().next().is_none();
     let verdict = match tolerated {
         _ if healthy => Verdict::Healthy,
@@ -270,13 +270,13 @@ fn newest_leaders<'a>(pages: impl Iterator<Item = &'a Page>) -> BTreeMap<u64, (u
     leaders
 }
 
-/// Returns the lowest number of writable replicas in any group, and the lowest number of writable
+/// Returns whether all copies of all groups are writable, and the lowest number of writable
 /// voters that any group has beyond its quorum. The latter is `None` if a group lacks a quorum.
 fn redundancy<'a>(
     pages: impl Iterator<Item = &'a Page>,
     groups: u64,
     members: u32,
-) -> (u32, Option<u32>) {
+) -> (bool, Option<u32>) {
     let mut writing: BTreeMap<u64, BTreeMap<u32, &ReplicaStatus>> = BTreeMap::new();
     for page in pages.filter(|page| page.storage == "ok" || page.storage == "busy") {
         for replica in page.groups.iter().filter(|replica| replica.is_whole()) {
@@ -286,11 +286,17 @@ fn redundancy<'a>(
                 .insert(page.node, replica);
         }
     }
-    let spare = |group| {
+    let newest = |group| {
         let replicas = writing.get(&group)?;
-        let newest = replicas
-            .values()
-            .max_by_key(|replica| (replica.term, replica.commit))?;
+        Some((
+            replicas,
+            replicas
+                .values()
+                .max_by_key(|replica| (replica.term, replica.commit))?,
+        ))
+    };
+    let spare = |group| {
+        let (replicas, newest) = newest(group)?;
         let voters = replicas.keys().filter(|node| {
             newest
                 .voters
@@ -299,11 +305,13 @@ fn redundancy<'a>(
         });
         (voters.count() as u32).checked_sub(newest.needs.unwrap_or(members / 2 + 1))
     };
-    let fewest = (0..groups)
-        .map(|group| writing.get(&group).map_or(0, BTreeMap::len))
-        .min();
+    let is_complete = |group| {
+        newest(group).is_some_and(|(replicas, newest)| {
+            replicas.len() as u32 >= newest.copies.map_or(members, u32::from)
+        })
+    };
     (
-        fewest.unwrap_or(0) as u32,
+        (0..groups).all(is_complete),
         (0..groups).map(spare).min().flatten(),
     )
 }
@@ -534,7 +542,7 @@ mod tests {
     fn a_node_without_a_vote_replaces_no_voter() {
         let mut pages = [1, 2, 3].map(|node| page(node, "follower", "ok"));
         (pages[0].groups[0].voters, pages[0].groups[0].needs) = (Some(vec![1, 2]), Some(2));
-        assert_eq!(redundancy(pages.iter(), 1, 3), (3, Some(0)));
+        assert_eq!(redundancy(pages.iter(), 1, 3), (true, Some(0)));
     }
 
     #[test]

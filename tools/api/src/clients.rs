@@ -13,6 +13,7 @@ use engine::addresses::place::Place;
 use engine::clock::SystemClock;
 use engine::gateway::route::group_of;
 use engine::ledger_client::choices::DemandError;
+use engine::monitor::front_ends::FrontEnds;
 use engine::region::Region;
 use engine::security::Security;
 use engine::tls::Tls;
@@ -51,6 +52,7 @@ pub(crate) enum Class {
 /// All clients of a node's API.
 pub(crate) struct Clients {
     pub(crate) layout: Layout,
+    front_ends: FrontEnds,
     tls: Option<Tls>,
     /// The clients of each class, which take turns.
     plain: [Vec<LedgerClient>; 5],
@@ -129,6 +131,7 @@ impl Clients {
                 clients(1)?,
                 clients(1)?,
             ],
+            front_ends: server.front_ends(),
             turn: AtomicUsize::new(0),
             demanding: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
@@ -153,6 +156,8 @@ impl Clients {
 
     /// Returns a client whose writes have this durability.
     pub(crate) async fn durable(&self, durability: Durability) -> Result<LedgerClient, Problem> {
+        DemandError::check_copies(durability, self.front_ends.copies())
+            .map_err(|error| IMPOSSIBLE.because(error.to_string()))?;
         let from = |base: LedgerClient| {
             let make = || base.with_durability(durability);
             self.cached(Class::Write, Demand::Durable(durability), make)

@@ -19,12 +19,15 @@ use crate::atlas::{self, AtlasError};
 use crate::faults::Kind;
 use crate::machine::Workload;
 use crate::plan::{Asked, Planted};
+use crate::rosters::pools;
 use crate::stack;
 use crate::topology::Topology;
 
 const SECOND: u64 = 1_000_000_000;
 /// Nodes are added and removed in one of this many rounds through the worlds.
 const ROUNDS: u64 = 5;
+/// Seeds with pools leave out larger worlds, whose runs are too short for a group to move.
+const POOL_NODES_MAX: usize = 50;
 
 /// The parameters that differ between the worlds of a campaign.
 struct Row {
@@ -161,10 +164,19 @@ impl Campaign {
             _ if seed >= stack::FIRST_HORIZON_SEED => &self.horizons,
             _ if seed >= stack::FIRST_BACKUP_SEED => &self.backups,
             _ if seed >= stack::FIRST_SEED => &self.stack,
-            _ if round % ROUNDS == ROUNDS - 1 => &self.moving,
+            _ if round % ROUNDS == ROUNDS - 1 || pools::are_used_with(seed) => &self.moving,
             _ => &self.settled,
         };
-        &worlds[(seed % worlds.len() as u64) as usize]
+        let has_pool = |world: &&Asked| {
+            pools::are_used_with(seed)
+                && world.faults.contains(&Kind::MoveGroup)
+                && world.topology.nodes() < POOL_NODES_MAX
+        };
+        let mut suited = Vec::from_iter(worlds.iter().filter(has_pool));
+        if suited.is_empty() {
+            suited.extend(worlds);
+        }
+        suited[(seed % suited.len() as u64) as usize]
     }
 }
 

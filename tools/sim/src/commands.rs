@@ -23,6 +23,9 @@ impl World {
     /// Issues a command of this kind to a random group of the node's cluster. Returns whether the
     /// leader accepted it.
     pub(crate) fn command(&mut self, kind: Kind, node: usize) -> bool {
+        if self.plan.has_pools() && kind != Kind::Transfer {
+            return self.change_pool(kind, node);
+        }
         let group = self.random.below(self.nodes[node].groups);
         let members = self.nodes[node].members.clone();
         let leads = |world: &Self, member: usize| {

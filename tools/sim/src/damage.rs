@@ -350,6 +350,7 @@ impl World {
         let granted = granted.filter(move |(scope, _)| scope.cluster == cluster);
         let granted = granted.flat_map(|(_, memberships)| memberships);
         known
+            .filter(|replica| !replica.is_absent())
             .map(|replica| replica.raft.membership())
             .chain(granted)
             .chain(self.rosters.goals(cluster))
@@ -371,7 +372,7 @@ impl World {
     pub(crate) fn damaged_of(&self, cluster: usize) -> Vec<NodeId> {
         let has_lost_votes = |node: &Node| {
             node.replicas()
-                .any(|one| one.raft.damage() == Damage::Votes)
+                .any(|one| one.raft.damage() == Damage::Votes && !one.is_absent())
         };
         (self.nodes_of(cluster).into_iter())
             .filter(|node| self.suspects.contains(&node.number) || has_lost_votes(node))
@@ -388,7 +389,8 @@ impl World {
             && !node.disks.iter().any(MemoryDisk::has_bad_reads)
             && node.cores.iter().all(|core| core.shard.remembers_all())
             && node.replicas().all(|replica| {
-                replica.raft.damage() == Damage::None && !replica.raft.is_unconfirmed()
+                replica.is_vacant()
+                    || replica.raft.damage() == Damage::None && !replica.raft.is_unconfirmed()
             })
     }
 }

@@ -130,6 +130,14 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
     if seed < MOVING {
         return settled;
     }
+    if seed >= crate::rosters::pools::FIRST_SEED {
+        return Asked {
+            topology: Topology::one_site("exam", 5, 2),
+            faults: vec![Kind::MoveGroup, Kind::Power, Kind::Isolate],
+            all_on: true,
+            ..settled
+        };
+    }
     if seed >= actions::cores::FIRST_SEED {
         return losing(seed, settled);
     }
@@ -286,6 +294,7 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
         stack::FIRST_ROUTING_SEED,
         stack::FIRST_CLIENT_SEED,
         stack::FIRST_SEED,
+        crate::rosters::pools::FIRST_SEED,
         actions::cores::FIRST_SEED,
         actions::FIRST_SEED,
     ]

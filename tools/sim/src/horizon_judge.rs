@@ -91,7 +91,19 @@ impl World {
             let old = node.old_chapters().map(|(name, _)| name).collect();
             let before = self.sealed_judges.old_chapters.insert(number, old);
             let gone = &before.unwrap_or_default() - &node.chapters();
-            if let Some(name) = gone.iter().find(|name| !node.is_stored(**name)) {
+            let has_moved = |name: &Name| {
+                self.plan.has_pools()
+                    && self
+                        .nodes_of(node.cluster)
+                        .iter()
+                        .filter(|other| other.chapters().contains(name))
+                        .count()
+                        > 1
+            };
+            if let Some(name) = gone
+                .iter()
+                .find(|name| !node.is_stored(**name) && !has_moved(name))
+            {
                 let (cluster, group) = (node.cluster, name.group);
                 let how = format!("node {number} has removed chapter {}", name.number);
                 return Err(broken(KEPT, Scope { cluster, group }, &how));
@@ -190,7 +202,17 @@ impl World {
             .skip(VOLUME)
             .map(|it| it.1)
             .sum();
-        let limit = (node.disk_limit).map_or(u64::MAX, |limit| limit / node.groups);
+        let shard = node.shard_of(scope.group).expect("it has reported");
+        let on_core = shard
+            .replicas()
+            .iter()
+            .filter(|one| !one.is_vacant())
+            .count();
+        let groups = match self.plan.has_pools() {
+            true => node.groups.min((on_core * node.cores.len()) as u64),
+            false => node.groups,
+        };
+        let limit = (node.disk_limit).map_or(u64::MAX, |limit| limit / groups.max(1));
         if bytes > limit || !report.is_complete || report.chapters_mapped > MAPPED_MAX {
             let status = self.status_text(scope.cluster);
             let how = format!(

@@ -188,8 +188,17 @@ impl Judges {
             if *was == is {
                 continue;
             }
-            let was = std::mem::replace(was, is);
+            let mut was = std::mem::replace(was, is);
             let scope = Scope::new(judged.cluster, group);
+            if is.is_vacant {
+                // Its log is discarded, but its term and its vote must not go back.
+                (was.commit, was.applied) = (is.commit, is.applied);
+                self.groups
+                    .entry(scope)
+                    .or_default()
+                    .invariants
+                    .restarted(judged.id);
+            }
             regress(scope, judged.node, was, is)?;
             cover(raft, was, is, now, coverage);
             let kept = self.kept.entry((judged.node, group)).or_default();

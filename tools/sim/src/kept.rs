@@ -35,7 +35,8 @@ impl Kept {
             self.has_lost_votes = true;
         }
         let term_at = |index| raft.term_at(Index(index)).map(|term| term.0);
-        self.last = (is.durable, term_at(is.durable).unwrap_or(0));
+        let last = if is.is_vacant { 0 } else { is.durable };
+        self.last = (last, term_at(last).unwrap_or(0));
         let (first, terms) = &mut self.open;
         *first = is.commit + 1;
         terms.clear();

@@ -174,6 +174,16 @@ mod list {
             Turn(T::OtherCoresForgotten),
             &[9_700_011],
         ),
+        (
+            "copies-are-deleted-unconfirmed",
+            Turn(T::CopiesUnconfirmed),
+            &[9_800_001],
+        ),
+        (
+            "copies-leave-their-files-behind",
+            Turn(T::FilesLeftBehind),
+            &[9_800_000],
+        ),
         ("turn-seals-by-taste", Turn(T::SealedByTaste), &[5]),
         ("turn-seals-otherwise", Turn(T::SealedOtherwise), &[1]),
         (

@@ -258,17 +258,14 @@ impl Node {
             retention: plan.retention,
             seed: plan.seed ^ incarnation << 8 ^ u64::from(core),
         };
-        let machine = |group: raft::ids::GroupId| {
-            let scope = Scope::new(self.cluster, group.0);
-            let program = (plan.model(), Build::new(self.is_older));
-            Watched::new(program, chronicle, scope, self.number, self.flaw).for_seed(plan.seed)
-        };
+        let machine = self.machines(plan, chronicle);
         let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);
         let archive = Box::new(self.stores[usize::from(core)].archive());
         let setup = setup.accepting(self.flags.accepted());
         let (mut shard, opening) =
-            Shard::open(setup, device, archive, options, tcp, machine, Time(local))?;
+            Shard::open(setup, device, archive, options, tcp, &machine, Time(local))?;
+        shard.make_machines_with(machine);
         if plan.has_rules() {
             shard.set_placement(&crate::stack::officers::site(plan, self.id), None);
         }
@@ -281,6 +278,26 @@ impl Node {
             shard.plant(mutant);
         }
         Ok((shard, opening))
+    }
+
+    /// Returns the function that makes this node's empty state machines.
+    fn machines(
+        &self,
+        plan: &Plan,
+        chronicle: &Chronicle,
+    ) -> impl Fn(raft::ids::GroupId) -> Watched + use<> {
+        let Self {
+            cluster,
+            number,
+            flaw,
+            is_older,
+            ..
+        } = *self;
+        let (model, seed, chronicle) = (plan.model(), plan.seed, chronicle.clone());
+        move |group| {
+            let (program, scope) = ((model, Build::new(is_older)), Scope::new(cluster, group.0));
+            Watched::new(program, &chronicle, scope, number, flaw).for_seed(seed)
+        }
     }
 
     pub(crate) fn log_options(&self, core: u16, plan: &Plan) -> Options {

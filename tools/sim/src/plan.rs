@@ -232,6 +232,11 @@ impl Plan {
         crate::actions::cores::are_changed_with(self.seed) && !self.has_store_losses()
     }
 
+    /// Returns whether the operator keeps each group on only some of the nodes.
+    pub(crate) fn has_pools(&self) -> bool {
+        has_pools(self.seed, &self.asked)
+    }
+
     /// Returns the greatest number of cores that a node can have.
     pub(crate) fn cores_max(&self) -> u16 {
         match self.has_core_changes() {
@@ -253,10 +258,7 @@ impl Plan {
     #[must_use]
     pub fn draw(seed: u64, mut options: Asked) -> Self {
         let mut chance = Chance::named(seed, "plan");
-        let mut swarm = Swarm::draw(&options.faults, seed);
-        if options.all_on {
-            swarm.kinds.clone_from(&options.faults);
-        }
+        let mut swarm = swarm(seed, &options);
         if swarm.kinds.iter().any(|kind| kind.is_of_nodes()) {
             options.topology = options.topology.with_spares();
         }
@@ -321,6 +323,26 @@ impl Plan {
             asked: options,
         }
     }
+}
+
+fn has_pools(seed: u64, options: &Asked) -> bool {
+    crate::rosters::pools::are_used_with(seed) && options.faults.contains(&Kind::MoveGroup)
+}
+
+fn swarm(seed: u64, options: &Asked) -> Swarm {
+    let mut swarm = Swarm::draw(&options.faults, seed);
+    if options.all_on {
+        swarm.kinds.clone_from(&options.faults);
+    }
+    if has_pools(seed, options) {
+        // Older versions have no pools. At least a quarter of the faults are moves.
+        swarm.kinds.retain(|kind| *kind != Kind::Upgrade);
+        let moves = 1 + swarm.kinds.len() / 3;
+        swarm
+            .kinds
+            .extend(std::iter::repeat_n(Kind::MoveGroup, moves));
+    }
+    swarm
 }
 
 fn has_backup(seed: u64, options: &Asked) -> bool {

@@ -4,14 +4,18 @@
 //! - A *roster* is the target configuration of a group. The operator only submits it
 //!   (`Shard::order`), and the production code carries out the membership change. A joining node
 //!   knows only the founders, and no node knows it until a target lists its address.
-//! - A node never returns to a group that it has left. Its machine stops when it has left all
+//! - Without a [pool](pools), a node never returns to a group that it has left.
+//!   Its machine stops when it has left all
 //!   groups, and restarts with its old disk.
 //! - Unfinished membership changes must complete after all faults have ended.
+
+pub(crate) mod pools;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::{Kind::Voter, Membership, Place};
+use raft::pool::Assignment;
 use raft::target::{Sizes, Target};
 
 use crate::coverage::sometimes;
@@ -30,6 +34,8 @@ const VOTERS_MIN: usize = 3;
 pub(crate) struct Rosters {
     /// The latest target of each group.
     targets: BTreeMap<Scope, Target>,
+    /// The latest assignment of each cluster that has a pool.
+    assignments: BTreeMap<usize, Assignment>,
     /// Groups whose change is unfinished, with the configurations that they may pass.
     open: BTreeMap<Scope, Vec<Membership>>,
     /// The nodes that left a group, or are about to.
@@ -61,6 +67,9 @@ impl World {
     /// Requests different voters for one group, or all groups, of this node's cluster. Returns
     /// whether any change was requested.
     pub(crate) fn redraw(&mut self, kind: Kind, node: usize) -> bool {
+        if self.plan.has_pools() {
+            return self.change_pool(kind, node);
+        }
         let cluster = self.nodes[node].cluster;
         let scopes: Vec<Scope> = (0..self.nodes[node].groups)
             .map(|group| Scope { cluster, group })
@@ -204,9 +213,11 @@ impl World {
         }
         let now = Time(node.clock.local(self.now));
         let core = node.core_of(scope.group);
-        let submitted = node.cores[core]
-            .shard
-            .order(GroupId(scope.group), target, now);
+        let shard = &mut node.cores[core].shard;
+        let submitted = match self.rosters.assignments.get(&scope.cluster) {
+            Some(assignment) => shard.assign(GroupId(scope.group), assignment, now),
+            None => shard.order(GroupId(scope.group), target, now),
+        };
         submitted.expect("the only operator orders what can be reached");
         self.nudge(leader);
     }
@@ -215,11 +226,18 @@ impl World {
     /// Returns whether it did.
     fn request_change(&mut self, scope: Scope, mut target: Target) -> bool {
         let damaged = self.damaged_of(scope.cluster);
-        let Some(goal) = goal(&target).filter(|goal| survives(goal, &damaged)) else {
-            return false;
-        };
+        let is_safe = goal(&target).is_some_and(|goal| survives(&goal, &damaged));
+        if is_safe {
+            self.complete_target(scope.cluster, &mut target);
+            self.open_change(scope, target);
+        }
+        is_safe
+    }
+
+    /// Gives a target the next number, the cluster's level and the addresses of the spare nodes.
+    fn complete_target(&mut self, cluster: usize, target: &mut Target) {
         let newcomers = self
-            .nodes_of(scope.cluster)
+            .nodes_of(cluster)
             .into_iter()
             .filter(|node| node.id.0 as usize > node.founders);
         target.addresses = newcomers
@@ -227,14 +245,16 @@ impl World {
             .collect();
         self.rosters.changes_requested += 1;
         (target.number, target.level) = (self.rosters.changes_requested, self.founding_level());
+    }
+
+    fn open_change(&mut self, scope: Scope, target: Target) {
         let present = self.leader_of(scope).map(|(_, membership)| membership);
         self.rosters
             .open
             .entry(scope)
             .or_default()
-            .extend(present.into_iter().chain([goal]));
+            .extend(present.into_iter().chain(goal(&target)));
         self.rosters.targets.insert(scope, target);
-        true
     }
 
     /// Requests these voters for a group. The nodes in `leave` never return to it.

@@ -332,7 +332,10 @@ fn unequal(world: &World) -> Option<Broken> {
             if let Some(members) = members
                 && !members.contains(&node.id)
             {
-                continue;
+                match world.judge_vacancy(node, scope) {
+                    None => continue,
+                    broken => return broken,
+                }
             }
             let replica = node.replica(scope).filter(|_| members.is_some());
             let Some(replica) = replica else {

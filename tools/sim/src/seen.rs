@@ -25,6 +25,7 @@ pub(crate) struct Seen {
     pub(crate) keeps_vote: bool,
     /// The log index of the current configuration.
     pub(crate) configuration: u64,
+    pub(crate) is_vacant: bool,
 }
 
 impl Seen {
@@ -42,6 +43,7 @@ impl Seen {
             held: replica.durable.0,
             configuration: raft.membership_index().0,
             keeps_vote: raft.keeps_term_and_vote(),
+            is_vacant: replica.is_vacant(),
         }
     }
 

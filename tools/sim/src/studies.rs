@@ -5,6 +5,8 @@
 
 pub mod flapping;
 pub mod jitter;
+#[doc(hidden)]
+pub mod pool;
 pub mod scale;
 
 use clap::ValueEnum;
@@ -33,6 +35,9 @@ pub enum Study {
     Flapping,
     /// Run more than 2,000 nodes at 100 sites, and cut the power of all leaders at once.
     Scale,
+    /// The traffic of one cluster with 100 nodes, and 1,000 groups on three of them each.
+    #[doc(hidden)]
+    Pool,
 }
 
 /// The median and the extremes of some times, in milliseconds.
@@ -130,6 +135,26 @@ struct Vacancy {
 }
 
 impl World {
+    /// Runs for this time, and returns the bytes a second that each node has sent to its peers.
+    fn sent_per_second(&mut self, nanos: u64) -> Result<Vec<u64>, Broken> {
+        let before = self.sent_to_peers();
+        self.run_until(self.now + nanos)?;
+        let sent = self.sent_to_peers().into_iter().zip(before);
+        Ok(sent
+            .map(|(now, before)| (now - before) * SECOND / nanos)
+            .collect())
+    }
+
+    fn sent_to_peers(&self) -> Vec<u64> {
+        let sent = |node: &crate::node::Node| {
+            let peers = node.members.iter();
+            peers
+                .map(|peer| self.network.carried(node.number, *peer))
+                .sum()
+        };
+        self.nodes.iter().map(sent).collect()
+    }
+
     fn stop_leader(&mut self, scope: Scope, ending: Ending) -> Option<Vacancy> {
         let (leader, _) = self.leader_of(scope)?;
         let term = self.nodes[leader].replica(scope)?.raft.term().0;

@@ -546,6 +546,7 @@ impl World {
             self.later(500 * MILLISECOND, Undo::Restart(number));
             return Ok(());
         }
+        self.join_pool(number);
         let judged = self.nodes[number].judged(0);
         for core in &self.nodes[number].cores {
             sometimes!(self.coverage, core.has_cut => TornTail, self.now);

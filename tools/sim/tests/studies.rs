@@ -3,7 +3,7 @@
 use sim::atlas::topology;
 use sim::plan::Planted;
 use sim::studies::jitter::{self, Size};
-use sim::studies::{flapping, scale, without_adaptation};
+use sim::studies::{flapping, pool, scale, without_adaptation};
 
 /// Returns the figures without adaptation, and those with it.
 fn compared(size: Size) -> [jitter::Figures; 2] {
@@ -63,4 +63,11 @@ fn all_clusters_of_a_bank_replace_their_leaders_at_once() {
         "{figures}"
     );
     assert!(figures.failover.median_ms < 2_000, "{figures}");
+}
+
+#[test]
+fn twenty_nodes_get_equal_shares_of_the_groups() {
+    let figures = pool::run(42, Planted::default(), 20, 40).expect("all checks pass");
+    assert_eq!(figures.copies, (6, 6));
+    assert!(figures.answered > 0);
 }

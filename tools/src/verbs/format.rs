@@ -219,6 +219,14 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
         Origin::noted_in(&newest.founding),
     )
     .map_err(|error| refusal::of_engine(&error, &location))?;
+    if survey.copies().is_some() {
+        members::mark_as_in_pool(&arguments.data_dir).map_err(|error| {
+            let failure = Failure::new(&cluster::ORDER_REFUSED, error.to_string(), location);
+            failure.with_fix(vec![
+                "empty the data folder, and format it again".to_owned(),
+            ])
+        })?;
+    }
     Ok(node)
 }
 

@@ -1,12 +1,13 @@
 //! `quorate cluster members` shows and changes the membership of a running cluster.
 
 mod change;
+mod copies;
 mod report;
+mod words;
 
 use std::time::Duration;
 
 use clap::Args;
-use engine::members::Target;
 
 use self::change::Change;
 use self::report::{MembersReport, cost};
@@ -14,7 +15,7 @@ use crate::answer::{Answer, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::membership_change::Survey;
+use crate::membership_change::{Plan, Survey};
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
@@ -25,6 +26,7 @@ Examples:
   quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --replace 3=10.0.0.6:4000
   quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --remove 4,5 --dry-run
   quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --rest 2
+  quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --copies 3
 
 Prepare a new node with `quorate format --join` and start it. NEW is its HOST:PORT, or \
 ID=HOST:PORT if it is not running yet. The command returns when the change is complete, and can \
@@ -52,20 +54,20 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut survey = Survey::take(&arguments.nodes)?;
-    let mut costs = None;
+    let mut proposal = None;
     if arguments.change != Change::default() {
         survey.check_level()?;
         let planned = plan(&arguments.change, &survey);
-        let (target, cost) =
+        let (plan, cost) =
             planned.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
         if arguments.dry_run {
-            costs = Some(cost);
+            proposal = Some((plan, cost));
         } else {
             log::info!("{cost}");
-            survey.carry_out(target, arguments.timeout)?;
+            survey.carry_out(&plan, arguments.timeout)?;
         }
     }
-    let report = MembersReport::of(&survey, costs);
+    let report = MembersReport::of(&survey, proposal);
     Ok(Answer::done(formatted(
         output,
         &report,
@@ -73,11 +75,16 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     )))
 }
 
-/// Returns the new target configuration, and a description of the failures that the cluster
+/// Returns the change to send, and a description of the failures that the cluster
 /// tolerates during and after the change.
-fn plan(change: &Change, survey: &Survey<'_>) -> Result<(Target, String), String> {
+fn plan(change: &Change, survey: &Survey<'_>) -> Result<(Plan, String), String> {
     let node_at = |host: &_| survey.node_at(host).map_err(|silence| silence.to_string());
-    let target = change.applied(&survey.target(), &survey.newest, &node_at)?;
-    let cost = cost(survey, &target)?;
-    Ok((target, cost))
+    let copies = change.copies.or(survey.copies());
+    let target = change.applied(&survey.target(), copies, &survey.newest, &node_at)?;
+    let plan = survey.plan(target, copies, change.moves_groups())?;
+    let cost = match &plan {
+        Plan::Everywhere(target) => cost(survey, target)?,
+        Plan::Assigned(assignment) => copies::cost(survey, assignment)?,
+    };
+    Ok((plan, cost))
 }

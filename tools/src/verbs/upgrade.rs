@@ -69,13 +69,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }
     let dry_run = arguments.dry_run;
     if !dry_run {
-        survey.carry_out(
-            Target {
-                level,
-                ..survey.target()
-            },
-            arguments.timeout,
-        )?;
+        let target = Target {
+            level,
+            ..survey.target()
+        };
+        let plan = survey.plan(target, survey.copies(), false);
+        let plan = plan.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
+        survey.carry_out(&plan, arguments.timeout)?;
     }
     Ok(Answer::done(match output {
         Output::Json => to_json(&UpgradeReport {

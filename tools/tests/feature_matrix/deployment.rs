@@ -67,7 +67,7 @@ pub(super) struct Node {
 pub(super) const CORES_MAX: u16 = 3;
 
 impl Node {
-    fn new(id: u32, folder: String, site: &'static str) -> Self {
+    pub(super) fn new(id: u32, folder: String, site: &'static str) -> Self {
         let [listen, http, gateway, peering] = [CORES_MAX, 1, 1, 1].map(free_address);
         Self {
             id,

@@ -424,7 +424,7 @@ fn await_eviction(bank: &mut Bank) {
         .until("status", |_, status| {
             let nodes = status["nodes"].as_array().into_iter().flatten();
             let has_evicted = |node: &&Value| node["history"]["rows_elsewhere"].as_u64() > Some(0);
-            nodes.filter(has_evicted).count() == SITES.len()
+            nodes.filter(has_evicted).count() >= SITES.len()
         });
 }
 

@@ -7,7 +7,9 @@ use engine::CreateTransferStatus as Status;
 use serde_json::Value;
 
 use super::Bank;
-use super::deployment::{AUDITOR, CORES_MAX, Deployment, KEYS, OPERATOR, Release, SHOP, TELLER};
+use super::deployment::{
+    AUDITOR, CORES_MAX, Deployment, KEYS, Node, OPERATOR, Release, SHOP, SITES, TELLER,
+};
 use super::features::{CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers, put_rules};
 use super::interfaces::{Interface, list};
 use super::model::row_of;
@@ -30,6 +32,7 @@ pub(super) const PROCEDURES: &[Procedure] = &[
     Procedure { name: "other numbers of cores",              run: change_cores },
     Procedure { name: "a new disk",                          run: replace_a_disk },
     Procedure { name: "a new member",                        run: replace_a_member },
+    Procedure { name: "groups on some of the nodes",         run: grow_and_shrink },
     Procedure { name: "a restore in place, and one of that", run: restore_twice_in_place },
     Procedure { name: "a new version of the rules",          run: put_rules },
     Procedure { name: "a move to another store",             run: move_to_another_store },
@@ -127,6 +130,11 @@ fn join(bank: &mut Bank, prepare: fn(&mut Deployment, usize)) -> usize {
     deployment.nodes[at].process = None;
     fs::remove_dir_all(deployment.path(&deployment.nodes[at].folder)).expect("it is ours");
     prepare(deployment, at);
+    format_joining(deployment, at);
+    at
+}
+
+fn format_joining(deployment: &Deployment, at: usize) {
     let (node, peer) = (
         &deployment.nodes[at],
         &deployment.nodes[usize::from(at == 0)],
@@ -134,9 +142,47 @@ fn join(bank: &mut Bank, prepare: fn(&mut Deployment, usize)) -> usize {
     let (id, tls) = (node.id, deployment.certificates());
     deployment.run(&format!(
         "format --data-dir {} --segment 4MiB --node {id} --join {} --address {} --tls {tls}/node-{id}",
-        node.folder, peer.listen, node.listen
-    ));
-    at
+        node.folder, peer.listen, node.listen ));
+}
+
+/// Adds a second node at each site, so that every node has one of the two groups. Checks everything in
+/// that state, and then removes the first three nodes.
+fn grow_and_shrink(bank: &mut Bank) {
+    let deployment = &mut bank.deployment;
+    let old = Vec::from_iter(deployment.nodes.iter().map(|node| node.id));
+    let mut new = Vec::new();
+    for (id, site) in (old.iter().max().expect("a node") + 1..).zip(SITES) {
+        deployment.run(&format!(
+            "cert add node {id} --out {}",
+            deployment.certificates()
+        ));
+        let node = Node::new(id, format!("node-{id}-of-{}", deployment.cluster), site);
+        new.push(format!("{id}={}", node.listen));
+        deployment.nodes.push(node);
+    }
+    deployment.write_map();
+    for at in old.len()..deployment.nodes.len() {
+        format_joining(deployment, at);
+        deployment.start(at, "");
+    }
+    let line = format!("members --copies 3 --add {} --timeout 2m", new.join(","));
+    // The command is refused until the new nodes have started.
+    let report = deployment
+        .shell(OPERATOR)
+        .until(&line, |is_done, _| is_done);
+    let nodes = report["nodes"].as_array().expect("a list");
+    assert!(nodes.iter().all(|node| node["votes"] == 1), "{report:#}");
+    bank.check_everything();
+
+    let (deployment, old) = (
+        &mut bank.deployment,
+        Vec::from_iter(old.iter().map(u32::to_string)),
+    );
+    deployment
+        .shell(OPERATOR)
+        .text(&format!("members --remove {} --timeout 2m", old.join(",")));
+    deployment.nodes.drain(..old.len());
+    deployment.write_map();
 }
 
 /// The node comes back at a forbidden site first, unless a restore has suspended the residency.
@@ -165,7 +211,10 @@ fn replace_a_member(bank: &mut Bank) {
         "members --replace {old}={}={} --timeout 2m",
         new.id, new.listen
     );
-    bank.deployment.shell(OPERATOR).text(&line);
+    // With --copies, the command is refused until the new node has started.
+    bank.deployment
+        .shell(OPERATOR)
+        .until(&line, |is_done, _| is_done);
 }
 
 /// Deletes a store. A locked bucket cannot be emptied, and is only never named again.

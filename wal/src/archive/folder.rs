@@ -280,6 +280,7 @@ enum Command {
     ReadSome(Name, u64, usize, u64),
     Retire(Name),
     Evict(Name),
+    RemoveGroup(u64),
     /// Records whether a chapter passed its verification.
     Judge(Name, bool),
 }
@@ -550,6 +551,10 @@ impl Archive for FolderArchive {
         unless_missing(self.state.retire(name))
     }
 
+    fn remove_group(&mut self, _now_ns: u64, group: u64) {
+        self.command(Command::RemoveGroup(group));
+    }
+
     fn evict(&mut self, _now_ns: u64, name: Name) {
         self.command(Command::Evict(name));
     }
@@ -722,6 +727,7 @@ fn perform(
             let _ = state.retire(name);
             None
         }
+        Command::RemoveGroup(group) => remove_group(state, leaving, group).ok().and(None),
         Command::Evict(name) => {
             evict(state, name);
             None
@@ -740,6 +746,22 @@ fn evict(state: &FolderState, name: Name) {
     if fs::remove_file(retired::path(&state.path, name)).is_ok() {
         retired::tidy(&state.path, name);
     }
+}
+
+/// Removes a group's retired files, and then its listed ones. After an error some listed files
+/// remain, so the removal is repeated after the next start.
+fn remove_group(
+    state: &FolderState,
+    leaving: &mut Departures,
+    group: u64,
+) -> Result<(), ArchiveError> {
+    unless_missing(fs::remove_dir_all(retired::of_group(&state.path, group)))?;
+    let entries = fs::read_dir(&state.path).map_err(|error| fault(&error))?;
+    let names = entries.filter_map(|entry| Name::parse(entry.ok()?.file_name().to_str()?));
+    let names = Vec::from_iter(names.filter(|name| name.group == group));
+    names
+        .into_iter()
+        .try_for_each(|name| remove(state, leaving, name))
 }
 
 /// Records whether the next start has to verify a chapter.

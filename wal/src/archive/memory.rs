@@ -29,6 +29,7 @@ enum Pending {
     Read(Name, u64, usize, u64, bool),
     Retire(Name),
     Evict(Name),
+    RemoveGroup(u64),
 }
 
 impl Pending {
@@ -41,6 +42,7 @@ impl Pending {
             }
             Self::Retire(name) => Self::Retire(*name),
             Self::Evict(name) => Self::Evict(*name),
+            Self::RemoveGroup(group) => Self::RemoveGroup(*group),
         }
     }
 }
@@ -372,6 +374,11 @@ impl Inner {
                     .extend(self.files.contains_key(&name).then_some(name));
                 None
             }
+            Pending::RemoveGroup(group) => {
+                self.retired.retain(|name| name.group != group);
+                self.files.retain(|name, _| name.group != group);
+                None
+            }
             Pending::Evict(name) => {
                 if self.retired.remove(&name) {
                     self.files.remove(&name);
@@ -539,6 +546,12 @@ impl Archive for MemoryArchive {
             inner.retired.insert(name);
         }
         Ok(())
+    }
+
+    fn remove_group(&mut self, now_ns: u64, group: u64) {
+        if let Some(mut inner) = self.alive() {
+            inner.queue(now_ns, Pending::RemoveGroup(group));
+        }
     }
 
     fn evict(&mut self, now_ns: u64, name: Name) {

@@ -15,8 +15,13 @@ const FOLDER: &str = "old";
 /// Returns the path that a retired file has in an archive's folder.
 #[must_use]
 pub fn path(folder: &Path, name: Name) -> PathBuf {
-    let (group, part) = (name.group, name.number >> 16);
-    folder.join(format!("{FOLDER}/{group}/{part:012x}/{name}"))
+    let part = name.number >> 16;
+    of_group(folder, name.group).join(format!("{part:012x}/{name}"))
+}
+
+/// Returns the folder that has all retired files of a group.
+pub(super) fn of_group(folder: &Path, group: u64) -> PathBuf {
+    folder.join(format!("{FOLDER}/{group}"))
 }
 
 /// Returns the path of a file that is either listed or retired.

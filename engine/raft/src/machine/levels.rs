@@ -95,6 +95,8 @@ pub struct Features {
     pub origins: bool,
     /// A node may have another number of cores than the other nodes.
     pub own_cores: bool,
+    /// A group may have its voters on only some of the nodes.
+    pub pools: bool,
     /// Rules have all kinds of totals, and no operation gets around them.
     pub strict_rules: bool,
     /// Events that wait for a transaction are served first come, first served.
@@ -133,6 +135,7 @@ impl Features {
             rules: level >= RULES_LEVEL,
             origins: level >= ORIGINS_LEVEL,
             own_cores: level >= ORIGINS_LEVEL,
+            pools: level >= ORIGINS_LEVEL,
             strict_rules: level >= ORIGINS_LEVEL,
             fair_waiting: level >= ORIGINS_LEVEL,
             sessionless_chains: level >= ORIGINS_LEVEL,

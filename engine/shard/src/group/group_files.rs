@@ -127,12 +127,18 @@ impl GroupFiles {
     /// Adopts a state as the group's own although some of its chapters are missing. The files of
     /// the previous state become unused files (`strays`).
     pub(crate) fn adopt_incomplete(&mut self, state: Manifest) {
-        self.detach_chapters(state.group);
+        self.detach_state(state.group);
         self.strays.remove(&state.name());
         self.strays.remove(&state.snapshot_name());
-        if let Some(older) = self.manifest.replace(state) {
-            self.strays.insert(older.name(), FileId::default());
-            self.strays.insert(older.snapshot_name(), older.image);
+        self.manifest = Some(state);
+    }
+
+    /// Makes all files of the group's state unused files (`strays`).
+    pub(crate) fn detach_state(&mut self, group: u64) {
+        self.detach_chapters(group);
+        if let Some(state) = self.manifest.take() {
+            self.strays.insert(state.name(), FileId::default());
+            self.strays.insert(state.snapshot_name(), state.image);
         }
     }
 

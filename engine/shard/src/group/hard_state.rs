@@ -18,6 +18,8 @@
 //! - Each record contains the full hard state, so only a group's newest record matters.
 //! - With flag 1, the index and term in the log's record header say where the log ended before the
 //!   loss. The index is 0 if that is unknown.
+//! - With flag 8, the index 1 in that header says that the replica is vacant: its group lives on other
+//!   nodes, and its earlier entries and its files are obsolete.
 
 use raft::config::Damage;
 use raft::effects::HardState;
@@ -29,6 +31,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub const HARD_STATE_BYTES: usize = size_of::<Fixed>();
 /// The size in bytes of an encoded hard state that names a snapshot as its base.
 pub const HARD_STATE_BYTES_MAX: usize = HARD_STATE_BYTES + size_of::<WireBase>();
+
+/// The index in the record header of a vacant replica's hard state.
+pub(crate) const VACANT: Index = Index(1);
 
 const ENTRIES_LOST: u32 = 1;
 const VOTES_LOST: u32 = 8;

@@ -21,6 +21,7 @@ use raft::state_machine::{StateMachine, TableFill};
 use wal::marks::{GroupLoss, GroupMark};
 use wal::{Device, Wal};
 
+use crate::group::absence::{Announced, Presence};
 use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
@@ -81,6 +82,8 @@ pub struct Replica<M> {
     /// it, but it names peers from which the log can be repaired.
     pub(crate) behind_loss: Option<Box<Membership>>,
     pub(crate) shown_terms: ShownTerms,
+    pub(crate) presence: Presence,
+    pub(crate) announced: Option<Box<Announced>>,
     /// The term and the leader that were last reported in a notice.
     pub led_by: Option<(Term, NodeId)>,
     /// The time at which the leader last changed or was lost. `damaged_since` is the time at which
@@ -259,6 +262,8 @@ impl<M> Replica<M> {
             durable: raft.last_index(),
             marked: raft.damage(),
             behind_loss: None,
+            presence: Presence::Member,
+            announced: None,
             shown_terms: ShownTerms::default(),
             refetched: Refetched::default(),
             led_since: Time(0),

@@ -122,10 +122,26 @@ impl ArchivedLogs {
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
     fn gap<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let options = self.sealing.options.as_ref()?;
-        let has_room = self.sealing.bytes + options.file_bytes <= options.bytes_max / 2;
-        if replica.is_void || replica.files.is_fetching || !has_room {
+        // A node that the group has left waits for this backfill, so it must also run under a small limit.
+        let is_awaited = self.offloading.has_store() && replica.raft.membership().pool().is_some();
+        let reserve = if is_awaited { 0 } else { options.file_bytes };
+        let has_room = self.sealing.bytes + reserve <= options.bytes_max / 2;
+        if replica.is_void || replica.files.is_fetching || replica.is_outside() || !has_room {
             return None;
         }
+        Self::first_gap(replica, wal)
+    }
+
+    /// Returns whether only other nodes may have a part of the group's archived log that must be kept.
+    /// Without an object store, the part for which there is no space need not be.
+    pub(crate) fn needs_peers<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> bool {
+        match self.offloading.has_store() {
+            true => Self::first_gap(replica, wal).is_some(),
+            false => self.gap(replica, wal).is_some(),
+        }
+    }
+
+    fn first_gap<M>(replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let log = wal.entries(replica.group.0);
         let begins = log.map_or(replica.files.snapshot_index().0 + 1, |(first, _)| first);
         replica.files.sealed.gap_before(begins)
@@ -205,8 +221,11 @@ impl ArchivedLogs {
         }
         if let Some(other) = other {
             self.backfill.from = other;
+            // The replies are remembered for one gap only, so no other group may come in between.
+            self.backfill.wanted.retain(|wanted| *wanted != slot);
+            self.backfill.wanted.push_front(slot);
         }
-        self.stop_backfill(context, other.is_some(), now);
+        self.stop_backfill(context, false, now);
     }
 
     /// Requests the entries `next..=last` from a peer, and passes those that have arrived to the

@@ -66,6 +66,7 @@ pub enum Mismatch {
     /// The stored entry with this index cannot be read, and no receipt confirms it.
     Unreadable(u64),
     /// The store lacks earlier uploads, and too many of the group's voters have another store.
+    #[doc(hidden)]
     OtherStore,
 }
 

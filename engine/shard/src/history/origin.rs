@@ -4,19 +4,26 @@
 //! Any node that has recognized the store can pass the origin on.
 
 use net::transport::{ConnectionId, Transport};
+use raft::ids::GroupId;
 
 use crate::context::{Context, Interfaces};
+use crate::group::replica::Replica;
 use crate::history::offload::Offloading;
 use crate::peers::frames;
 use crate::peers::request_kinds::ORIGIN;
 
 impl Offloading {
-    /// Asks all peers for the origin, if the node has lacked it for a while. Until the members have
-    /// changed, every node gets it from its own replica of group 0.
+    /// Asks all peers for the origin, if group 0 lives on other nodes or the node has lacked it for a
+    /// while. Until the members have changed, every node gets it from its own replica of group 0.
     pub(super) fn request_origin<I: Interfaces>(&self, context: &mut Context<'_, I>) {
         let mut replicas = context.groups.replicas.iter();
-        if self.standing.lacks_origin
-            && replicas.any(|one| one.raft.membership().target().is_some())
+        let is_elsewhere = context
+            .groups
+            .replica(GroupId(0))
+            .is_some_and(Replica::is_outside);
+        if is_elsewhere && self.has_store() && self.standing.origin.is_none()
+            || self.standing.lacks_origin
+                && replicas.any(|one| one.raft.membership().target().is_some())
         {
             for connection in context
                 .cluster

@@ -182,7 +182,7 @@ impl LogSpace {
             if repair.tries > limits::REPAIR_TRIES_MAX {
                 return false;
             }
-            repair.from = context.other_peer(repair.from);
+            repair.from = context.other_holder(slot, repair.from);
             let bytes = limits::FETCH_PIECE_BYTES;
             repair.request_id = context.request_part(repair.from, slot, ENTRY, index, 0, bytes);
             repair.requested_at = now;

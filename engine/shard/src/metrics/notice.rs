@@ -253,6 +253,12 @@ impl Notices {
             taken(Notice::LeftOut(left_out));
         }
     }
+
+    /// Drops the queued notice that a group's replica has lost data.
+    pub(crate) fn withdraw_loss(&mut self, of: GroupId) {
+        self.queue
+            .retain(|notice| !matches!(notice, Notice::ReplicaLost { group, .. } if *group == of));
+    }
 }
 
 #[cfg(test)]

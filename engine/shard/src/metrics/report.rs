@@ -101,6 +101,9 @@ pub struct GroupReport {
     pub spare_voters: i32,
     /// True if the replica has lost entries that it had acknowledged, or its votes.
     pub is_damaged: bool,
+    /// True if the group's voters are on other nodes. The report then repeats what its leader has announced.
+    #[doc(hidden)]
+    pub is_elsewhere: bool,
     /// True if for some seconds the replica has had no leader that can write, or has applied
     /// nothing although entries or requests were waiting.
     pub is_stalled: bool,

@@ -160,10 +160,7 @@ impl Balance {
         standing: Standing,
         now: Time,
     ) -> Option<NodeId> {
-        let (raft, ranks) = (
-            &replica.raft,
-            setup.by_rank(replica.group).take(setup.founders),
-        );
+        let (raft, ranks) = (&replica.raft, replica.preferred_leaders(setup));
         let may_lead = |node: &NodeId| {
             *node == setup.node
                 || (raft
@@ -211,7 +208,7 @@ fn target<M>(
     let others = peers.nodes().count();
     let keeps_up = |node: NodeId| lag(replica, node) <= LAG_MAX;
     let is_fit = |node: NodeId| peers.is_steady(node, now, STEADY_NS) && keeps_up(node);
-    let mut by_rank = setup.by_rank(replica.group);
+    let mut by_rank = replica.by_rank(setup);
     if standing.is_full {
         return by_rank.find(|node| *node != setup.node && is_fit(*node));
     }
@@ -223,7 +220,7 @@ fn target<M>(
             peers.of_group(replica.group, *node).is_some_and(is_better) && keeps_up(*node)
         });
     }
-    let preferred = setup.preferred(replica.group);
+    let preferred = by_rank.next()?;
     (is_well(preferred, replica.group, peers, standing, now) && keeps_up(preferred))
         .then_some(preferred)
 }
@@ -251,7 +248,7 @@ pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -
                 .of_group(replica.group, *node)
                 .is_some_and(Peer::is_reachable)
     };
-    let by_rank = setup.by_rank(replica.group).filter(could);
+    let by_rank = replica.by_rank(setup).filter(could);
     by_rank.min_by_key(|node| lag(replica, *node))
 }
 

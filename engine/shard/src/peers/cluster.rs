@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use raft::ids::{GroupId, NodeId};
 use raft::liveness::Liveness;
+use raft::membership::Membership;
 
 use crate::peers::Peers;
 use crate::peers::balance::Balance;
@@ -28,6 +29,12 @@ pub(crate) struct Cluster {
     /// The address of each node's core 0, in the order of the layout. The list is empty if the
     /// addresses are unknown.
     pub(crate) addresses: Vec<SocketAddr>,
+    /// The number of groups of which this core has a copy, or `None` if every node has every group.
+    pub(crate) groups_held: Option<u64>,
+    /// The number of nodes that have each group, if that is fewer than all.
+    pub(crate) copies: Option<u8>,
+    /// The configuration with which every group began.
+    pub(crate) founding: Membership,
 }
 
 impl Cluster {

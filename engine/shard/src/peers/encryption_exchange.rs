@@ -81,7 +81,11 @@ impl Cluster {
             return true;
         };
         let replicas = &groups.replicas;
-        let is_empty = || replicas.iter().all(|one| one.raft.last_index() == Index(0));
+        let is_empty = || {
+            replicas
+                .iter()
+                .all(|one| one.raft.last_index() == Index(0) && !one.is_vacant())
+        };
         // A core without groups never has data, so the other cores decide whether to stop.
         if !known.own.is_optional && !replicas.is_empty() && is_empty() {
             known.refused_by = Some(stricter);

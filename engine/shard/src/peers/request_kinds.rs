@@ -50,6 +50,10 @@ pub(crate) const SITE: u8 = 33;
 /// The request kind that reports the origin of the cluster's timeline in the field `number`, or with 0
 /// there asks for such a report.
 pub(crate) const ORIGIN: u8 = 34;
+/// The request kind with which a leader announces its groups. It gets no reply.
+pub(crate) const ANNOUNCEMENTS: u8 = 36;
+/// The request kind that asks whether the receiver has a complete copy of the group in the field `number`.
+pub(crate) const COMPLETE_COPY: u8 = 37;
 
 /// The request kind that asks which object store the receiver has, or answers that question.
 pub(crate) const STORE: u8 = 35;

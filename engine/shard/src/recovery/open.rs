@@ -43,6 +43,7 @@ use crate::setup::{Accepted, Accepting};
 use crate::shard::Shard;
 use crate::shard::background::Background;
 use crate::shard::clients::Clients;
+use crate::shard::copies::Copies;
 use crate::shard::disk_loss::DiskLoss;
 use crate::shard::disk_loss::peer_positions::{FoundLog, PeerPositions};
 use crate::shard::leaving::Shutdown;
@@ -216,6 +217,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             sites: Sites::default(),
             shutdown: Shutdown::default(),
             members: Members::new(&setup),
+            copies: Copies::default(),
             background: Background {
                 snapshots: Snapshots {
                     maintenance: Maintenance::default(),
@@ -250,6 +252,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     encryption: Encryptions::default(),
                     placements: Default::default(),
                     addresses: Vec::new(),
+                    groups_held: None,
+                    copies: None,
+                    founding: setup.membership()?,
                     time: ClusterTime::new(others),
                 },
                 turn: Turn::new(
@@ -285,14 +290,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             if disk_loss.positions.doubts() && replica.raft.damage() != Damage::Votes {
                 replica.raft.suspect_memory();
             }
-            if accepted.covers(replica.group) {
+            if accepted.covers(replica.group) && !replica.is_vacant() {
                 disk_loss.comparisons.accept_loss(slot, now);
             }
             replica.mark(slot, &mut io.wal);
             (replica.led_since, replica.damaged_since) = (now, now);
             shared.metrics.condition.opened_at = now;
             let lost = replica.raft.damage();
-            if lost != Damage::None && lost == replica.marked {
+            if lost != Damage::None && lost == replica.marked && !replica.is_vacant() {
                 shared.turn.notices.tell(Notice::of_damage(replica));
             }
             replica.raft.tick(now, &shared.cluster.liveness);

@@ -88,6 +88,8 @@ pub struct Recovering<M> {
     /// True if the state machine does not hold the snapshot's state. All later entries then stay in
     /// `tail`.
     is_void: bool,
+    /// True if the group's last record says that the replica has given up its data.
+    pub(crate) is_vacant: bool,
     /// True if the watermarks had a newer term or vote than the log, which must therefore be
     /// written to the log again.
     is_restated: bool,

@@ -6,6 +6,7 @@
 
 use net::transport::Transport;
 use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::pool::Assignment;
 use raft::quorum::Quorum;
 use raft::raft::{ProposeError, Raft};
 use raft::requests::{MembershipChange, ReconfigureError, TransferError};
@@ -75,7 +76,22 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// If the target is invalid, so that repeating the call would not help.
     pub fn order(&mut self, group: GroupId, target: &Target, now: Time) -> Result<(), OrderError> {
         self.members
-            .propose_target(&mut self.shared, group, target, now)
+            .propose_target(&mut self.shared, group, target, None, now)
+    }
+
+    /// Acts as [`Shard::order`] with the group's part of an assignment.
+    ///
+    /// # Errors
+    /// The same as for [`Shard::order`].
+    #[doc(hidden)]
+    pub fn assign(
+        &mut self,
+        group: GroupId,
+        assignment: &Assignment,
+        now: Time,
+    ) -> Result<(), OrderError> {
+        self.members
+            .propose_assignment(&mut self.shared, group, assignment, now)
     }
 
     /// Begins or continues a graceful shutdown. Once the node is to stop, call it before every

@@ -37,7 +37,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Returns the group's leader, as far as this node knows.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.shared.groups.replica(group)?.raft.leader()
+        self.shared.groups.replica(group)?.known_leader()
     }
 
     /// Returns the group's state machine, if this core has the group.
@@ -223,6 +223,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .map(|node| (*node, directory.text(*node).to_owned()))
                 .collect()
         })
+    }
+
+    /// Returns the number of nodes that have each group, if that is fewer than all. It changes only when
+    /// [`Shard::take_nodes`] has news.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn copies(&self) -> Option<u8> {
+        self.shared.cluster.copies
     }
 
     /// Returns the number of reads that have their read index and are not answered yet, and the

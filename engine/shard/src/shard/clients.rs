@@ -76,7 +76,14 @@ impl Clients {
             }
             return true;
         };
-        if head.operation == history::ENTRIES {
+        if head.operation == history::ENTRIES && shared.groups[slot].is_outside() {
+            receive::redirect(
+                &shared.groups[slot],
+                &mut shared.turn.replies,
+                connection,
+                &head,
+            );
+        } else if head.operation == history::ENTRIES {
             self.limit_unsent(&mut shared.turn, &mut io.transport, archived_log);
             let context = &mut shared.context(io);
             archived_log.queue_read(context, connection, &head, &frame, slot, now);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use net::transport::Transport;
-use raft::ids::{NodeId, Time};
+use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
 use wal::Device;
 use wal::archive::ArchiveError;
@@ -19,6 +19,7 @@ use crate::peers::encryption::Encryption;
 use crate::peers::placement::SITE_BYTES_MAX;
 use crate::setup::RetentionOptions;
 use crate::shard::Shard;
+use crate::shard::copies::vacating;
 use crate::shard::disk_loss::comparison::SetAside;
 
 impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
@@ -96,7 +97,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Limits the bytes of old history that this node keeps on its disk once the object store has
-    /// them. Each group of the cluster gets an equal share.
+    /// them. Each of its groups gets an equal share.
     pub fn limit_old_history(&mut self, bytes: Option<u64>) {
         self.background.snapshots.old.disk_bytes_max = bytes;
     }
@@ -117,6 +118,21 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// callback, no copy is saved.
     pub fn set_aside_with(&mut self, set_aside: SetAside) {
         self.disk_loss.comparisons.set_aside = Some(set_aside);
+    }
+
+    /// Sets the function that makes a group's empty state machine, which replaces that of a group that
+    /// has moved to other nodes.
+    #[doc(hidden)]
+    pub fn make_machines_with(&mut self, make: impl FnMut(GroupId) -> M + 'static) {
+        self.copies.make_machine = Some(Box::new(make));
+    }
+
+    /// Makes the empty replicas vacant, in a cluster whose groups live on some of the nodes. Call it before
+    /// the first turn. On a founder's new disk they would otherwise act on the founding configuration, which
+    /// no leader corrects in a group that the node has left.
+    #[doc(hidden)]
+    pub fn await_announcements(&mut self, now: Time) {
+        vacating::vacate_empty(&mut self.shared.context(&mut self.io), now);
     }
 
     /// Sets the layout with which the cluster was founded, which is passed on to joining nodes.

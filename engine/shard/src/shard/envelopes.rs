@@ -93,11 +93,18 @@ fn step(
     let must_compare = era::is_later(message.term, last_term)
         && !comparisons.may_follow(shared, wal, from, slot, message);
     let replica = &mut shared.groups[slot];
+    // A group that has not received the pool yet is never announced, and has all nodes as members.
+    if replica.is_vacant()
+        && replica.announced.is_none()
+        && matches!(message.body, Body::Append(_) | Body::Snapshot { .. })
+    {
+        replica.rejoin();
+    }
     let is_dropped = !shared.turn.stash.is_empty()
         && shared.turn.write_queue.snapshot_bytes > 0
         && replica.is_overrun()
         && replica.raft.follows(from, message.term);
-    if !is_dropped && !must_compare {
+    if !is_dropped && !must_compare && !replica.is_outside() {
         replica.raft.step(
             from,
             message,

@@ -15,6 +15,7 @@ use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
 use crate::shard::Shard;
+use crate::shard::copies::Copies;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::{residency, succession};
 use crate::shard::status::condition;
@@ -60,6 +61,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         positions.exchange(shared, dyn_io, old, members.own_levels(), now);
         (shared.cluster).tend_encryption(&mut shared.metrics, &mut io.transport, now);
         self.sites.tend(shared, &mut io.transport, now);
+        if shared.cluster.groups_held.is_some() {
+            let Copies {
+                announcer,
+                vacating,
+                make_machine,
+            } = &mut self.copies;
+            announcer.tend(shared, &mut io.transport, now);
+            vacating.tend(&mut shared.context(io), background, make_machine, now);
+        }
         (background.log_space).repair_gaps(&mut shared.context(io), now);
         self.replication.retry_appends(shared, now);
         background.tidy_up(&mut shared.context(io), now);
@@ -128,7 +138,8 @@ fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: b
     shared.cluster.peers.find_needed(|peer| {
         let mut shared = replicas.iter().filter(|one| peer.runs(one.group));
         shared.any(|one| {
-            one.raft.membership().member(peer.node).is_some()
+            !one.is_outside()
+                && one.raft.membership().member(peer.node).is_some()
                 && one.raft.membership().member(one.raft.id()).is_some()
         })
     });

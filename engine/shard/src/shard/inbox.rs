@@ -13,8 +13,10 @@ use crate::metrics::notice::Notice;
 use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::request_kinds::{
-    CLOCK, DISTANCES, ENCRYPTION, LOG_END, ORIGIN, POSITION, SITE, STANDINGS, STORE,
+    ANNOUNCEMENTS, CLOCK, COMPLETE_COPY, DISTANCES, ENCRYPTION, LOG_END, ORIGIN, POSITION, SITE,
+    STANDINGS, STORE,
 };
+use crate::shard::copies::{announcements, vacating};
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
 use crate::shard::shared_state::SharedState;
@@ -94,6 +96,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 Some(peer) => {
                     peer.closed();
                     peer.closed_at = Some(now);
+                    self.copies.announcer.forget(connection);
                     turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
                     let (node, core) = (peer.node, peer.core);
@@ -122,6 +125,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (shared, io, disk_loss) =
             (&mut self.shared, &mut self.io.as_dyn(), &mut self.disk_loss);
         let (setup, cluster, bulk) = (&shared.setup, &mut shared.cluster, &frame.bulk);
+        let offloading = &mut self.background.archived_log.offloading;
         match head.kind {
             POSITION => {
                 let positions = &mut disk_loss.positions;
@@ -139,26 +143,19 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 return cluster.receive_encryption(setup, groups, metrics, connection, &head, bulk);
             }
             SITE => return self.sites.receive_site(shared, node, bulk, clock.now()),
-            ORIGIN => (self.background.archived_log.offloading).receive_origin(
-                io.transport,
-                connection,
-                head.number,
-            ),
-            STORE => {
-                let offloading = &mut self.background.archived_log.offloading;
-                offloading.receive_store(io.transport, connection, &head, clock.now());
+            ORIGIN => offloading.receive_origin(io.transport, connection, head.number),
+            STORE => offloading.receive_store(io.transport, connection, &head, clock.now()),
+            ANNOUNCEMENTS => match announcements::receive(shared, node, bulk, clock.now()) {
+                Some(true) => self.members.look_soon(),
+                has_news => return has_news.is_some(),
+            },
+            COMPLETE_COPY => {
+                vacating::confirm_copy(shared, &self.background.archived_log, io, connection, &head)
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {
                 let (comparisons, now) = (&mut disk_loss.comparisons, clock.now());
-                return comparisons.reply_with_standings(
-                    shared,
-                    io.transport,
-                    connection,
-                    &head,
-                    bulk,
-                    now,
-                );
+                return comparisons.reply_with_standings(shared, io, connection, &head, bulk, now);
             }
             _ => {
                 let replica = shared.groups.replica(GroupId(head.group));
@@ -188,6 +185,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (snapshots, log_space) = (&mut background.snapshots, &mut background.log_space);
         if demands::log_end_came(&mut shared.turn, head, bulk)
             || shared.cluster.distances_came(head, bulk)
+            || self.copies.vacating.reply_came(head)
             || comparisons.standings_came(&shared.groups, head, bulk)
             || log_space.repair_entry_came(&mut shared.context(io), head, bulk, now)
             || snapshots.chapter_part_came(&mut shared.context(io), head, bulk, now)
@@ -222,6 +220,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         if let Some(older) = peer.connection.filter(|older| *older != connection) {
             io.transport.close(older);
+            self.copies.announcer.forget(older);
             peer.failed(now);
         }
         peer.opened(connection, incarnation);
@@ -272,7 +271,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             // A node that may be a copy must not reveal the other nodes' addresses, which both
             // replies contain.
             (CORE, NODES | ORDER) if self.is_withheld() => Err(Status::Unavailable),
-            (CORE, NODES) => Ok(serde_json::to_vec(&orders::nodes(&self.shared))),
+            (CORE, NODES) => Ok(serde_json::to_vec(&orders::listing(&self.shared))),
             (CORE, ORDER) => {
                 let (members, shared, wal) = (&mut self.members, &mut self.shared, &self.io.wal);
                 let (positions, archived_log) =

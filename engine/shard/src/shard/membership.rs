@@ -8,6 +8,7 @@
 //! - A removed node stays a peer until it has had time to learn of its removal, and while this node
 //!   may still need to backfill from it.
 
+pub(crate) mod assignments;
 mod levels;
 pub mod orders;
 mod quorum_sizes;
@@ -19,6 +20,7 @@ use std::net::SocketAddr;
 use net::transport::{PeerChange, Transport};
 use raft::ids::{NodeId, Time};
 use raft::membership::Membership;
+use raft::pool::Pool;
 use raft::state_machine::StateMachine;
 use raft::target::Target;
 
@@ -107,10 +109,20 @@ impl Members {
         if has_target || shared.setup.nodes != self.listed {
             self.follow_configurations(shared, positions, archived_log, io, now);
         }
+        let replicas = &shared.groups.replicas;
+        let held = || replicas.iter().filter(|one| !one.is_vacant()).count() as u64;
+        let has_pool =
+            |one: &Replica<_>| one.announced.is_some() || one.raft.membership().pool().is_some();
+        shared.cluster.groups_held = replicas.iter().any(has_pool).then(held);
         let is_changing = has_target && !is_leaving && self.steer(shared, positions, now);
         if !is_changing && shared.groups.replicas.len() > GROUPS_FEW {
             self.look_at = now.plus(PAUSE_NS);
         }
+    }
+
+    /// Makes the next heartbeat check the configurations, because one has changed.
+    pub(super) const fn look_soon(&mut self) {
+        self.look_at = Time(0);
     }
 
     /// Makes the node a peer, unless it already is one or the limit of peers is reached.
@@ -201,7 +213,7 @@ impl Members {
         let Some(first) = replicas.first() else {
             return;
         };
-        for &node in first.committed_membership().retired() {
+        for &node in first.known_membership().retired() {
             let is_new = !self.refused.contains(&node);
             let is_stranger = node != shared.setup.node && !shared.setup.nodes.contains(&node);
             if is_new && is_stranger && is_removed(replicas, node) {
@@ -290,6 +302,16 @@ fn needed_nodes(groups: &Groups<impl StateMachine>, cluster: &mut Cluster) -> BT
             addresses.extend(target.addresses.iter().map(|(node, text)| (*node, text)));
         }
     }
+    if let Some(Pool {
+        cluster: target,
+        copies,
+    }) = newest_pool(&groups.replicas)
+    {
+        let copies = Some(*copies).filter(|copies| usize::from(*copies) < target.voters.len());
+        cluster.directory.has_news |= std::mem::replace(&mut cluster.copies, copies) != copies;
+        needed.extend(&target.voters);
+        addresses.extend(target.addresses.iter().map(|(node, text)| (*node, text)));
+    }
     for (node, text) in addresses {
         cluster.directory.set(node, text, false);
     }
@@ -299,7 +321,7 @@ fn needed_nodes(groups: &Groups<impl StateMachine>, cluster: &mut Cluster) -> BT
 /// Recomputes the order of preference for leadership, so that leaders are spread over the nodes
 /// that the target configuration allows to lead.
 fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
-    let Some(target) = newest_target(&groups.replicas) else {
+    let Some(target) = cluster_target(&groups.replicas) else {
         return;
     };
     let rank = |node: &NodeId| {
@@ -310,7 +332,8 @@ fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
     nodes.sort_by_key(|node| (!target.lets_lead(*node), rank(node)));
     setup.founders = nodes.partition_point(|node| target.lets_lead(*node)).max(1);
     for replica in &mut groups.replicas {
-        replica.raft.set_rank(setup.rank(replica.group));
+        let rank = replica.by_rank(setup).position(|node| node == setup.node);
+        replica.raft.set_rank(rank.unwrap_or(0) as u32);
     }
 }
 
@@ -318,24 +341,46 @@ fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
 fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
     let targets = replicas
         .iter()
-        .filter_map(|replica| replica.committed_membership().target());
+        .filter_map(|replica| replica.known_membership().target());
     targets.max_by_key(|target| target.number)
+}
+
+/// Returns the newest pool that any of these groups has committed.
+fn newest_pool<M>(replicas: &[Replica<M>]) -> Option<&Pool> {
+    let pools = replicas.iter().flat_map(|replica| {
+        let announced = replica
+            .announced
+            .as_ref()
+            .and_then(|one| one.membership.pool());
+        replica
+            .committed_membership()
+            .pool()
+            .into_iter()
+            .chain(announced)
+    });
+    pools.max_by_key(|pool| pool.cluster.number)
+}
+
+/// Returns the newest target that lists all nodes of the cluster.
+fn cluster_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
+    let of_pool = newest_pool(replicas).map(|pool| &pool.cluster);
+    of_pool.or_else(|| newest_target(replicas))
 }
 
 /// Returns the configurations whose nodes these groups may need as peers.
 fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membership> {
     replicas.iter().flat_map(|replica| {
         let behind_loss = replica.behind_loss.as_deref();
-        [replica.committed_membership(), replica.raft.membership()]
-            .into_iter()
-            .chain(behind_loss.filter(|_| replica.raft.knows_lost_end()))
+        let logged = std::iter::once(replica.raft.membership())
+            .chain(behind_loss.filter(|_| replica.raft.knows_lost_end()));
+        std::iter::once(replica.known_membership()).chain(logged.filter(|_| !replica.is_absent()))
     })
 }
 
 /// Returns whether all of these groups have removed the node permanently.
 fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
     let has_removed = |replica: &Replica<M>| {
-        let membership = replica.committed_membership();
+        let membership = replica.known_membership();
         membership.target().is_some() && membership.retired().contains(&node)
     };
     if is_planted(Mutant::RefusedTooEarly) {

@@ -92,7 +92,7 @@ impl Reads {
         now: Time,
     ) {
         let slot = shared.groups.slots.get(&GroupId(0));
-        let leader = slot.and_then(|slot| shared.groups[*slot].raft.leader());
+        let leader = slot.and_then(|slot| shared.groups[*slot].known_leader());
         let leads = leader == Some(shared.setup.node);
         let answer = match transport.holder(connection) {
             Some(holder) if !holder.is_node() => Err(Status::UnknownGroup),

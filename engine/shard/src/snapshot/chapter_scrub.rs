@@ -55,7 +55,7 @@ impl Refetch {
         let (name, file) = (self.inward.name, self.inward.file);
         context.io.archive.abandon(now.0, name);
         self.inward = IncomingFile::new(name, file);
-        self.from = context.other_peer(self.from);
+        self.from = context.other_holder(self.slot, self.from);
         self.progress_at = now;
     }
 }
@@ -243,7 +243,7 @@ impl Snapshots {
             self.chapter_scrub.refetch = Some(Refetch {
                 slot,
                 inward: IncomingFile::new(name, file),
-                from: context.other_peer(context.setup.node),
+                from: context.other_holder(slot, context.setup.node),
                 progress_at: now,
                 tries: 0,
             });

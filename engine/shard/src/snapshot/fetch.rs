@@ -316,7 +316,7 @@ impl Snapshots {
                         self.give_up_fetch(context, &fetch, now());
                         continue;
                     }
-                    let next = context.other_peer(fetch.from);
+                    let next = context.other_holder(fetch.slot, fetch.from);
                     fetch.turn_to(next, now());
                     if fetch.tries >= limits::FETCH_TRIES_MAX {
                         // A replica without a valid state cannot give up, but it lets the other
@@ -335,6 +335,24 @@ impl Snapshots {
         list.append(&mut self.fetches.list);
         self.fetches.list = list;
         wants
+    }
+
+    /// Ends the group's fetch at whatever stage, because the replica is about to be discarded.
+    pub(crate) fn cancel_fetch<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        now: Time,
+    ) {
+        if let Some(at) = self
+            .fetches
+            .list
+            .iter()
+            .position(|fetch| fetch.slot == slot)
+        {
+            let fetch = self.fetches.list.remove(at);
+            self.end_fetch(context, &fetch, now);
+        }
     }
 
     fn give_up_fetch<I: Interfaces>(

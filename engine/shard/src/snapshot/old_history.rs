@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
 use raft::effects::Role;
+use raft::ids::GroupId;
 use raft::ids::Time;
 use raft::levels::Features;
 use raft::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
@@ -97,6 +98,10 @@ impl OldHistories {
             scrub_bytes_per_second,
             ..Self::default()
         }
+    }
+
+    pub(crate) fn is_writing(&self, group: GroupId) -> bool {
+        self.writes.iter().any(|(name, _)| name.group == group.0)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -213,9 +218,12 @@ impl OldHistories {
             .store()
             .is_some_and(|store| store.has_previous_store());
         conditions.may_upload = led.is_some() && context.cluster.may_upload(&replica.machine);
-        conditions.disk_bytes_max = self
-            .disk_bytes_max
-            .map(|bytes| bytes / context.setup.groups);
+        let on_node = |held: u64| held.max(1) * u64::from(context.setup.cores);
+        let groups = context
+            .cluster
+            .groups_held
+            .map_or(context.setup.groups, on_node);
+        conditions.disk_bytes_max = self.disk_bytes_max.map(|bytes| bytes / groups);
         conditions.scrub_bytes_per_second =
             self.scrub_bytes_per_second / context.groups.replicas.len() as u64;
         conditions.needed_chapter = needed_chapter(replica);

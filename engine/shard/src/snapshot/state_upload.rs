@@ -59,6 +59,10 @@ impl StateUploads {
         upload.is_some_and(|upload| upload.manifest.last.index.0 == index)
     }
 
+    pub(crate) fn has(&self, slot: u32) -> bool {
+        self.by_slot.contains_key(&slot)
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.by_slot.is_empty() && self.pieces.is_empty() && self.reading.is_empty()
     }

@@ -261,7 +261,9 @@ fn record_damage<M>(
         if replica.marked == Damage::None {
             replica.damaged_since = now;
         }
-        notices.tell(Notice::of_damage(replica));
+        if !replica.is_absent() {
+            notices.tell(Notice::of_damage(replica));
+        }
         replica.marked = damage;
         let hard_state = HardState {
             term: replica.raft.term(),

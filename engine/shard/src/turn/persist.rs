@@ -19,6 +19,7 @@ use zerocopy::IntoBytes;
 
 use crate::group::entry::Entry;
 use crate::group::hard_state::HARD_STATE_BYTES_MAX;
+use crate::group::hard_state::VACANT;
 use crate::group::replica::Replica;
 use crate::mutants::{Mutant, is_planted};
 
@@ -162,6 +163,14 @@ impl WriteQueue {
         let goes_on = |job: &Job| job.persist.append.is_none() || job.next > last;
         let mut jobs = self.jobs.iter().filter(|job| job.slot == slot);
         jobs.all(goes_on) && self.written.iter().all(|written| written.slot != slot)
+    }
+
+    /// Returns whether any write of the group waits to be appended or to become durable.
+    pub(crate) fn has_writes_of(&self, slot: u32) -> bool {
+        self.jobs.iter().any(|job| job.slot == slot)
+            || self.written.iter().any(|written| written.slot == slot)
+            || self.notes.contains(&slot)
+            || self.noted.iter().any(|noted| noted.1 == slot)
     }
 
     /// Returns whether no queued job waits to be appended to the log.
@@ -330,6 +339,7 @@ pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
 fn hard_state_record<'a, M>(replica: &Replica<M>, head: &'a [u8]) -> Record<'a> {
     let (index, term) = match replica.raft.lost_end() {
         Some(end) if !is_planted(Mutant::LostEndUnwritten) => (end.index, end.term),
+        _ if replica.is_vacant() => (VACANT, replica.recorded.term),
         _ => (Index(0), replica.recorded.term),
     };
     record(replica.group, index, term.0, Kind::Meta, head, &[], 0)

@@ -104,6 +104,10 @@ pub(crate) fn accept<M: StateMachine>(
     frame: Frame,
     now: Time,
 ) -> Received {
+    if replica.is_outside() {
+        redirect(replica, replies, connection, &head);
+        return Received::Done;
+    }
     let leader = replica.raft.leader();
     if replica.is_void {
         replies.refuse(connection, &head, Status::Unavailable, leader);
@@ -151,6 +155,22 @@ pub(crate) fn accept<M: StateMachine>(
         return Received::Done;
     }
     Received::Waits
+}
+
+/// Refuses a request for a group that lives on other nodes, and names its leader. The refusal of a
+/// local read is final, because that is meant for this node alone.
+#[cold]
+pub(crate) fn redirect<M>(
+    replica: &Replica<M>,
+    replies: &mut Replies,
+    connection: ConnectionId,
+    head: &RequestHead,
+) {
+    let status = match head.consistency == Consistency::Local {
+        true => Status::UnknownGroup,
+        false => Status::NotLeader,
+    };
+    replies.refuse(connection, head, status, replica.known_leader());
 }
 
 /// Queues a write for its proposal or for its prefetch, or returns the status of its refusal.

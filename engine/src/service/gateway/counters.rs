@@ -100,6 +100,12 @@ impl Counters {
         self.is_withheld.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn set_copies(&self, copies: Option<u8>) {
+        self.front_ends
+            .iter()
+            .for_each(|all| all.set_copies(copies));
+    }
+
     /// Logs details that counters cannot show: see [`Notices::say`].
     pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if let Some(notices) = self.notices.get() {

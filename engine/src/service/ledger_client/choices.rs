@@ -36,12 +36,29 @@ pub enum DemandError {
         /// The ids of the nodes.
         nodes: Vec<u32>,
     },
+    /// Each group lives on only this many of the nodes, and may move to others.
+    #[error(
+        "each group is on only {0} of the nodes, and may move to others; demand at most {0} copies, and no particular node"
+    )]
+    FewerCopies(u8),
     /// The client uses gateways, which do not support these options.
     #[error("gateways support no freshness or durability options: connect to the nodes")]
     Gateways,
     /// The operating system refuses a thread or a poll.
     #[error("the client's thread cannot be started")]
     Thread(#[source] std::io::Error),
+}
+
+impl DemandError {
+    /// Checks a durability against the number of nodes that have each group, if that is fewer than all.
+    #[doc(hidden)]
+    pub fn check_copies(durability: Durability, copies: Option<u8>) -> Result<(), Self> {
+        match (durability, copies) {
+            (_, None) => Ok(()),
+            (Durability::Copies(demanded), Some(copies)) if demanded <= copies.into() => Ok(()),
+            (_, Some(copies)) => Err(Self::FewerCopies(copies)),
+        }
+    }
 }
 
 impl LedgerClient {
@@ -106,8 +123,9 @@ impl LedgerClient {
     /// option.
     ///
     /// # Errors
-    /// Returns `Impossible`, `Gateways` or `Thread`.
+    /// Returns `Impossible`, `FewerCopies`, `Gateways` or `Thread`.
     pub fn with_durability(&self, durability: Durability) -> Result<Self, DemandError> {
+        DemandError::check_copies(durability, self.cluster.as_ref().and_then(|one| one.copies))?;
         let worker = self.demanding(Demand::Durable(durability))?;
         Ok(Self {
             worker,

@@ -38,6 +38,11 @@ pub(super) struct Demands {
     /// groups. That request's reads go to the leaders, because they must see everything up to that
     /// timestamp.
     closing: BTreeMap<u128, u64>,
+    /// The time at which a node last sent a read of a group to the leader, by group and node index. Such a
+    /// node usually has no copy of the group.
+    redirected_at: BTreeMap<(u64, usize), Time>,
+    /// The id of each group's last redirected read, whose next try goes to the leader.
+    redirected: BTreeMap<u64, u64>,
 }
 
 impl Demands {
@@ -49,6 +54,8 @@ impl Demands {
                 .collect(),
             reads_in_flight: BTreeMap::new(),
             closing: BTreeMap::new(),
+            redirected_at: BTreeMap::new(),
+            redirected: BTreeMap::new(),
         }
     }
 
@@ -72,6 +79,7 @@ impl Demands {
         if head.group == CORE
             || matches!(head.operation, REGISTER | SESSION_OF)
             || self.closing.get(&head.client) == Some(&head.number)
+            || self.redirected.get(&head.group) == Some(&head.id)
         {
             return leader;
         }
@@ -82,8 +90,12 @@ impl Demands {
         if let Some(silent) = self.reads_in_flight.remove(&head.id) {
             self.failed(silent, now);
         }
-        let nearest = self.nodes.iter().min_by_key(|(_, node)| {
-            let shunned = node.failed_at.filter(|at| now.since(*at) < SHUNNED_NS);
+        let nearest = self.nodes.iter().min_by_key(|(index, node)| {
+            let redirected_at = self.redirected_at.get(&(head.group, **index)).copied();
+            let shunned = node
+                .failed_at
+                .max(redirected_at)
+                .filter(|at| now.since(*at) < SHUNNED_NS);
             (shunned, node.round_trip)
         });
         let (&node_index, node) = nearest.expect("a layout has nodes");
@@ -113,6 +125,10 @@ impl Demands {
                 node.round_trip = Some(node.round_trip.map_or(way, |least| least.min(way)));
             }
             Status::UnknownGroup if !node.is_older => node.is_older = true,
+            Status::NotLeader if head.leader != 0 => {
+                self.redirected_at.insert((head.group, node_index), now);
+                self.redirected.insert(head.group, head.id);
+            }
             _ => self.failed(node_index, now),
         }
     }
@@ -164,4 +180,26 @@ fn reads_go_to_the_nearest_node_that_answers() {
     assert_eq!(read(6, Status::UnknownGroup), (2, true));
     assert_eq!(read(7, Status::Ok), (2, false), "an older program");
     assert_eq!(read(2 * SHUNNED_NS, Status::Ok), (1, true));
+}
+
+#[test]
+fn a_node_without_one_group_still_serves_the_others() {
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
+    let head = |id, group| RequestHead {
+        id,
+        group,
+        ..RequestHead::default()
+    };
+    assert_eq!(demands.route(&mut head(1, 7), 2, Time(1)), 0);
+    demands.answered(
+        &mut ReplyHead {
+            leader: 3,
+            ..head(1, 7).reply(Status::NotLeader)
+        },
+        0,
+        Time(2),
+    );
+    let nodes =
+        [(1, 7), (2, 7), (3, 8)].map(|(id, group)| demands.route(&mut head(id, group), 2, Time(3)));
+    assert_eq!(nodes, [2, 1, 0]);
 }

@@ -58,7 +58,12 @@ async fn resolve_group(calls: &Calls, group: u64, time: u64, from: u128) -> Opti
         cluster: layout.cluster as u32,
         patience_ns: map.patience_ns,
     });
-    let head_start = rank as u64 * PATIENCE_NS / 2;
+    // With a pool, the nodes that come first in the layout may have no copy of the group.
+    let head_start = if calls.has_pool() {
+        0
+    } else {
+        rank as u64 * PATIENCE_NS / 2
+    };
     let (resolver, first) =
         Resolver::begin_at(group, time.saturating_sub(head_start), local_region, from);
     let mut resolver = resolver.asking_gates();

@@ -4,7 +4,8 @@
 //!   posted here ([`transaction::history_check`]), and reports `region_went_back` if one does not.
 //! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
 //!   it.
-//! - It reads the node's own replicas, so every node reports what the groups have recorded.
+//! - It reads the node's own replicas, so every node reports what its groups have recorded. It gets the
+//!   open payments of the other groups from their leaders.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -12,6 +13,7 @@ use std::rc::Rc;
 use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
 use ledger::transaction::{OpenFilter, OpenTransaction};
+use net::request::Status;
 use shard::metrics::kinds;
 use transaction::address;
 use transaction::history_check::HistoryCheck;
@@ -82,8 +84,8 @@ pub(crate) async fn check(calls: Calls, report: Rc<dyn Fn(Finding)>) {
     }
 }
 
-/// Returns the deciding cluster and the age of each payment between regions that has been open in this
-/// node's replicas for at least `age_ns`.
+/// Returns the deciding cluster and the age of each payment between regions that has been open for
+/// at least `age_ns`.
 async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
     let mut all = Vec::new();
     for (group, time) in calls.unfinished_groups().await {
@@ -93,9 +95,11 @@ async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
             ..OpenFilter::default()
         };
         let body = filter.as_bytes().to_vec();
-        let reply = calls
-            .read_local(group, operation::GET_OPEN_TRANSACTIONS, body)
-            .await;
+        let operation = operation::GET_OPEN_TRANSACTIONS;
+        let reply = match calls.read_local(group, operation, body.clone()).await {
+            Err(Status::UnknownGroup) => calls.request(group, operation, body).await,
+            local => local,
+        };
         let reply = reply.unwrap_or_default();
         let open = <[OpenTransaction]>::ref_from_bytes(&reply).unwrap_or_default();
         all.extend(open.iter().map(|one| {

@@ -166,6 +166,11 @@ impl RestorePoints {
         for (group, time) in closed {
             let reply = match time {
                 Some(_) => of_leaders.next().flatten(),
+                // Its nodes may have stopped already. They have its last changes, and wait for their backup.
+                None if client.lacks_copy(self.node, &plain_request(group, GET_MARKS)) => {
+                    needs[group] = Some(Need { time: 0, index: 0 });
+                    continue;
+                }
                 None => (client.read_with_leader(self.node, &plain_request(group, GET_MARKS)))
                     .map(|it| it.0),
             };

@@ -21,7 +21,10 @@ pub(super) fn advice<'a>(
             replicas.insert(page.node, replica);
         }
     }
-    let is_anybody_missing = (groups.values()).any(|replicas| replicas.len() < members as usize);
+    let is_anybody_missing = groups.values().any(|replicas| {
+        let copies = replicas.values().find_map(|replica| replica.copies);
+        replicas.len() < copies.map_or(members as usize, usize::from)
+    });
     let mut survivors: BTreeMap<u32, Vec<&ReplicaStatus>> = BTreeMap::new();
     for (node, replica) in groups.values().filter_map(|all| survivor(all, members)) {
         survivors.entry(node).or_default().push(replica);

@@ -109,7 +109,7 @@ pub(super) fn find(
             1 => format!("group {first} has no leader"),
             more => format!("{more} groups have no leader, group {first} is the first"),
         };
-        let fix = "start the missing nodes: a group needs most of its replicas, undamaged, to elect a leader";
+        let fix = without_leader_fix(answers, *first, members);
         let leaderless = pages().filter_map(|page| {
             let replica = page.groups.iter().find(|replica| replica.group == *first)?;
             Some((page, replica.leaderless_ns))
@@ -139,6 +139,19 @@ pub(super) fn find(
     }
     found.sort_by_key(|found| !found.trouble.is_failure);
     found
+}
+
+fn without_leader_fix(answers: &[Answered], group: u64, members: u32) -> &'static str {
+    let nodes = || answers.iter().flat_map(|(_, answer)| answer);
+    let running = nodes().filter(|pages| pages.iter().all(|page| page.storage != "starting"));
+    let replicas = || nodes().flatten().flat_map(|page| &page.groups);
+    if replicas().all(|replica| replica.copies.is_none()) {
+        "start the missing nodes: a group needs most of its replicas, undamaged, to elect a leader"
+    } else if running.count() as u32 >= members && replicas().all(|one| one.group != group) {
+        "no node has a copy of it. Unless you can bring back a disk that has one, stop the clients and restore the backup, which gets no new transfers of any group meanwhile"
+    } else {
+        "start the group's nodes, which `quorate cluster members` lists: it needs most of its replicas, undamaged, to elect a leader"
+    }
 }
 
 /// Reports a node whose map of regions differs from the first node's. A payment might then reach

@@ -103,6 +103,7 @@ fn row(group: &GroupReport) -> Markup {
         ..0 => ("bad", "no quorum"),
         _ if !group.has_caught_up => ("warn", "catching up"),
         0 => ("warn", "no spare"),
+        _ if group.is_elsewhere => ("good", "on other nodes"),
         _ => ("good", "healthy"),
     };
     html! {

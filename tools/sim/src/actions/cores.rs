@@ -22,6 +22,7 @@ const ODDS: u64 = 250;
 /// Returns whether a seed has changes of cores, which the seeds from 700,000 to 799,999 of each million do.
 pub(crate) const fn are_changed_with(seed: u64) -> bool {
     seed >= FIRST_SEED && seed / 100_000 % 10 == 7
+        || crate::rosters::pools::are_used_with(seed) && seed / 100 % 2 == 1
 }
 
 impl World {

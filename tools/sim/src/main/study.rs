@@ -8,7 +8,7 @@ use sim::arguments::{Arguments, Output};
 use sim::atlas;
 use sim::plan::Planted;
 use sim::studies::jitter::Size;
-use sim::studies::{Study, flapping, jitter, scale};
+use sim::studies::{Study, flapping, jitter, pool, scale};
 use sim::verdict::Broken;
 
 use crate::{full, say, usage};
@@ -29,6 +29,7 @@ pub(crate) fn run(study: Study, arguments: &Arguments, planted: Planted) -> Exit
             let runs = flapping::RHYTHMS.map(|rhythm| flapping::run(seed, planted, rhythm));
             report(runs, output)
         }
+        Study::Pool => report([pool::run(seed, planted, 100, 1_000)], output),
         _ => match atlas::topology("bank20x5", arguments.rtt.as_deref(), 1) {
             Ok(map) => report([scale::run(seed, planted, map, NODES)], output),
             Err(error) => usage(&full(&error)),

@@ -86,10 +86,8 @@ pub fn run(
     );
     in_quiet_world(seed, planted, map, 1, RATE, |world| {
         world.run_until(START_NS)?;
-        let (before, elections) = (world.sent_to_peers(), world.judges.elections);
-        world.run_until(START_NS + QUIET_NS)?;
-        let sent = world.sent_to_peers().into_iter().zip(before);
-        let sent = Vec::from_iter(sent.map(|(now, before)| (now - before) * SECOND / QUIET_NS));
+        let elections = world.judges.elections;
+        let sent = world.sent_per_second(QUIET_NS)?;
         let needless_elections = world.judges.elections - elections;
         let failover = world.replace_all_leaders(clusters)?;
         world.plan.asked.faulty_ns = world.now;
@@ -109,17 +107,6 @@ pub fn run(
 }
 
 impl World {
-    /// Returns the bytes that each node has sent to the other nodes of its cluster.
-    fn sent_to_peers(&self) -> Vec<u64> {
-        let sent = |node: &crate::node::Node| {
-            let peers = node.members.iter();
-            peers
-                .map(|peer| self.network.carried(node.number, *peer))
-                .sum()
-        };
-        self.nodes.iter().map(sent).collect()
-    }
-
     fn replace_all_leaders(&mut self, clusters: usize) -> Result<Times, Broken> {
         let (mut open, mut times) = (Vec::new(), Vec::new());
         for cluster in 0..clusters {

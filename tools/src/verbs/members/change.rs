@@ -6,6 +6,8 @@ use clap::{Args, ValueEnum};
 use engine::NodeId;
 use engine::addresses::place::{Place, PlaceError};
 use engine::members::{Progress, Sizes, Target, TargetError};
+use raft::pool::{self, Pool};
+use raft::quorum::VOTERS_MAX;
 
 use crate::verbs::format::parse_node;
 
@@ -25,6 +27,10 @@ pub(super) struct Change {
     #[arg(long, value_name = "NODE=NEW", value_delimiter = ',', value_parser = parse_replacement)]
     replace: Vec<(u32, Newcomer)>,
 
+    /// Keep each group on this many nodes, at different sites, and spread the groups evenly [default:
+    /// as before; at first, every node has every group]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
+    pub(super) copies: Option<u8>,
     /// Drain leadership from these nodes, as before maintenance; they remain voters
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     rest: Vec<u32>,
@@ -93,6 +99,7 @@ impl Change {
     pub(super) fn applied(
         &self,
         present: &Target,
+        copies: Option<u8>,
         cluster: &Progress,
         node_at: NodeAt<'_>,
     ) -> Result<Target, String> {
@@ -141,23 +148,20 @@ impl Change {
                 || present.resting.contains(node) && !self.resume.contains(&node.0)
         };
         target.resting = target.voters.iter().copied().filter(rests).collect();
-        target.sizes = self.sizes(target.voters.len()).unwrap_or(present.sizes);
+        let voters = copies.map_or(target.voters.len(), usize::from);
+        target.sizes = self.sizes(voters).unwrap_or(present.sizes);
         if target != *present {
             let is_needed =
                 |node: &NodeId| target.voters.contains(node) || is_listed(cluster, node.0);
             target.addresses.retain(|(node, _)| is_needed(node));
         }
-        let nodes = target.voters.len();
-        match (target.check(), target.sizes) {
-            (Ok(()), _) => Ok(target),
-            _ if !(1..=15).contains(&nodes) => Err(format!(
-                "{nodes} nodes would be left; a cluster has 1 to 15"
-            )),
-            (Err(TargetError::Quorum(error)), Sizes::Fixed { election, commit }) => Err(format!(
-                "--election {election} and --commit {commit} do not fit {nodes} nodes: {error}; give others, or --quorums majority"
-            )),
-            (Err(error), _) => Err(error.to_string()),
-        }
+        check(&target, copies).map(|()| target)
+    }
+
+    /// Returns whether the groups are to be spread over the nodes anew.
+    pub(super) fn moves_groups(&self) -> bool {
+        self.copies.is_some()
+            || !(self.add.is_empty() && self.remove.is_empty() && self.replace.is_empty())
     }
 
     fn sizes(&self, voters: usize) -> Option<Sizes> {
@@ -226,4 +230,31 @@ impl Newcomer {
 
 fn is_listed(cluster: &Progress, node: u32) -> bool {
     cluster.nodes.nodes.iter().any(|known| known.id == node)
+}
+
+/// Checks the cluster's target, and explains why it is invalid.
+fn check(target: &Target, copies: Option<u8>) -> Result<(), String> {
+    let nodes = target.voters.len();
+    let voters = copies.map_or(nodes, usize::from);
+    let in_pool = |copies| {
+        Pool {
+            cluster: target.clone(),
+            copies,
+        }
+        .check()
+    };
+    match (copies.map_or_else(|| target.check(), in_pool), target.sizes) {
+        (Ok(()), _) => Ok(()),
+        _ if !(1..=pool::NODES_MAX).contains(&nodes) || voters > VOTERS_MAX => Err(format!(
+            "{nodes} nodes would be left; a cluster has 1 to {VOTERS_MAX}, or with --copies up to {}",
+            pool::NODES_MAX
+        )),
+        _ if nodes < voters => Err(format!(
+            "{voters} copies of each group need {voters} nodes, and the cluster would have {nodes}; add nodes, or give --copies {nodes}"
+        )),
+        (Err(TargetError::Quorum(error)), Sizes::Fixed { election, commit }) => Err(format!(
+            "--election {election} and --commit {commit} do not fit {voters} nodes: {error}; give others, or --quorums majority"
+        )),
+        (Err(error), _) => Err(error.to_string()),
+    }
 }

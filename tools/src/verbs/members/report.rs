@@ -8,7 +8,9 @@ use engine::members::{Sizes, Target};
 use serde::Serialize;
 
 use crate::answer::SCHEMA_VERSION;
-use crate::membership_change::Survey;
+use crate::membership_change::{Plan, Survey};
+use crate::verbs::members::copies::GroupLines;
+use crate::verbs::members::words::{further, listed};
 
 #[derive(Serialize)]
 pub(super) struct MembersReport {
@@ -18,7 +20,12 @@ pub(super) struct MembersReport {
     election: usize,
     commit: usize,
     groups: u64,
+    /// The number of nodes that have each group, unless all of them do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copies: Option<u8>,
     nodes: Vec<MemberLine>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    assignment: Option<GroupLines>,
     removed: Vec<u32>,
     /// The steps of the latest membership change that are not complete yet.
     open: Vec<String>,
@@ -39,9 +46,19 @@ struct MemberLine {
 }
 
 impl MembersReport {
-    pub(super) fn of(survey: &Survey<'_>, cost: Option<String>) -> Self {
+    pub(super) fn of(survey: &Survey<'_>, proposal: Option<(Plan, String)>) -> Self {
+        let proposed = match &proposal {
+            Some((Plan::Assigned(assignment), _)) => Some(assignment),
+            _ => None,
+        };
         let target = survey.target();
-        let (_, groups) = survey.reached(target.number);
+        let (groups, copies) = (survey.groups(), survey.copies());
+        let wanted = |node| match copies {
+            None => groups,
+            Some(_) => (survey.group_voters.values())
+                .filter(|one| one.wanted.contains(node))
+                .count() as u64,
+        };
         let nodes = survey.newest.nodes.nodes.iter().map(|node| {
             let votes = survey.sum(node.id, |core| core.votes);
             MemberLine {
@@ -50,7 +67,7 @@ impl MembersReport {
                 is: match survey.answers.get(&node.id) {
                     None => "away",
                     Some(cores) if cores.is_empty() => "older",
-                    Some(_) if votes == groups => "voter",
+                    Some(_) if votes >= wanted(&node.id) => "voter",
                     Some(_) => "learner",
                 },
                 to_be: match NodeId(node.id) {
@@ -73,14 +90,17 @@ impl MembersReport {
             election: survey.newest.quorum.0,
             commit: survey.newest.quorum.1,
             groups,
+            copies,
             nodes: nodes.collect(),
+            assignment: (copies.is_some() || proposed.is_some())
+                .then(|| GroupLines::of(survey, proposed)),
             removed: survey.newest.removed.clone(),
             open: if target.number > 0 {
                 survey.open(&target)
             } else {
                 Vec::new()
             },
-            cost,
+            cost: proposal.map(|(_, cost)| cost),
         }
     }
 }
@@ -112,6 +132,9 @@ impl fmt::Display for MembersReport {
                 f,
                 "{node:>4}  {is:<7}  {to_be:<7}  {votes:>8}  {leads:>5}  {address}"
             )?;
+        }
+        if let Some(assignment) = &self.assignment {
+            write!(f, "\n{assignment}")?;
         }
         if !self.open.is_empty() {
             writeln!(f, "\nunder way: {}", self.open.join("; "))?;
@@ -171,17 +194,4 @@ pub(super) fn cost(survey: &Survey<'_>, target: &Target) -> Result<String, Strin
         quorum.commit(),
         quorum.voters()
     ))
-}
-
-fn further(nodes: usize) -> String {
-    match nodes {
-        0 => "no further node".to_owned(),
-        1 => "one further node".to_owned(),
-        _ => format!("{nodes} further nodes"),
-    }
-}
-
-fn listed(nodes: &[u32]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
-    nodes.join(", ")
 }

@@ -106,6 +106,24 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     )))
 }
 
+/// Returns the lowest number of sites that any group's voters span. A node that does not answer counts as
+/// a further site.
+fn fewest_sites(survey: &Survey<'_>) -> usize {
+    let sites = |voters: &[u32]| {
+        let stated = || voters.iter().filter_map(|node| survey.placements.get(node));
+        let sites = engine::members::count_sites(stated().map(|placement| placement.site.as_str()));
+        sites + voters.len() - stated().count()
+    };
+    let all = Vec::from_iter(survey.target().voters.iter().map(|node| node.0));
+    let groups = survey
+        .group_voters
+        .values()
+        .filter(|_| survey.copies().is_some());
+    groups
+        .map(|voters| sites(&voters.wanted))
+        .fold(sites(&all), usize::min)
+}
+
 /// Refuses a policy that the present members or their stores break, and returns warnings.
 fn check_residency(
     survey: &Survey<'_>,
@@ -144,11 +162,7 @@ fn check_residency(
             .iter()
             .filter(|node| !survey.placements.contains_key(&node.0)),
     );
-    let stated = voters
-        .iter()
-        .filter_map(|node| survey.placements.get(&node.0));
-    let sites = engine::members::count_sites(stated.map(|placement| placement.site.as_str()));
-    let (most, demanded) = (sites + silent.len(), usize::from(policy.sites_max()));
+    let (most, demanded) = (fewest_sites(survey), usize::from(policy.sites_max()));
     if most < demanded {
         breaches.push(format!(
             "a rule demands copies at {demanded} sites, and the voters' locations name only {most}"

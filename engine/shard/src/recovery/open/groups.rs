@@ -17,6 +17,7 @@ use wal::{Device, Lost, Opening, Options, OwnedRecord, ReadError, Visit, Wal};
 
 use super::OpenError;
 use super::adoption::Adoption;
+use crate::group::absence::Presence;
 use crate::group::fault::Fault;
 use crate::group::group_files::GroupFiles;
 use crate::group::hard_state::Base;
@@ -79,7 +80,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     has_read: &mut dyn FnMut(u64),
 ) -> Result<Recovered<D, M>, OpenError> {
     let machine = &mut |group| assigned(machine(group), group, setup);
-    let mut faults = Vec::new();
+    let (mut faults, mut replicas, mut gap_repairs) = (vec![], vec![], GapRepairs::default());
     let found = snapshots(setup, archive, machine, &mut faults, has_read)?;
     let (mut recovery, mut adoption, mut states) = begin(found, accepted, machine);
     let mut replay = Replay {
@@ -90,9 +91,6 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     };
     let (mut wal, opening) = Wal::open_with(device, options, now.0, &mut replay)?;
     let (found_upto, lacks_end) = (wal.appended().0, recovery.lacks_end());
-    let mut replicas = Vec::new();
-    let mut gap_repairs = GapRepairs::default();
-    let mut slots = FxHashMap::default();
     for (group, recovering) in recovery.finish()? {
         let State {
             mut files,
@@ -100,8 +98,12 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             incomplete,
         } = states.remove(&group).expect("every group has one");
         can_do_without(unread.as_ref(), recovering.hard_state.base)?;
-        slots.insert(group, replicas.len() as u32);
-        let mut recovering = if let Some(incomplete) = incomplete {
+
+        let mut recovering = if recovering.is_vacant {
+            adoption.forget(group);
+            faults.retain(|fault| fault.name.group != group.0);
+            vacant(&mut wal, group, &recovering, machine(group), &mut files)
+        } else if let Some(incomplete) = incomplete {
             incomplete.rebuild_or_adopt(&mut wal, recovering, &mut files, now)?
         } else if recovering.is_doubtful() {
             adoption.forget(group);
@@ -133,10 +135,28 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         opening,
         found_upto,
         gap_repairs,
+        slots: replicas.iter().map(|one| one.group).zip(0..).collect(),
         replicas,
-        slots,
         faults,
     })
+}
+
+/// Discards what the replay has found of a vacant replica, except for its term and vote. Any files
+/// stay until the group's voters have confirmed their copies again.
+fn vacant<D: Device, M: StateMachine>(
+    wal: &mut Wal<D>,
+    group: GroupId,
+    found: &Recovering<M>,
+    empty: M,
+    files: &mut GroupFiles,
+) -> Recovering<M> {
+    wal.restart(group.0);
+    files.detach_state(group.0);
+    let mut vacant = Recovering::begin(empty, None);
+    vacant.hard_state.state = found.hard_state.state;
+    (vacant.hard_state.damage, vacant.damage) = (Damage::Votes, Damage::Votes);
+    vacant.is_vacant = true;
+    vacant
 }
 
 /// Compares a group's replayed log with its watermark, if the log has watermarks.
@@ -456,6 +476,9 @@ fn restore<D: Device, M: StateMachine>(
     replica.reach(level);
     replica.behind_loss = recovering.behind_loss.map(Box::new);
     replica.shown_terms = shown_terms;
+    if recovering.is_vacant {
+        replica.presence = Presence::Vacant;
+    }
     (replica.recorded, replica.base, replica.marked) = (recorded, base, marked);
     Ok(replica)
 }

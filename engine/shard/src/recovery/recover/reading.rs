@@ -3,6 +3,7 @@
 use super::{RecoverError, Recovering};
 use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::hard_state::HardStateRecord;
+use crate::group::hard_state::VACANT;
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 use crate::group::shown_terms::ShownTerms;
@@ -47,6 +48,7 @@ impl<M: StateMachine> Recovering<M> {
             is_ambiguous: false,
             is_accepted: false,
             is_void: false,
+            is_vacant: false,
             is_restated: false,
             overtaken: None,
         }
@@ -117,6 +119,14 @@ impl<M: StateMachine> Recovering<M> {
         let (term, index) = (Term(record.term), Index(record.index));
         let has_end = self.hard_state.damage == Damage::Entries && index.0 > 0;
         self.recorded_end = has_end.then_some(EntryId { term, index });
+        self.is_vacant = self.hard_state.damage == Damage::Votes && index == VACANT;
+        if self.is_vacant {
+            // If the replica has returned since, its log begins again, and only a second replay can skip the
+            // entries up to here.
+            self.is_doubtful = true;
+            self.cut(self.applied.index.next());
+            return Ok(());
+        }
         if let Some(base) = self.hard_state.base.filter(|base| base.is_fetched) {
             if earlier_base != Some(base) {
                 (self.shown_end, self.shown_terms) = (None, ShownTerms::default());
@@ -344,7 +354,10 @@ impl<M: StateMachine> Recovering<M> {
     ) -> Result<(), RecoverError> {
         match record.kind {
             Kind::Meta => self.hard_state(group, record),
-            Kind::Entry => self.entry(group, record, all),
+            Kind::Entry => {
+                self.is_vacant = false;
+                self.entry(group, record, all)
+            }
         }
     }
 }

@@ -132,6 +132,9 @@ impl Comparisons {
         let mut standings = Vec::new();
         for slot in slots {
             let mut one = self.open.remove(&slot).unwrap_or_default();
+            if shared.groups[slot].is_outside() {
+                continue;
+            }
             let (peers, group) = (&shared.cluster.peers, shared.groups[slot].group);
             (one.answers).retain(|node, _| peers.of_group(group, *node).is_some_and(Peer::is_up));
             if let Some(decision) = one.continue_acceptance(shared, slot, now)
@@ -180,7 +183,7 @@ impl Comparisons {
     pub(crate) fn reply_with_standings(
         &mut self,
         shared: &SharedState<impl StateMachine>,
-        transport: &mut dyn Transport,
+        io: &mut DynIo<'_>,
         connection: ConnectionId,
         head: &FetchHead,
         bulk: &[u8],
@@ -196,7 +199,7 @@ impl Comparisons {
             let Some(&slot) = shared.groups.slots.get(&theirs.group) else {
                 continue;
             };
-            if theirs.has(standing::ACCEPTS_LOSS) {
+            if theirs.has(standing::ACCEPTS_LOSS) && !shared.groups[slot].is_outside() {
                 let comparison = self.open.entry(slot).or_default();
                 Acceptance::join(&mut comparison.acceptance, process, theirs.best, now);
             }
@@ -210,7 +213,7 @@ impl Comparisons {
         }
         let answer = frames::answer(head, shared.setup.node, Some((0, answer)));
         // If the reply cannot be sent, the peer repeats its request.
-        let _ = transport.send(connection, answer);
+        let _ = io.transport.send(connection, answer);
         true
     }
 

@@ -429,7 +429,7 @@ impl PeerPositions {
         }
         let was_lacking = old.is_lacking;
         let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);
-        old.is_lacking = shared.groups.replicas.iter().any(lacks);
+        old.is_lacking = (shared.groups.replicas.iter()).any(|one| !one.is_outside() && lacks(one));
         self.report_lacking(shared, io, old, levels);
         for at in 0..self.peers.len() {
             let peer = self.peers[at];

@@ -86,7 +86,7 @@ impl Members {
             && (has_founder || peers.nodes().any(|peer| !peer.is_up()));
         let mut highest = 0;
         for replica in &mut shared.groups.replicas {
-            if let Some(target) = replica.committed_membership().target() {
+            if let Some(target) = replica.known_membership().target() {
                 replica.reach(target.level);
             } else if has_founder && has_never_risen(replica, is_founder)
                 || is_planted(Mutant::NewDisksRaiseLevel)

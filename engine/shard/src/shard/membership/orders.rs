@@ -6,7 +6,7 @@
 //! | operation | body | reply |
 //! |---|---|---|
 //! | [`NODES`] | none | [`Nodes`] |
-//! | [`ORDER`] | none, or a u64 and a target for the groups below that number | [`Progress`] |
+//! | [`ORDER`] | none, or a u64 and a target or an assignment for the groups below that number | [`Progress`] |
 //!
 //! A membership change reaches only the groups that this core leads, and may be lost if their
 //! leader changes. So the client repeats it until [`Progress`] shows that it has taken effect.
@@ -18,6 +18,8 @@ pub use net::request::CORE;
 use raft::config::Damage;
 use raft::effects::Role;
 use raft::ids::{GroupId, NodeId, Time};
+use raft::levels::Features;
+use raft::pool::Assignment;
 use raft::state_machine::StateMachine;
 use raft::steering::Step;
 use raft::target::{Target, TargetError};
@@ -30,7 +32,10 @@ use crate::io::DynWal;
 pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::Placement;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::membership::{Members, newest_target};
+#[doc(hidden)]
+pub use crate::shard::membership::assignments::{GroupVoters, assignment_body};
+use crate::shard::membership::assignments::{MARKER, group_voters};
+use crate::shard::membership::{Members, cluster_target, newest_pool, newest_target};
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 
@@ -43,6 +48,18 @@ pub struct Nodes {
     pub nodes: Vec<Node>,
     /// The number of nodes at the front of `nodes` that are voters of the target configuration.
     pub wanted: usize,
+}
+
+/// The whole reply to [`NODES`].
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Listing {
+    /// The nodes of the cluster.
+    #[serde(flatten)]
+    pub nodes: Nodes,
+    /// The number of nodes that have each group, unless all of them do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
 }
 
 /// A node of the cluster and its address.
@@ -104,6 +121,18 @@ pub struct Placed {
     /// The facts about the node that data residency rules depend on. An older version reports none.
     #[serde(default)]
     pub placement: Placement,
+    /// The newest committed pool in encoded form. It is empty if there is none.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub pool: Vec<u8>,
+    /// The voters of the groups that have a copy on this core or no leader, each with the groups that share them.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub group_voters: Vec<(GroupVoters, Vec<u64>)>,
+    /// The site that each peer last reported, even if it is down now.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub peer_sites: Vec<(u32, String)>,
 }
 
 /// The reason why a target configuration is refused.
@@ -125,6 +154,12 @@ pub enum OrderError {
     /// that a rule demands.
     #[error("the voters would be at {0} sites, but a rule demands copies at {1}")]
     TooFewSites(usize, u8),
+    /// The target is meant for all groups, but they live on different nodes.
+    #[error(
+        "the groups live on different nodes, which this command does not know; use the version that the nodes run"
+    )]
+    #[doc(hidden)]
+    HasPool,
 }
 
 /// Encodes the body of an [`ORDER`] request that applies `target` to the groups whose numbers are
@@ -143,9 +178,14 @@ impl Members {
         shared: &mut SharedState<impl StateMachine>,
         group: GroupId,
         target: &Target,
+        assignment: Option<&Assignment>,
         now: Time,
     ) -> Result<(), OrderError> {
-        if !raft::levels::Features::of(target.level).membership_changes || target.level > LEVEL {
+        let features = Features::of(target.level);
+        if !features.membership_changes
+            || target.level > LEVEL
+            || assignment.is_some() && !features.pools
+        {
             return Err(OrderError::Level(target.level));
         }
         let replica = shared.groups.replica(group);
@@ -153,11 +193,21 @@ impl Members {
             return Ok(());
         };
         let membership = replica.raft.membership();
-        if membership.target() == Some(target) {
+        if membership.pool().is_some() && assignment.is_none() {
+            return Err(OrderError::HasPool);
+        }
+        if membership.target() == Some(target)
+            && membership.pool() == assignment.map(|one| &*one.pool)
+        {
             return Ok(());
         }
         membership.accepts(target)?;
-        check_residency(shared, replica, target)?;
+        match assignment {
+            None => check_residency(shared, replica, &target.voters)?,
+            // Group 0 decides for all groups, so that a refusal leaves each of them unchanged.
+            Some(assignment) if group.0 == 0 => check_assignment(shared, replica, assignment)?,
+            Some(_) => {}
+        }
         let level_of = |node| {
             shared
                 .cluster
@@ -167,10 +217,56 @@ impl Members {
         };
         let knows = |node| node == shared.setup.node || level_of(node) >= target.level;
         if membership.is_election_quorum(knows) && membership.is_commit_quorum(knows) {
-            shared.command(group, now, |raft| raft.set_target(target));
+            shared.command(group, now, |raft| match assignment {
+                Some(assignment) => raft.assign(target, assignment),
+                None => raft.set_target(target),
+            });
             self.look_at = now;
         }
         Ok(())
+    }
+
+    /// Implements [`crate::Shard::assign`].
+    pub(crate) fn propose_assignment(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        group: GroupId,
+        assignment: &Assignment,
+        now: Time,
+    ) -> Result<(), OrderError> {
+        let is_complete = assignment.voters.len() as u64 == shared.setup.groups;
+        let voters = assignment
+            .voters
+            .get(group.0 as usize)
+            .filter(|_| is_complete);
+        let target = assignment
+            .pool
+            .target_with(voters.ok_or(TargetError::Malformed)?);
+        self.propose_target(shared, group, &target, Some(assignment), now)
+    }
+
+    /// Proposes the change in a request's body. Returns `None` if that is malformed.
+    fn propose_change(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        body: &[u8],
+        now: Time,
+    ) -> Option<Result<(), OrderError>> {
+        let (below, change) = body.split_first_chunk()?;
+        let below = u64::from_le_bytes(*below);
+        let mut groups = shared
+            .setup
+            .own_groups()
+            .take_while(|group| group.0 < below);
+        if let Some(Ok(assignment)) = change.strip_prefix(&MARKER).map(Assignment::decode) {
+            return Some(
+                groups
+                    .try_for_each(|group| self.propose_assignment(shared, group, &assignment, now)),
+            );
+        }
+        let target = Target::decode(change).ok()?;
+
+        Some(groups.try_for_each(|group| self.propose_target(shared, group, &target, None, now)))
     }
 
     /// Carries out an [`ORDER`] request, and returns its reply, or `None` if its body is malformed.
@@ -183,14 +279,10 @@ impl Members {
         body: &[u8],
         now: Time,
     ) -> Option<Placed> {
-        let mut refused = None;
-        if !body.is_empty() {
-            let (below, target) = body.split_first_chunk()?;
-            let (below, target) = (u64::from_le_bytes(*below), Target::decode(target).ok()?);
-            let groups = shared.setup.own_groups().take_while(|it| it.0 < below);
-            let mut groups = Vec::from_iter(groups).into_iter();
-            refused = groups.find_map(|it| self.propose_target(shared, it, &target, now).err());
-        }
+        let refused = match body.is_empty() {
+            true => None,
+            false => self.propose_change(shared, body, now)?.err(),
+        };
         let mut progress = Progress {
             lacks_history: archived_log.has_gaps(&shared.groups, wal),
             nodes: nodes(shared),
@@ -203,7 +295,7 @@ impl Members {
         if let Some(target) = newest_target(&shared.groups.replicas) {
             target.encode(&mut progress.target);
         }
-        if let Some(first) = (shared.groups.replicas.first()).map(Replica::committed_membership) {
+        if let Some(first) = (shared.groups.replicas.first()).map(Replica::known_membership) {
             let voters = first
                 .members()
                 .iter()
@@ -214,8 +306,17 @@ impl Members {
         for replica in &shared.groups.replicas {
             self.count(shared, positions, replica, &mut progress, now);
         }
+        let mut pool = Vec::new();
+        if let Some(newest) = newest_pool(&shared.groups.replicas) {
+            newest.encode(&mut pool);
+            progress.voters = newest.cluster.voters.iter().map(|node| node.0).collect();
+        }
+        let sites = shared.cluster.placements.sites.iter();
         Some(Placed {
             progress,
+            pool,
+            group_voters: group_voters(&shared.groups.replicas),
+            peer_sites: sites.map(|(node, site)| (node.0, site.clone())).collect(),
             placement: residency::placement(shared),
         })
     }
@@ -228,18 +329,22 @@ impl Members {
         progress: &mut Progress,
         now: Time,
     ) {
-        let (raft, membership) = (&replica.raft, replica.committed_membership());
+        let (raft, membership) = (&replica.raft, replica.known_membership());
         let target = membership.target();
         let is_led = |leader| target.is_none_or(|target| target.lets_lead(leader));
         let has_reached = target.map_or(0, |target| target.number) == progress.nodes.order
             && membership.is_at_target()
-            && raft.leader().is_some_and(is_led);
+            && replica.known_leader().is_some_and(is_led);
         let is_whole = raft.damage() == Damage::None && !raft.is_unconfirmed();
         progress.groups += 1;
         progress.reached += u64::from(has_reached);
-        progress.votes += u64::from(is_whole && membership.is_voter(raft.id()));
+        progress.votes +=
+            u64::from(is_whole && !replica.is_absent() && membership.is_voter(raft.id()));
         progress.leads += u64::from(raft.role() == Role::Leader);
-        progress.level = progress.level.min(replica.writes);
+        // A vacant replica learns its group's level only from the leader.
+        if !replica.is_vacant() || replica.writes > 0 {
+            progress.level = progress.level.min(replica.writes);
+        }
 
         for node in membership.retired() {
             if !progress.removed.contains(&node.0) {
@@ -258,14 +363,21 @@ impl Members {
 }
 
 /// Returns the reply to a [`NODES`] request.
-pub(crate) fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
-    let target = newest_target(&shared.groups.replicas);
+pub(crate) fn listing(shared: &SharedState<impl StateMachine>) -> Listing {
+    Listing {
+        nodes: nodes(shared),
+        copies: newest_pool(&shared.groups.replicas).map(|pool| pool.copies),
+    }
+}
+
+fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
+    let target = cluster_target(&shared.groups.replicas);
     let wanted = target.map_or(&shared.setup.nodes[..shared.setup.founders], |target| {
         &target.voters
     });
     let is_member = |node: NodeId| {
         let mut replicas = shared.groups.replicas.iter();
-        replicas.any(|replica| replica.committed_membership().member(node).is_some())
+        replicas.any(|replica| replica.known_membership().member(node).is_some())
     };
     let others =
         (shared.setup.nodes.iter()).filter(|node| !wanted.contains(node) && is_member(**node));
@@ -282,18 +394,31 @@ pub(crate) fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
     }
 }
 
+/// Checks the pool and the voters of all groups against the rules and the removed nodes of one group.
+fn check_assignment<M: StateMachine>(
+    shared: &SharedState<M>,
+    replica: &Replica<M>,
+    assignment: &Assignment,
+) -> Result<(), OrderError> {
+    let mut retired = replica.raft.membership().retired().iter();
+    if let Some(node) = retired.find(|node| assignment.pool.has(**node)) {
+        return Err(TargetError::Retired(*node).into());
+    }
+    let mut all = std::iter::once(&assignment.pool.cluster.voters).chain(&assignment.voters);
+    all.try_for_each(|voters| check_residency(shared, replica, voters))
+}
+
 /// Checks a target's voters against the data residency rules, as far as their sites are known.
 fn check_residency<M: StateMachine>(
     shared: &SharedState<M>,
     replica: &Replica<M>,
-    target: &Target,
+    voters: &[NodeId],
 ) -> Result<(), OrderError> {
     let (Some(residency), known) = (replica.machine.residency(), &shared.cluster.placements) else {
         return Ok(());
     };
     let is_known = |node: &NodeId| known.site_of(shared.setup.node, *node).is_some();
-    let mut newcomers = target
-        .voters
+    let mut newcomers = voters
         .iter()
         .filter(|node| !replica.raft.membership().is_voter(**node));
     if let Some(node) = newcomers
@@ -301,8 +426,8 @@ fn check_residency<M: StateMachine>(
     {
         return Err(OrderError::OutsideResidency(node.0));
     }
-    let unknown = target.voters.iter().filter(|node| !is_known(node)).count();
-    let most = known.count_sites(shared.setup.node, target.voters.iter().copied()) + unknown;
+    let unknown = voters.iter().filter(|node| !is_known(node)).count();
+    let most = known.count_sites(shared.setup.node, voters.iter().copied()) + unknown;
     match most < residency.sites_max().into() {
         true => Err(OrderError::TooFewSites(most, residency.sites_max())),
         false => Ok(()),

@@ -61,11 +61,10 @@ impl Members {
                 }
                 Step::HandOver(_) if is_planted(Mutant::RestIgnored) => continue,
                 Step::HandOver(successors) => {
-                    let to = shared
-                        .setup
-                        .by_rank(replica.group)
+                    let to = replica
+                        .by_rank(&shared.setup)
                         .find(|node| successors.contains(node));
-                    let is_begun = to.is_some_and(|to| raft.transfer(to, now).is_ok());
+                    let is_begun = to.is_some_and(|to| replica.raft.transfer(to, now).is_ok());
                     shared.metrics.counts.transfers += u64::from(is_begun);
                     is_begun
                 }

@@ -162,7 +162,8 @@ impl Sites {
     fn leave_forbidden_groups(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         self.outside.clear();
         for slot in 0..shared.groups.replicas.len() {
-            if !is_outside(shared, &shared.groups.replicas[slot]) {
+            let replica = &shared.groups.replicas[slot];
+            if replica.is_outside() || !is_forbidden(shared, replica) {
                 continue;
             }
             self.outside.insert(slot as u32);
@@ -251,7 +252,7 @@ pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
 }
 
 /// Returns whether a group's residency rules forbid this node itself to hold the group's data.
-pub(super) fn is_outside<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
+pub(super) fn is_forbidden<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
     replica.machine.residency().is_some_and(|residency| {
         let own = &shared.cluster.placements.own;
         let encryption = &shared.cluster.encryption.own;
@@ -286,7 +287,7 @@ pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usi
     let voters = cluster.peers.iter().filter(|peer| peer.alive);
     let mut voters = voters.filter(|peer| replica.raft.membership().is_voter(peer.node));
     replica.raft.role() == Role::Leader
-        && is_outside(shared, replica)
+        && is_forbidden(shared, replica)
         && voters.any(|peer| may_be_permitted(peer.node))
 }
 

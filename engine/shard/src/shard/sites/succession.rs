@@ -46,7 +46,7 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slo
     let others = peers.nodes().count();
     let is_fit = |node: NodeId| match peers.of_group(replica.group, node) {
         None => {
-            !residency::is_outside(shared, replica)
+            !residency::is_forbidden(shared, replica)
                 && !lacks_links(shared.metrics.health.fitness(), others)
         }
         Some(peer) => {
@@ -58,7 +58,7 @@ pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slo
     let site = |node| placements.named_site_of(own, node);
     let is_beside_leader = |node| site(node).is_some() && site(node) == site(leader);
     let setup = &shared.setup;
-    let preferred = (0..).zip(setup.by_rank(replica.group).take(setup.founders));
+    let preferred = (0..).zip(replica.preferred_leaders(setup));
     let (ranks, mut followers): (Vec<u32>, Vec<NodeId>) =
         preferred.filter(|(_, node)| *node != leader).unzip();
     followers.sort_by_key(|node| (!is_fit(*node), is_beside_leader(*node)));

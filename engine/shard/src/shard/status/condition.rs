@@ -86,6 +86,10 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
     let end = replicas.len().min(from + STALL_CHECKS_MAX);
     condition.stall_cursor = if end == replicas.len() { 0 } else { end };
     for replica in &mut replicas[from..end] {
+        if replica.is_absent() {
+            replica.stall.check(replica.applied, false, true, now);
+            continue;
+        }
         let can_write = match replica.raft.leader() {
             None => false,
             Some(leader) if leader == shared.setup.node => condition.room == SpaceLeft::Enough,
@@ -100,7 +104,7 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
 }
 
 /// Returns since when a replica has made no progress, if an election cannot explain that.
-pub(super) fn stalled_since<M: StateMachine>(
+pub(crate) fn stalled_since<M: StateMachine>(
     setup: &Setup,
     replica: &Replica<M>,
     now: Time,

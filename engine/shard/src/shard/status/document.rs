@@ -223,6 +223,9 @@ pub struct ReplicaStatus {
     /// The number of voters that are needed both to elect a leader and to commit. Older versions omit
     /// it and `voters`, which means a majority of all nodes.
     pub needs: Option<u32>,
+    /// The number of nodes that are meant to have the group, unless all of them are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
 }
 
 impl ReplicaStatus {

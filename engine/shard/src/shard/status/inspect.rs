@@ -69,7 +69,7 @@ pub(crate) fn status<M: StateMachine>(
     let mut page: Vec<ReplicaStatus> = Vec::new();
     let mut next = None;
     let replicas = shard.groups.replicas.iter();
-    for replica in replicas.filter(|replica| replica.group.0 >= from) {
+    for replica in replicas.filter(|replica| replica.group.0 >= from && !replica.is_absent()) {
         if page.len() == PAGE {
             next = Some(replica.group.0);
             break;
@@ -179,6 +179,7 @@ fn group_status<M: StateMachine>(
         damage: Some(damage_name(replica.raft.damage()).to_owned()),
         unconfirmed: replica.raft.is_unconfirmed(),
         level: replica.writes,
+        copies: membership.pool().map(|pool| pool.copies),
         voters: Some(voters.map(|member| member.node.0).collect()),
         needs: Some(quorum.election().max(quorum.commit()) as u32),
     }
@@ -217,27 +218,36 @@ struct Layout<'a> {
     core: u16,
     cores: u16,
     groups_total: u64,
+    /// The number of nodes that have each group, if that is fewer than all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copies: Option<u8>,
 }
 
 /// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
 pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
-    layout_with(setup, addresses, Vec::new())
+    layout_with(setup, addresses, Vec::new(), None)
 }
 
 /// Returns the layout of a running shard, which also knows the nodes' host names.
 fn named_layout<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
     let (setup, cluster) = (shard.setup, shard.cluster);
     let hosts = setup.nodes.iter().map(|node| cluster.directory.text(*node));
-    layout_with(setup, &cluster.addresses, hosts.collect())
+    layout_with(setup, &cluster.addresses, hosts.collect(), cluster.copies)
 }
 
-fn layout_with(setup: &Setup, addresses: &[SocketAddr], hosts: Vec<&str>) -> Vec<u8> {
+fn layout_with(
+    setup: &Setup,
+    addresses: &[SocketAddr],
+    hosts: Vec<&str>,
+    copies: Option<u8>,
+) -> Vec<u8> {
     let layout = Layout {
         schema_version: 1,
         node: setup.node.0,
         nodes: setup.nodes.iter().map(|node| node.0).collect(),
         addresses: addresses.iter().map(ToString::to_string).collect(),
         places: hosts,
+        copies,
         core: setup.core,
         cores: setup.cores,
         groups_total: setup.groups,
@@ -261,6 +271,7 @@ fn digests<M: StateMachine>(shard: &ShardView<'_, M>, group: u64) -> Vec<u8> {
         .replicas
         .iter()
         .filter(is_requested)
+        .filter(|replica| !replica.is_outside())
         .take(PAGE)
         .map(|replica| Digest {
             group: replica.group.0,

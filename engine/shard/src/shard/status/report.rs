@@ -3,9 +3,10 @@
 //! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 
 use raft::config::Damage;
-use raft::ids::{NodeId, Time};
+use raft::ids::{NodeId, Term, Time};
 use raft::state_machine::StateMachine;
 
+use crate::group::era;
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
@@ -89,6 +90,17 @@ impl<M: StateMachine> ShardView<'_, M> {
         let share = &replicas[from..report.cursor];
         for (replica, row) in share.iter().zip(&mut report.groups[from..]) {
             let mut new = self.report_group(replica, row, now);
+            if new.is_elsewhere {
+                show_announcement(replica, row, &mut new);
+            }
+            // A leader's announcement may be ahead of this node's replica, or behind it. The count of
+            // transfers must not fall when the report changes from one to the other.
+            if replica.announced.is_some()
+                && new.applied < row.applied
+                && !era::is_later(Term(new.term), Term(row.term))
+            {
+                (new.applied, new.tables) = (row.applied, row.tables);
+            }
             // A replica that is fetching a snapshot may not know its leader's commit index, so it
             // cannot count as caught up yet.
             new.has_caught_up &= row.has_caught_up || report.fetching == 0;
@@ -114,7 +126,8 @@ impl<M: StateMachine> ShardView<'_, M> {
 
     fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {
         let (raft, own) = (&replica.raft, self.setup.node);
-        let is_damaged = raft.damage() != Damage::None;
+        let is_elsewhere = replica.is_absent();
+        let is_damaged = raft.damage() != Damage::None && !is_elsewhere;
         let live_peer = |node: NodeId| {
             self.cluster
                 .peers
@@ -125,12 +138,15 @@ impl<M: StateMachine> ShardView<'_, M> {
             true => !is_damaged && self.metrics.condition.room == SpaceLeft::Enough,
             false => live_peer(node).is_some_and(|peer| !peer.is_full),
         };
-        let (members, quorum) = (raft.membership().members(), raft.membership().quorum());
+        let membership = replica
+            .announcement()
+            .map_or(raft.membership(), |one| &one.membership);
+        let (members, quorum) = (membership.members(), membership.quorum());
         let voters = members
             .iter()
             .filter(|member| member.votes_incoming() && writes(member.node));
-        let leader = raft
-            .leader()
+        let leader = replica
+            .known_leader()
             .filter(|node| *node == own || live_peer(*node).is_some());
         let mut tables = [None; TABLES_MAX];
         let mut entries = tables.iter_mut();
@@ -150,6 +166,7 @@ impl<M: StateMachine> ShardView<'_, M> {
             applied: replica.applied.0,
             spare_voters: voters.count() as i32 - quorum.election().max(quorum.commit()) as i32,
             is_damaged,
+            is_elsewhere,
             is_stalled: condition::stalled_since(self.setup, replica, now).is_some(),
             has_caught_up: before.has_caught_up || (is_current && !is_damaged && !replica.is_void),
             log_bytes: self.wal.group_bytes(replica.group.0),
@@ -162,5 +179,19 @@ impl<M: StateMachine> ShardView<'_, M> {
                 + replica.files.sealed.files().len() as u64,
             tables,
         }
+    }
+}
+
+/// Replaces what an absent replica reports of itself by what its group's leader has announced.
+fn show_announcement<M>(replica: &Replica<M>, before: &GroupReport, report: &mut GroupReport) {
+    report.has_caught_up = before.has_caught_up || report.leader.is_some();
+    let Some(announced) = replica.announcement() else {
+        return;
+    };
+    report.is_stalled = announced.is_stalled || announced.leader.is_none();
+    report.term = announced.term.0;
+    (report.commit, report.applied) = (announced.commit.0, announced.commit.0);
+    for (table, [rows, rows_max]) in report.tables.iter_mut().flatten().zip(announced.tables) {
+        (table.rows, table.rows_max) = (rows, rows_max);
     }
 }

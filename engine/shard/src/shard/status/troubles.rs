@@ -93,7 +93,7 @@ pub(crate) fn troubles<M: StateMachine>(
             .residency_troubles(shard.setup, shard.groups, shard.cluster, now),
     );
     let mut count = found.len() as u64;
-    for replica in replicas {
+    for replica in replicas.iter().filter(|one| !one.is_absent()) {
         let own = of_replica(replica, now, &since).into_iter().flatten();
         let own = own.map(|(what, notice, since_ns, fix)| of(what, &notice, since_ns, fix));
         for trouble in own.chain(of_progress(shard, replica, now, &since)) {

@@ -4,7 +4,7 @@
 //! The request has the operation [`UNFINISHED`] and no body, and may be addressed to any group of
 //! the core. The reply has two u64 values for each listed group, which are its number and its
 //! current time. That time is the one of the group's timestamps, and may differ from this node's
-//! clock.
+//! clock. A group that lives on other nodes is listed as its leader has announced it.
 
 use net::request::RequestHead;
 use net::transport::ConnectionId;
@@ -29,7 +29,10 @@ pub(crate) fn answer(
     let replicas = &mut groups.replicas;
     let body = replicas
         .iter_mut()
-        .filter(|one| one.machine.is_unfinished())
+        .filter(|one| match one.announcement() {
+            Some(announced) => announced.is_unfinished,
+            None => one.machine.is_unfinished(),
+        })
         .flat_map(|one| [one.group.0, one.entry_time(now, wall)])
         .flat_map(u64::to_le_bytes)
         .collect();

@@ -57,6 +57,10 @@ impl Coordinator {
     pub(crate) fn forget_leaders(&mut self) {
         self.sub_requests.routing.leaders.clear();
     }
+
+    pub(crate) const fn has_pool(&self) -> bool {
+        self.sub_requests.routing.roster.has_pool
+    }
 }
 
 /// Handles the answer to a call. Returns its outcome, or `None` if it is sent again.

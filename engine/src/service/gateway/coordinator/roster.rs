@@ -13,7 +13,7 @@ use bytes::Bytes;
 use net::checksum::crc;
 use net::placement;
 use raft::ids::{NodeId, Time};
-use shard::shard::orders::{NODES, Nodes};
+use shard::shard::orders::{Listing, NODES};
 
 use crate::client::members;
 use crate::config::{Layout, NodeAddress};
@@ -56,6 +56,8 @@ pub(super) struct Roster {
     /// progress.
     wanted: usize,
     change_number: u64,
+    /// True if each group lives on only some of the nodes.
+    pub(super) has_pool: bool,
     /// The index of the gateway's own node.
     own: Option<usize>,
     queried_at: Option<Time>,
@@ -80,6 +82,7 @@ impl Roster {
             present: (0..layout.nodes.len()).collect(),
             wanted: layout.nodes.len(),
             change_number: 0,
+            has_pool: false,
             own,
             queried_at: None,
             queries: 0,
@@ -169,7 +172,11 @@ impl Roster {
     /// Updates the list from a core's answer. Older versions refuse the request with an empty body,
     /// which is ignored.
     pub(super) fn update_members(&mut self, body: &[u8]) {
-        let reported = serde_json::from_slice::<Nodes>(body).ok();
+        let listing = serde_json::from_slice::<Listing>(body).ok();
+        self.has_pool |= listing
+            .as_ref()
+            .is_some_and(|listing| listing.copies.is_some());
+        let reported = listing.map(|listing| listing.nodes);
         let Some(reported) =
             reported.filter(|reported| reported.order >= self.change_number.max(1))
         else {
@@ -231,7 +238,7 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::members::Node;
+    use crate::client::members::{Node, Nodes};
 
     fn address(id: u32) -> SocketAddr {
         ([127, 0, 0, 1], 4_000 + id as u16).into()

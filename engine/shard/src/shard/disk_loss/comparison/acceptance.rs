@@ -121,7 +121,7 @@ impl Comparison {
         let settle_ns = 2 * shared.setup.patience();
         let own = super::standing(&shared.groups, slot, Some(self));
         let raft = &shared.groups[slot].raft;
-        let has_leader = raft.leader().is_some();
+        let has_leader = shared.groups[slot].known_leader().is_some();
         let works = has_leader && own.has(standing::IS_COMPLETE) && own.commit.term == own.term;
         let is_alone = matches!(raft.membership().members(), [only] if only.node == raft.id());
         self.acceptance.take_if(|one| match one.is_local() {

@@ -36,7 +36,7 @@ impl PeerPositions {
         let lacks_witnesses = self.peers.iter().any(|peer| peer.abstains);
         let mut is_settled = true;
         for (slot, replica) in (0..).zip(replicas) {
-            let is_outside = has_joined && !is_member(&replica.raft);
+            let is_outside = has_joined && !is_member(&replica.raft) || replica.is_outside();
             if is_outside && lacks_witnesses && replica.raft.is_unconfirmed() {
                 replica.raft.lose_votes(now);
                 decide::carry(replica, slot, turn, now);

@@ -1,0 +1,364 @@
+//! Gives up the data of a group that has moved to other nodes, and lets a replica return when its
+//! group moves back.
+//!
+//! ```text
+//! every voter confirms its copy -> vacant hard state durable -> log, state and files discarded
+//! ```
+//!
+//! - All voters must confirm within one round, and each only if it has the state, the old history and
+//!   the archived log. Until then this node may have the last copy of some of them, and serves it.
+//! - After a crash, the files that are left are confirmed and deleted again.
+//! - A replica does not return before its files are gone, because new files have the same names.
+
+use std::collections::BTreeMap;
+
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::transport::{ConnectionId, Transport};
+use raft::effects::Role;
+use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::state_machine::StateMachine;
+use wal::archive::FileKind;
+
+use crate::context::{Context, Interfaces};
+use crate::group::absence::Presence;
+use crate::group::fault::Fault;
+use crate::group::manifest::manifest_name;
+use crate::group::replica::Replica;
+use crate::group::window::Window;
+use crate::history::ArchivedLogs;
+use crate::io::DynIo;
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::frames;
+use crate::peers::request_kinds::COMPLETE_COPY;
+use crate::shard::background::Background;
+use crate::shard::copies::MakeMachine;
+use crate::shard::shared_state::SharedState;
+use crate::snapshot::old_history;
+use crate::turn::decide;
+use crate::turn::reply::Status;
+
+/// The most groups of a core whose data is discarded at the same time.
+const DISCARDS_MAX: usize = 64;
+
+enum Stage {
+    /// The voters of the configuration with this generation are asked to confirm their copies.
+    Confirming {
+        request_id: u64,
+        since: Time,
+        generation: u64,
+        awaited: Vec<NodeId>,
+    },
+    /// The vacant hard state is being written, and the group's background work is ending.
+    Recording,
+    /// The files are being deleted.
+    Deleting,
+}
+
+/// The replicas of one shard that are giving up their data.
+#[derive(Default)]
+pub(crate) struct Vacating {
+    stages: BTreeMap<u32, Stage>,
+}
+
+impl Vacating {
+    /// Takes the next step for each group that has left this node or comes back. Call it at every
+    /// heartbeat.
+    pub(crate) fn tend<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        background: &mut Background,
+        make_machine: &mut Option<MakeMachine<I::Machine>>,
+        now: Time,
+    ) {
+        let is_discarding = |stage: &Stage| !matches!(stage, Stage::Confirming { .. });
+        let mut discards = self
+            .stages
+            .values()
+            .filter(|one| is_discarding(one))
+            .count();
+        for slot in 0..context.groups.replicas.len() as u32 {
+            let stage = self.stages.remove(&slot);
+            if !stage.as_ref().is_some_and(is_discarding) {
+                follow_announcement(context, background, slot, now);
+            }
+            let (replica, Some(make_machine)) = (&context.groups[slot], &mut *make_machine) else {
+                continue;
+            };
+            let next = match stage {
+                Some(Stage::Recording) if is_quiet(context, background, slot) => {
+                    let empty = make_machine(replica.group);
+                    discard(context, background, slot, empty, now);
+                    Some(Stage::Deleting)
+                }
+                Some(Stage::Deleting) if context.io.removing == 0 => None,
+                Some(Stage::Recording | Stage::Deleting) => stage,
+                _ if !has_needless_data(context, slot) => None,
+                Some(Stage::Confirming {
+                    since,
+                    generation,
+                    ref awaited,
+                    ..
+                }) if generation == replica.known_membership().generation()
+                    && now.since(since) < context.setup.patience() =>
+                {
+                    let is_confirmed = awaited.is_empty() || is_planted(Mutant::CopiesUnconfirmed);
+                    if is_confirmed && discards < DISCARDS_MAX {
+                        discards += 1;
+                        stop_work(context, background, slot, now);
+                        record_vacancy(context, slot, now);
+                        Some(Stage::Recording)
+                    } else {
+                        stage
+                    }
+                }
+                _ => Some(request_confirmations(context, slot, now)),
+            };
+            self.stages.extend(next.map(|stage| (slot, stage)));
+        }
+    }
+
+    /// Records a voter's reply. Returns false if the frame is the reply to another request.
+    pub(crate) fn reply_came(&mut self, head: &PartHead) -> bool {
+        self.stages.values_mut().any(|stage| match stage {
+            Stage::Confirming {
+                request_id,
+                generation,
+                awaited,
+                ..
+            } if *request_id == head.id => {
+                if head.status == PartStatus::Ok && head.total == *generation {
+                    awaited.retain(|node| u64::from(node.0) != head.number);
+                }
+                true
+            }
+            _ => false,
+        })
+    }
+}
+
+/// Replies with the generation of the group's configuration if this node has a complete copy of the
+/// group, and otherwise with the status `Missing`.
+pub(crate) fn confirm_copy(
+    shared: &SharedState<impl StateMachine>,
+    archived_log: &ArchivedLogs,
+    io: &mut DynIo<'_>,
+    connection: ConnectionId,
+    head: &FetchHead,
+) {
+    let is_damaged_chapter =
+        |fault: &Fault| (fault.name.group, fault.name.kind) == (head.number, FileKind::Chapter);
+    let complete = shared
+        .groups
+        .replica(GroupId(head.number))
+        .filter(|replica| {
+            replica.is_sound()
+                && !replica.is_absent()
+                && !replica.raft.is_unconfirmed()
+                && !replica.files.is_fetching
+                && replica.applied.min(replica.durable) >= replica.raft.membership_index()
+                && !old_history::lacks_rows(replica)
+                && !archived_log.needs_peers(replica, io.wal)
+                && !shared.metrics.faults.iter().any(is_damaged_chapter)
+        });
+    let content = complete.map(|replica| (replica.raft.membership().generation(), Vec::new()));
+    // If the reply cannot be sent, the peer asks again in its next round.
+    let _ = (io.transport).send(connection, frames::answer(head, shared.setup.node, content));
+}
+
+/// Implements [`crate::Shard::await_announcements`].
+pub(crate) fn vacate_empty<I: Interfaces>(context: &mut Context<'_, I>, now: Time) {
+    for slot in 0..context.groups.replicas.len() as u32 {
+        if !context.groups[slot].is_vacant() && !has_data(context, slot) {
+            record_vacancy(context, slot, now);
+            context
+                .turn
+                .notices
+                .withdraw_loss(context.groups[slot].group);
+        }
+    }
+}
+
+/// Makes a replica leave its group or return to it, if that was announced.
+fn follow_announcement<I: Interfaces>(
+    context: &mut Context<'_, I>,
+    background: &mut Background,
+    slot: u32,
+    now: Time,
+) {
+    let replica = &mut context.groups[slot];
+    let (Some(announced), raft) = (&replica.announced, &mut replica.raft) else {
+        return;
+    };
+    // While the group has no leader, a copy that it has left may be the best one to accept a loss with.
+    let may_be_needed = announced.leader.is_none()
+        && replica.presence != Presence::Vacant
+        && raft.last_index() > Index(0)
+        && raft.membership().target().is_some();
+    let is_member = announced.membership.member(raft.id()).is_some() || may_be_needed;
+    if is_member == (replica.presence == Presence::Member) {
+        return;
+    }
+    let logged = (raft.last_known_id().term, raft.membership().generation());
+    let is_outdated = (announced.term, announced.membership.generation()) < logged;
+    // A sole founder whose disk was formatted again has elected itself in a group that lives elsewhere.
+    let is_refounded = raft.membership().target().is_none()
+        && raft
+            .membership()
+            .is_election_quorum(|node| node == raft.id());
+    if is_member {
+        replica.rejoin();
+    } else if (is_outdated || raft.role() == Role::Leader) && !is_refounded {
+        return;
+    } else {
+        replica.presence = Presence::Outside;
+        if raft.is_unconfirmed() || is_refounded {
+            // The members that could confirm this log may have left the cluster.
+            raft.lose_votes(now);
+        }
+        // The entries that these reads wait for will not arrive.
+        for (_, read) in replica.confirmed.drain(..) {
+            (context.turn.replies).refuse(
+                read.connection,
+                &read.head,
+                Status::NotLeader,
+                announced.leader,
+            );
+        }
+    }
+    decide::carry(replica, slot, context.turn, now);
+    if !is_member && !has_data(context, slot) {
+        background.snapshots.cancel_fetch(context, slot, now);
+        record_vacancy(context, slot, now);
+    }
+}
+
+fn has_data<I: Interfaces>(context: &Context<'_, I>, slot: u32) -> bool {
+    let (replica, files) = (&context.groups[slot], &context.groups[slot].files);
+    replica.raft.last_known_id().index > Index(0)
+        || replica.is_void
+        || replica.base.is_some()
+        || files.is_fetching
+        || !files.strays.is_empty()
+        || !files.sealed.files().is_empty()
+        || context.io.wal.entries(replica.group.0).is_some()
+}
+
+/// Returns whether the replica has data of a group that has settled on other nodes. A node that was
+/// removed from the cluster keeps its folder as it is.
+fn has_needless_data<I: Interfaces>(context: &Context<'_, I>, slot: u32) -> bool {
+    let replica = &context.groups[slot];
+    let announced = replica.announced.as_ref().filter(|_| replica.is_outside());
+    (!replica.is_vacant() || has_data(context, slot))
+        && announced.is_some_and(|announced| {
+            let membership = &announced.membership;
+            membership.is_at_target()
+                && membership
+                    .pool()
+                    .is_some_and(|pool| pool.has(context.setup.node))
+        })
+}
+
+fn request_confirmations<I: Interfaces>(
+    context: &mut Context<'_, I>,
+    slot: u32,
+    now: Time,
+) -> Stage {
+    let (replica, request_id) = (&context.groups[slot], context.cluster.peer_fetch.next_id());
+    let membership = replica.known_membership();
+    let awaited = Vec::from_iter(membership.members().iter().map(|member| member.node));
+    let peers = awaited
+        .iter()
+        .filter_map(|node| context.cluster.peers.of_group(replica.group, *node));
+    for connection in peers.filter_map(|peer| peer.connection) {
+        // A request that cannot be sent is repeated in the next round.
+        let request = frames::request(COMPLETE_COPY, request_id, replica.group.0);
+        let _ = context.io.transport.send(connection, request);
+    }
+    Stage::Confirming {
+        request_id,
+        since: now,
+        generation: membership.generation(),
+        awaited,
+    }
+}
+
+/// Ends the background work that writes files of the group, and keeps more from starting.
+fn stop_work<I: Interfaces>(
+    context: &mut Context<'_, I>,
+    background: &mut Background,
+    slot: u32,
+    now: Time,
+) {
+    background.snapshots.cancel_fetch(context, slot, now);
+    let (replica, archive) = (&mut context.groups[slot], &mut *context.io.archive);
+    background
+        .snapshots
+        .maintenance
+        .stop(slot, replica, archive, now);
+    background.archived_log.sealing.stop(slot, archive, now);
+    replica.is_void = true;
+}
+
+fn record_vacancy<I: Interfaces>(context: &mut Context<'_, I>, slot: u32, now: Time) {
+    let replica = &mut context.groups[slot];
+    replica.presence = Presence::Vacant;
+    replica.raft.lose_votes(now);
+    decide::carry(replica, slot, context.turn, now);
+}
+
+/// Returns whether the vacant hard state is durable, and no background work uses the group's files.
+fn is_quiet<I: Interfaces>(context: &Context<'_, I>, background: &Background, slot: u32) -> bool {
+    !context.turn.write_queue.has_writes_of(slot)
+        && !background
+            .snapshots
+            .old
+            .is_writing(context.groups[slot].group)
+        && !background.snapshots.state_uploads.has(slot)
+        && !background.archived_log.offloading.is_under_way(slot)
+}
+
+/// Replaces the replica by an empty one, releases its entries and starts to delete its files.
+fn discard<I: Interfaces>(
+    context: &mut Context<'_, I>,
+    background: &mut Background,
+    slot: u32,
+    mut machine: I::Machine,
+    now: Time,
+) {
+    let (old, setup) = (&mut context.groups[slot], context.setup);
+    let (group, mut raft) = (old.group, old.raft.clone());
+    machine.assign_group(group.0, setup.groups);
+    raft.discard_log(context.cluster.founding.clone(), setup.seed ^ now.0);
+    raft.persist_hard_state_again();
+    let mut new = Replica::new(
+        group,
+        raft,
+        machine,
+        Window::starting_at(Index(1)),
+        Index(0),
+    );
+    new.reach(old.writes);
+    (new.presence, new.announced) = (Presence::Vacant, old.announced.take());
+    (new.recorded, new.is_touched) = (old.recorded, old.is_touched);
+    (new.cuts, new.restores) = (old.cuts + 1, old.restores + 1);
+    // Requests that arrived just before are still queued, and get their refusals from the new replica.
+    (new.is_asking, new.is_ready) = (old.is_asking, old.is_ready);
+    new.waiting_reads = std::mem::take(&mut old.waiting_reads);
+    let sealed = old.files.sealed.files().iter();
+    background.archived_log.sealing.bytes -= sealed.map(|file| file.bytes).sum::<u64>();
+    *old = new;
+    decide::carry(old, slot, context.turn, now);
+    background.snapshots.old.late.remove(&slot);
+    background.archived_log.offloading.states_due.remove(&slot);
+    context
+        .metrics
+        .faults
+        .retain(|fault| fault.name.group != group.0);
+    context.io.wal.restart(group.0);
+    if !is_planted(Mutant::FilesLeftBehind) {
+        context.io.archive.remove_group(now.0, group.0);
+    }
+    // No such file exists. The completion shows that the group's files are gone.
+    context.io.remove(manifest_name(group.0, Index(0)), now);
+    context.turn.look_at_log = true;
+}

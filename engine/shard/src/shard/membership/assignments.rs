@@ -1,0 +1,68 @@
+//! The parts of a membership change that only a cluster with a [pool](raft::pool) needs: the request,
+//! and the report of where the groups are.
+
+use std::collections::BTreeMap;
+
+use raft::ids::NodeId;
+use raft::pool::Assignment;
+use serde::{Deserialize, Serialize};
+
+use crate::group::replica::Replica;
+
+/// The bytes that take the place of a target's number in a request with an assignment. No target has
+/// the number 0.
+pub(super) const MARKER: [u8; 8] = [0; 8];
+
+/// Encodes the body of a request that applies `assignment` to the groups whose numbers are less than
+/// `below`.
+#[must_use]
+pub fn assignment_body(below: u64, assignment: &Assignment) -> Vec<u8> {
+    let mut body = [below.to_le_bytes(), MARKER].concat();
+    assignment.encode(&mut body);
+    body
+}
+
+/// The voters of a group. Of two reports on one group, the greater is the newer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GroupVoters {
+    /// The generation of the committed configuration.
+    pub generation: u64,
+    /// The voters of that configuration.
+    pub present: Vec<u32>,
+    /// The voters of its target, or the present ones if it has none.
+    pub wanted: Vec<u32>,
+    /// The number of voters that are needed both to elect a leader and to commit.
+    pub needs: usize,
+}
+
+/// Returns the voters of the groups that have a copy here or no leader, each with the groups that share them.
+pub(super) fn group_voters<M>(replicas: &[Replica<M>]) -> Vec<(GroupVoters, Vec<u64>)> {
+    let is_reported = |one: &&Replica<M>| match one.announcement() {
+        Some(announced) => announced.leader.is_none(),
+        None => one.raft.commit().0 > 0,
+    };
+    let mut all = BTreeMap::<_, Vec<u64>>::new();
+    for replica in replicas.iter().filter(is_reported) {
+        let membership = replica.known_membership();
+        let voters = membership
+            .members()
+            .iter()
+            .filter(|member| member.votes_incoming());
+        let present = Vec::from_iter(voters.map(|member| member.node));
+        let wanted = membership
+            .target()
+            .map_or(&present, |target| &target.voters);
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        let voters = GroupVoters {
+            generation: membership.generation(),
+            present: ids(&present),
+            wanted: ids(wanted),
+            needs: membership
+                .quorum()
+                .election()
+                .max(membership.quorum().commit()),
+        };
+        all.entry(voters).or_default().push(replica.group.0);
+    }
+    all.into_iter().collect()
+}

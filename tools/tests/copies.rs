@@ -1,0 +1,293 @@
+//! Tests clusters whose groups live on some of their nodes (`quorate cluster members --copies`).
+
+use std::collections::BTreeSet;
+
+use engine::{Account, LedgerClient, Transfer};
+use net::demand::Durability;
+use serde_json::Value;
+use wal::archive::Name;
+
+use crate::caller::{account, transfer};
+use crate::chain_load::{GROUPS, assert_paid, while_paying};
+use crate::cluster::Cluster;
+use crate::levels::describe_as_level;
+use crate::processes::{CLUSTER, files_below, results_of, until};
+use crate::shell::Shell;
+
+/// The first id of the accounts and transfers that are not part of the chains.
+const OTHER_IDS: u128 = 1 << 64;
+
+fn site_of(node: usize) -> usize {
+    node % 3
+}
+
+fn start(cluster: &mut Cluster, node: usize, flags: &str) {
+    cluster.start(node, &format!("--location site-{} {flags}", site_of(node)));
+}
+
+/// Returns three running nodes at three sites, with addresses for as many as `nodes`.
+fn founded(nodes: usize) -> Cluster {
+    let plan = Cluster::of(3).groups(GROUPS).with_gateways();
+    let mut cluster = plan.flags("--awake-us=0").formatted();
+    (3..nodes).for_each(|_| _ = cluster.add().expect("free ports"));
+    (0..3).for_each(|node| start(&mut cluster, node, ""));
+    operator(&cluster).await_health();
+    cluster
+}
+
+/// Returns a shell that knows only one running node.
+fn operator(cluster: &Cluster) -> Shell {
+    let address = cluster.address(cluster.running().last().expect("a node runs"));
+    cluster
+        .local()
+        .with(&format!("--cluster {CLUSTER} --addresses {address}"))
+}
+
+fn change(cluster: &Cluster, flags: &str) -> Value {
+    operator(cluster).json(&format!("cluster members --timeout 2m {flags}"))
+}
+
+/// Formats and starts a node, and returns it as `--add` takes it.
+fn join(cluster: &mut Cluster, node: usize, flags: &str) -> String {
+    let peer = cluster.address(cluster.running().next().expect("a node runs"));
+    let (id, address) = (node + 1, cluster.address(node));
+    cluster.local().text(&format!(
+        "format --cluster {CLUSTER} --node {id} --join {peer} --address {address} --data-dir node-{id}"
+    ));
+    start(cluster, node, flags);
+    format!("{id}={address}")
+}
+
+/// Returns the nodes of each group, counted from 0.
+fn holders(report: &Value) -> Vec<BTreeSet<usize>> {
+    let nodes = |group: &Value| {
+        let ids = group["is_on"].as_array().into_iter().flatten();
+        ids.map(|id| id.as_u64().expect("an id") as usize - 1)
+            .collect()
+    };
+    report["assignment"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(nodes)
+        .collect()
+}
+
+/// Fills a chapter in each group, so that each has files.
+fn write_chapters(ledger: &LedgerClient) {
+    for number in 1..=GROUPS {
+        let first = OTHER_IDS * u128::from(number);
+        results_of(
+            ledger.create_accounts(&[first, first + 1].map(|id| Account::new(id, number, 1))),
+        );
+        let payment = |at| {
+            Transfer::new(first + at, number, 1)
+                .between(first, first + 1)
+                .with_amount(1)
+        };
+        for batch in Vec::from_iter((0..70_000).map(payment)).chunks(7_000) {
+            assert!(
+                results_of(ledger.create_transfers(batch))
+                    .iter()
+                    .all(|one| one.is_created())
+            );
+        }
+    }
+}
+
+/// Waits until each running node has files of exactly the groups that are assigned to it.
+fn await_files(cluster: &Cluster, report: &Value) {
+    let holders = holders(report);
+    for node in cluster.running() {
+        let assigned = (0..holders.len()).filter(|group| holders[*group].contains(&node));
+        let assigned = BTreeSet::from_iter(assigned);
+        until("a node has only the files of its groups", || {
+            let files = files_below(&cluster.folder_of(node));
+            let names = files
+                .iter()
+                .filter_map(|path| Name::parse(path.file_name()?.to_str()?));
+            BTreeSet::from_iter(names.map(|name| name.group as usize)) == assigned
+        });
+    }
+}
+
+/// Pays in every group through the gateway of each running node.
+fn pay_through_every_node(cluster: &Cluster) {
+    for node in cluster.running() {
+        let mut caller = cluster.caller(node, 100 + node as u128);
+        for ledger in 1..=GROUPS {
+            let id = 9 * OTHER_IDS + 100 * node as u128 + 2 * u128::from(ledger);
+            caller.create_accounts(&[account(id, ledger), account(id + 1, ledger)]);
+            caller.create_transfers(&[transfer(id, ledger, id, id + 1)]);
+            assert_eq!(caller.balance(id + 1), (0, 1));
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn three_nodes_grow_to_nine_that_hold_a_third_each_and_shrink_again() {
+    let mut cluster = founded(9);
+    let ledger = LedgerClient::new(cluster.layout()).expect("a client");
+    write_chapters(&ledger);
+    let paid = while_paying(&ledger, |await_payments| {
+        let new = Vec::from_iter((3..9).map(|node| join(&mut cluster, node, "")));
+        let report = change(&cluster, &format!("--copies 3 --add {}", new.join(",")));
+        for nodes in holders(&report) {
+            assert_eq!(BTreeSet::from_iter(nodes.into_iter().map(site_of)).len(), 3);
+        }
+        assert!(
+            (0..9).all(|node| report["nodes"][node]["votes"] == GROUPS / 3),
+            "{report:#}"
+        );
+        await_files(&cluster, &report);
+        operator(&cluster).await_health();
+
+        // A whole site fails. One of its nodes returns with two cores, and one with a new disk.
+        [0, 3, 6].into_iter().for_each(|node| cluster.kill(node));
+        await_payments();
+        operator(&cluster).status_when(|status| status["verdict"] == "degraded");
+        start(&mut cluster, 3, "--cores 2");
+        start(&mut cluster, 6, "");
+        cluster.wipe(0).expect("the folder is ours");
+        join(&mut cluster, 0, "--lost-disk");
+        operator(&cluster).await_health();
+        await_files(&cluster, &report);
+        pay_through_every_node(&cluster);
+
+        // Nodes 2 and 3 get the groups back that they have given up.
+        let report = change(&cluster, "--remove 1,5,6,7,8,9");
+        [0, 4, 5, 6, 7, 8]
+            .into_iter()
+            .for_each(|node| cluster.kill(node));
+        await_files(&cluster, &report);
+        await_payments();
+    });
+    (1..4).for_each(|node| cluster.kill(node));
+    (1..4).for_each(|node| start(&mut cluster, node, ""));
+    operator(&cluster).await_health();
+    assert_paid(&ledger, &mut cluster.client(1), paid);
+}
+
+#[test]
+fn any_node_serves_any_group_also_after_all_have_restarted() {
+    let mut cluster = founded(3);
+    let ledger = LedgerClient::new(cluster.layout()).expect("a client");
+    let paid = while_paying(&ledger, |await_payments| {
+        let report = change(&cluster, "--copies 1");
+        assert!(
+            (0..3).all(|node| report["nodes"][node]["votes"] == GROUPS / 3),
+            "{report:#}"
+        );
+        assert_eq!(holders(&change(&cluster, "--copies 1")), holders(&report));
+        await_payments();
+    });
+    cluster.kill_all();
+    (0..3).for_each(|node| start(&mut cluster, node, ""));
+    operator(&cluster).await_health();
+    pay_through_every_node(&cluster);
+    change(&cluster, "--copies 3");
+    cluster.kill(0);
+    assert_paid(&ledger, &mut cluster.client(1), paid);
+}
+
+#[test]
+fn a_sole_founder_with_a_new_disk_does_not_found_its_former_groups_again() {
+    let mut cluster = Cluster::of(1)
+        .groups(GROUPS)
+        .with_gateways()
+        .flags("--awake-us=0")
+        .started();
+    (1..4).for_each(|_| _ = cluster.add().expect("free ports"));
+    operator(&cluster).await_health();
+    let ledger = LedgerClient::new(cluster.layout()).expect("a client");
+    let paid = while_paying(&ledger, |await_payments| _ = await_payments());
+    let new = Vec::from_iter((1..4).map(|node| join(&mut cluster, node, "")));
+    let report = change(&cluster, &format!("--copies 3 --add {}", new.join(",")));
+    assert!(holders(&report).iter().any(|nodes| !nodes.contains(&0)));
+    for flags in ["", "--lost-disk --accept-loss all"] {
+        cluster.kill(0);
+        cluster.wipe(0).expect("the folder is ours");
+        join(&mut cluster, 0, flags);
+        operator(&cluster).await_health();
+        assert_paid(&ledger, &mut cluster.client(1), paid);
+        let log = cluster.log(0).text();
+        assert!(!log.contains("no other node has a copy"), "{log}");
+    }
+}
+
+#[test]
+fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
+    let mut cluster = founded(4);
+    let ledger = LedgerClient::new(cluster.layout()).expect("a client");
+    let paid = while_paying(&ledger, |await_payments| _ = await_payments());
+    let new = join(&mut cluster, 3, "");
+    change(&cluster, &format!("--copies 3 --add {new}"));
+    operator(&cluster).await_health();
+    // Nodes 2 and 3 are alone at their sites, so they have every group.
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    for node in [1, 2] {
+        cluster.wipe(node).expect("the folder is ours");
+        join(&mut cluster, node, "--lost-disk");
+    }
+    operator(&cluster)
+        .status_when(|status| status.to_string().contains("quorate start --accept-loss"));
+    for node in [0, 3] {
+        cluster.kill(node);
+        start(&mut cluster, node, "--accept-loss all");
+    }
+    operator(&cluster).await_health();
+    assert_paid(&ledger, &mut cluster.client(1), paid);
+}
+
+#[test]
+fn an_impossible_assignment_is_refused_with_its_cause_and_changes_nothing() {
+    let mut cluster = founded(4);
+    let before = holders(&change(&cluster, "--copies 2"));
+    let absent = format!("--add 4={}", cluster.address(3));
+    let client = LedgerClient::connect_by_name(CLUSTER, &[cluster.address(0).into()], None)
+        .expect("a client");
+    let demands = [
+        Durability::Copies(2),
+        Durability::Copies(3),
+        Durability::CopyOn(1),
+    ];
+    assert_eq!(
+        demands.map(|demand| client.with_durability(demand).is_ok()),
+        [true, false, false]
+    );
+    cluster.kill(0);
+    for (flags, cause) in [
+        ("--copies 4", "4 copies of each group need 4 nodes"),
+        ("--remove 1,2", "give --copies 1"),
+        ("--commit 3", "do not fit 2 nodes"),
+        (&absent, "node 4 does not answer; start it first"),
+        ("--remove 1", "and only 1 of them answer"),
+    ] {
+        let (code, printed) =
+            operator(&cluster).run(&format!("cluster members --output json {flags}"));
+        assert!(code != Some(0) && printed.contains(cause), "{printed}");
+    }
+    start(&mut cluster, 0, "");
+    operator(&cluster).await_health();
+    assert_eq!(holders(&change(&cluster, "")), before);
+}
+
+#[test]
+fn an_older_cluster_takes_copies_after_its_upgrade() {
+    let mut cluster = Cluster::of(2).groups(2).formatted();
+    (0..2).for_each(|node| describe_as_level(&cluster.folder_of(node), 5));
+    cluster.start_all("");
+    let shell = operator(&cluster);
+    shell.until("cluster members", |_, report| report["level"] == 5);
+    let (is_done, refusal) = shell.report("cluster members --copies 1");
+    assert!(
+        !is_done && refusal.to_string().contains("--copies needs level 6"),
+        "{refusal}"
+    );
+    shell.text("cluster upgrade --timeout 2m");
+    let before = holders(&change(&cluster, "--copies 1"));
+    assert!(before[0].is_disjoint(&before[1]));
+    shell.text("cluster upgrade --timeout 2m");
+    assert_eq!(holders(&change(&cluster, "")), before);
+}
