@@ -1,4 +1,5 @@
-//! Turns the cluster's target into what each group is told. With a pool, that includes its voters.
+//! Computes the membership change that is sent to each group. If only some of the nodes store each
+//! group, it also chooses each group's voters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

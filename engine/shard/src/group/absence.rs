@@ -1,4 +1,5 @@
-//! What a node knows of a group in which it has no vote, in a cluster with a [pool](raft::pool).
+//! Tracks the state of a replica that is not a member of its Raft group. Such replicas exist in a
+//! cluster with a [pool](raft::pool), where only some of the nodes store each group.
 //!
 //! Every node keeps a replica of every group, but one that is not a member holds no data.
 //!
@@ -22,13 +23,13 @@ use crate::group::replica::Replica;
 use crate::limits::TABLES_MAX;
 use crate::setup::Setup;
 
-/// Whether a replica takes part in its group.
+/// Records whether this replica is a member of its Raft group and stores the data of that group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// The replica is a member, or has not learned otherwise.
+    /// The replica is a member, or has not yet learned that it was removed.
     #[default]
     Member,
-    /// The replica is no member, but still has its data.
+    /// The replica is not a member, but still has its data.
     Outside,
     /// The replica has given up its data, and its hard state records that.
     Vacant,
@@ -59,7 +60,7 @@ impl<M> Replica<M> {
         self.presence == Presence::Vacant
     }
 
-    /// Returns whether this node knows that it is no member of the group.
+    /// Returns whether this node knows that it is not a member of the group.
     #[inline]
     pub(crate) fn is_outside(&self) -> bool {
         self.presence != Presence::Member

@@ -158,7 +158,8 @@ impl Change {
         check(&target, copies).map(|()| target)
     }
 
-    /// Returns whether the groups are to be spread over the nodes anew.
+    /// Returns true if the change sets the number of copies or adds, removes or replaces a node.
+    /// The command must then choose again which nodes store each group.
     pub(super) fn moves_groups(&self) -> bool {
         self.copies.is_some()
             || !(self.add.is_empty() && self.remove.is_empty() && self.replace.is_empty())

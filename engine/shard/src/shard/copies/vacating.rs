@@ -1,4 +1,4 @@
-//! Gives up the data of a group that has moved to other nodes, and lets a replica return when its
+//! Deletes the data of a group that has moved to other nodes, and lets a replica return when its
 //! group moves back.
 //!
 //! ```text
@@ -189,7 +189,7 @@ fn follow_announcement<I: Interfaces>(
     let (Some(announced), raft) = (&replica.announced, &mut replica.raft) else {
         return;
     };
-    // While the group has no leader, a copy that it has left may be the best one to accept a loss with.
+    // If the group has lost its quorum, an operator may have to recover it from this former member.
     let may_be_needed = announced.leader.is_none()
         && replica.presence != Presence::Vacant
         && raft.last_index() > Index(0)
