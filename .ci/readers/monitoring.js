@@ -13,7 +13,7 @@ const [binary, shots] = process.argv.slice(2);
 const packaging = `${__dirname}/../../tools/packaging`;
 const CLUSTER = "9223372036854775807";
 const HOSTILE = '<script>x("\\")</script>';
-const PAGES = ["", "groups", "latency", "events", "node"];
+const PAGES = ["", "groups", "load", "latency", "events", "node"];
 const url = (node, path = "") => `http://127.0.0.1:964${node}/${path}`;
 const text = async (address) => (await fetch(address)).text();
 const isStatus = (status, address) => async () => assert.equal((await fetch(address)).status, status, address);

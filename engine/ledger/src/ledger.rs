@@ -18,6 +18,7 @@ mod old_history;
 mod reads;
 mod residency;
 mod row_prefetch;
+mod transfer_rows;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +31,7 @@ use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::{
     Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, HeldCommands, QueryCost,
-    QueryProgress, QuerySlice, Refusal, RestoreError, StateMachine, TableFill,
+    QueryProgress, QuerySlice, Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
@@ -684,6 +685,10 @@ impl StateMachine for Ledger {
     }
 
     fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
+        Some(self)
+    }
+
+    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
         Some(self)
     }
 

@@ -48,7 +48,7 @@ use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
-    Refusal, RestoreError, StateMachine, TableFill,
+    Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -489,6 +489,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
 
     fn fullest_table(&self) -> Option<TableFill> {
         self.inner.fullest_table()
+    }
+
+    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
+        self.inner.transfer_rows()
     }
 
     fn tables(&self, each: &mut dyn FnMut(TableFill)) {

@@ -284,6 +284,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let room = turn.write_queue.is_clear() && !is_shut;
         let snapshot_bytes = turn.write_queue.snapshot_bytes;
         let slots = std::mem::take(&mut turn.deciding);
+        let mut proposed_at = now;
         for (at, &slot) in slots.iter().enumerate() {
             look_ahead(groups, &slots[at + 1..]);
             self.shutdown.refuse_late_writes(groups, turn, slot);
@@ -314,6 +315,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 turn.waiting.forget(&replica.waiting);
                 let time = replica.entry_time(now, wall);
                 decide::propose(replica, slot, turn, now, time);
+                let began = std::mem::replace(&mut proposed_at, clock.now());
+                replica.request_ns += proposed_at.since(began);
             }
         }
     }
@@ -330,6 +333,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         for slot in ready {
             let replica = &mut shared.groups[slot];
             let (before, is_served) = (replica.applied, !budget.is_spent());
+            let began = clock.now();
             replica.is_ready = apply::apply_entries(
                 replica,
                 &mut shared.turn.replies,
@@ -338,16 +342,18 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 &mut shared.turn.unpacked,
                 clock,
             );
+            let now = clock.now();
+            replica.apply_ns += now.since(began);
             for read in apply::take_reads(replica) {
-                (self.clients.reads).queue(shared, &self.io.transport, slot, read, clock.now());
+                (self.clients.reads).queue(shared, &self.io.transport, slot, read, now);
             }
             let replica = &mut shared.groups[slot];
             shared.metrics.counts.applied += replica.applied.0 - before.0;
-            if let Some(notice) = replica.look_at_tables(clock.now()) {
+            if let Some(notice) = replica.look_at_tables(now) {
                 shared.turn.notices.tell(notice);
             }
             let due = replica.machine.due();
-            let due = due.map(|(at, _)| replica.on_wall(at, clock.now(), clock.wall()));
+            let due = due.map(|(at, _)| replica.on_wall(at, now, clock.wall()));
             shared.turn.pulses.set(slot, due);
             if std::mem::take(&mut replica.files.has_receipt) {
                 background.archived_log.sealing.counts.receipts += 1;
@@ -367,7 +373,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 (background.snapshots.maintenance).want_chapter(slot, replica);
             }
             apply::trim(replica, shared.setup.window_bytes);
-            decide::carry(replica, slot, &mut shared.turn, clock.now());
+            decide::carry(replica, slot, &mut shared.turn, now);
         }
         // The groups that the budget did not reach go first in the next turn, so that a busy group
         // cannot starve them.

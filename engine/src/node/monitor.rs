@@ -14,6 +14,8 @@ use raft::state_machine::StateMachine;
 pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
+#[doc(hidden)]
+pub use shard::metrics::load;
 pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
 pub use shard::metrics::{ANNEX, kinds, slow};

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use engine::monitor::Places;
+use engine::monitor::load::CoreLoad;
 use engine::monitor::status_document::{PeerStatus, ReplicaStatus, SealedTotals, StatusDocument};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,7 @@ pub use self::text::render;
 use self::troubles::Finding;
 use crate::backup::Backup;
 use crate::kinds;
+use crate::load::{self, ClusterLoad};
 use crate::summary::{Summary, Trouble};
 
 /// The reason why a node's state is not known.
@@ -45,6 +47,9 @@ pub struct Page {
     /// The node's summary, which `parse` extracts from `beside`.
     #[serde(skip)]
     summary: Option<Summary>,
+    /// The load of the node's cores, which comes with the summary.
+    #[serde(skip)]
+    load: Vec<CoreLoad>,
 }
 
 type Document = StatusDocument<Trouble, serde_json::Map<String, serde_json::Value>>;
@@ -65,6 +70,7 @@ impl Page {
         let mut page: Self = serde_json::from_slice(json).ok()?;
         if let Some(serde_json::Value::Object(beside)) = &mut page.document.beside {
             let summary = beside.remove("summary");
+            page.load = summary.as_ref().map(load::of_summary).unwrap_or_default();
             page.summary = summary.and_then(|summary| Summary::deserialize(summary).ok());
             if beside.is_empty() {
                 page.document.beside = None;
@@ -125,9 +131,17 @@ pub struct Cluster {
     backup: Option<Backup>,
     /// All troubles, with failures before warnings.
     troubles: Vec<Finding>,
+    load: ClusterLoad,
 }
 
 impl Cluster {
+    /// Returns the load of the nodes, cores, groups and ledgers.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn load(&self) -> &ClusterLoad {
+        &self.load
+    }
+
     /// Returns whether all nodes answer, every group can write, and nothing has failed.
     #[must_use]
     pub const fn is_healthy(&self) -> bool {
@@ -192,11 +206,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .map(|page| page.peers.len() as u32 + 1)
         .max()
         .unwrap_or(0);
-    let mut commit: BTreeMap<u64, u64> = BTreeMap::new();
-    for replica in pages().flat_map(|page| &page.groups) {
-        let known = commit.entry(replica.group).or_default();
-        *known = replica.commit.max(*known);
-    }
+    let commit = highest_commits(pages());
     let leader = newest_leaders(pages());
     let unseen = unseen(answers);
     let elsewhere = led_elsewhere(answers, &unseen, total);
@@ -245,12 +255,32 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         leaders,
         backup: backup(answers),
         troubles,
+        load: cluster_load(answers),
     }
+}
+
+fn cluster_load(answers: &[Answered]) -> ClusterLoad {
+    let nodes = answers.iter().flat_map(|(_, answer)| answer);
+    ClusterLoad::of(nodes.filter_map(|pages| {
+        pages
+            .iter()
+            .find_map(|page| Some((page.summary.as_ref()?, &page.load[..])))
+    }))
 }
 
 fn backup(answers: &[Answered]) -> Option<Backup> {
     let pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
     Backup::best(pages.filter_map(|page| Backup::of(page.beside.as_ref()?)))
+}
+
+/// Returns the highest commit index that any replica of each group knows.
+fn highest_commits<'a>(pages: impl Iterator<Item = &'a Page>) -> BTreeMap<u64, u64> {
+    let mut commits: BTreeMap<u64, u64> = BTreeMap::new();
+    for replica in pages.flat_map(|page| &page.groups) {
+        let known = commits.entry(replica.group).or_default();
+        *known = replica.commit.max(*known);
+    }
+    commits
 }
 
 /// Returns the term and the node of each group's newest leader.
@@ -458,6 +488,7 @@ mod tests {
         Page {
             document,
             summary: None,
+            load: Vec::new(),
         }
     }
 

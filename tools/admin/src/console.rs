@@ -7,12 +7,14 @@
 mod bank;
 mod details;
 pub(crate) mod groups;
+mod load;
 mod map;
 mod overview;
 mod pictures;
 mod times;
 mod verdict;
 
+use engine::monitor::load::CoreLoad;
 use engine::monitor::{BUCKET_BOUNDS_NS, Monitor};
 use maud::{DOCTYPE, Markup, html};
 
@@ -26,10 +28,11 @@ use crate::words::{display_nanos, timestamp};
 /// The path of a page, its title, and the function that renders its content.
 type Page = (&'static str, &'static str, fn(&View<'_>) -> Markup);
 
-pub(crate) const PAGES: [Page; 6] = [
+pub(crate) const PAGES: [Page; 7] = [
     ("/", "Overview", overview::page),
     ("/bank", "Bank", bank::page),
     ("/groups", "Groups", groups::page),
+    ("/load", "Load", load::page),
     ("/latency", "Latency", times::page),
     ("/events", "Events", details::events),
     ("/node", "Node", details::node),
@@ -57,6 +60,7 @@ struct Node<'a> {
     last: Option<&'a Summary>,
     /// The last summary if the node is connected and answered the latest request for it.
     current: Option<&'a Summary>,
+    load: &'a [CoreLoad],
 }
 
 impl Node<'_> {
@@ -89,11 +93,12 @@ pub(crate) fn page(
         id,
         is_own: false,
         is_up: peer.is_up(),
-        last: known.get(&id).map(|reported| &reported.0),
+        last: known.get(&id).map(|reported| &reported.summary),
         current: known
             .get(&id)
-            .filter(|reported| reported.1 && peer.cores_up > 0)
-            .map(|reported| &reported.0),
+            .filter(|reported| reported.is_current && peer.cores_up > 0)
+            .map(|reported| &reported.summary),
+        load: known.get(&id).map_or(&[], |reported| &reported.load),
     });
     let own = Node {
         id: summary.node,
@@ -101,6 +106,7 @@ pub(crate) fn page(
         is_up: true,
         last: Some(&summary),
         current: Some(&summary),
+        load: watch.reading.load(),
     };
     let mut view = View {
         request,

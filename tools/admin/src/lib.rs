@@ -21,6 +21,8 @@ mod http;
 pub mod json;
 pub mod kinds;
 pub mod labels;
+#[doc(hidden)]
+pub mod load;
 pub mod metrics;
 mod peers;
 pub mod profiler;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
+use engine::monitor::load::CoreLoad;
 use engine::tls::Tls;
 use net::client::{ClientConnection, ClientOptions};
 use net::inspect::{InspectHead, Topic};
@@ -21,15 +22,23 @@ use tokio::sync::Notify;
 
 use crate::service::{State, spawn};
 use crate::summary::Summary;
-use crate::{SECOND, lock};
+use crate::{SECOND, load, lock};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout for a peer's answer, and the time for which a page waits for all answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const PAGE_LIMIT: Duration = Duration::from_millis(700);
 
-/// The last summary of each node, and whether the node answered the latest request.
-pub(crate) type Known = BTreeMap<u32, (Summary, bool)>;
+/// The last answer of each node.
+pub(crate) type Known = BTreeMap<u32, PeerAnswer>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct PeerAnswer {
+    pub(crate) summary: Summary,
+    pub(crate) load: Vec<CoreLoad>,
+    /// True if the node answered the latest request.
+    pub(crate) is_current: bool,
+}
 
 #[derive(Debug)]
 pub(crate) struct Peers {
@@ -102,13 +111,13 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
             });
             open = requests.collect();
             open.retain(|node, connection| {
-                let summary = receive(connection).filter(|summary| summary.node == *node);
-                summary
-                    .map(|summary| lock(&state.peers.known).insert(*node, (summary, true)))
+                receive(connection)
+                    .filter(|answer| answer.summary.node == *node)
+                    .map(|answer| lock(&state.peers.known).insert(*node, answer))
                     .is_some()
             });
-            lock(&state.peers.known).retain(|node, (_, is_current)| {
-                *is_current = open.contains_key(node);
+            lock(&state.peers.known).retain(|node, answer| {
+                answer.is_current = open.contains_key(node);
                 reading.peers.contains_key(node)
             });
             state.peers.refreshed.notify_waiters();
@@ -136,8 +145,13 @@ fn connect(target: &Place, cluster: u64, tls: Option<&Tls>) -> Option<ClientConn
 }
 
 /// Reads a peer's summary. Returns `None` on any error, and if the peer's version has no summaries.
-fn receive(connection: &mut ClientConnection) -> Option<Summary> {
+fn receive(connection: &mut ClientConnection) -> Option<PeerAnswer> {
     let status: serde_json::Value =
         serde_json::from_slice(&connection.receive(ANSWER_LIMIT).ok()?.bulk).ok()?;
-    Summary::deserialize(&status["beside"]["summary"]).ok()
+    let summary = &status["beside"]["summary"];
+    Some(PeerAnswer {
+        summary: Summary::deserialize(summary).ok()?,
+        load: load::of_summary(summary),
+        is_current: true,
+    })
 }

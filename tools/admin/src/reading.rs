@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use engine::addresses::place::Place;
 use engine::monitor::front_ends::RequestKind;
+use engine::monitor::load::CoreLoad;
 use engine::monitor::{Buckets, CoreReport, GroupReport, Identity, Monitor, Stage};
 use engine::region::bank::Bank;
 use rustix::process::{Resource, getrlimit};
@@ -23,6 +24,9 @@ pub(crate) struct NodeReading {
     #[serde(skip)]
     pub(crate) identity: Identity,
     pub(crate) cores: Vec<Core>,
+    /// The load of the cores that have measured one.
+    #[serde(skip)]
+    pub(crate) measured: Vec<CoreLoad>,
     pub(crate) peers: BTreeMap<u32, Peer>,
     pub(crate) groups: Groups,
     pub(crate) tables: BTreeMap<&'static str, Table>,
@@ -221,6 +225,7 @@ impl NodeReading {
             busy_ns: core.stages[Stage::Turn as usize].sum_ns,
             ..Core::default()
         });
+        self.measured.extend(core.load.clone());
         self.counters.add(core);
         self.files_fail |= core.files_fail;
         histogram::combine(&mut self.stages, &core.stages, u64::wrapping_add);
@@ -279,6 +284,14 @@ impl NodeReading {
             let table = self.tables.entry(fill.name).or_default();
             table.rows += fill.rows;
             table.used_ratio = table.used_ratio.max(ratio(fill.rows, fill.rows_max));
+        }
+    }
+
+    /// Returns the load of each core. The list is empty until all cores have measured theirs.
+    pub(crate) fn load(&self) -> &[CoreLoad] {
+        match self.measured.len() == self.cores.len() {
+            true => &self.measured,
+            false => &[],
         }
     }
 

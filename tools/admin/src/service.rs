@@ -19,7 +19,7 @@ use crate::reading::NodeReading;
 use crate::systemd::Systemd;
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, printable};
-use crate::{SECOND, events, http, lock};
+use crate::{SECOND, events, http, load, lock};
 
 /// The time for which a trouble must be absent before it is logged again.
 const FORGOTTEN_NS: u64 = 60 * SECOND;
@@ -132,7 +132,9 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
         .installs
         .saturating_sub(watch.reading.counters.installs);
     watch.take(reading, now, SystemClock.wall());
-    monitor.publish(serde_json::to_value(watch.summary()).unwrap_or_default());
+    let mut summary = serde_json::json!(watch.summary());
+    summary[load::KEY] = serde_json::json!(watch.reading.load());
+    monitor.publish(summary);
     monitor.describe(|report| watch.describe(report));
     if watch.has_caught_up && !had_caught_up {
         events::say(

@@ -484,6 +484,12 @@ pub trait StateMachine {
         self.fullest_table().into_iter().for_each(each);
     }
 
+    /// Returns the interface through which the load of ledgers is measured, if there is one.
+    #[doc(hidden)]
+    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
+        None
+    }
+
     /// Former name of [`StateMachine::begin_snapshot`], which calls this one in state machines that
     /// implement it.
     #[doc(hidden)]
@@ -527,6 +533,19 @@ pub trait StateMachine {
 pub trait HeldCommands {
     /// Is called instead of [`StateMachine::apply`] for a command whose events have to wait.
     fn note_held(&mut self, command: Command<'_>);
+}
+
+/// Gives access to the newest rows of a state machine that stores transfers.
+#[doc(hidden)]
+pub trait TransferRows {
+    /// Returns the number of all stored transfers.
+    fn transfer_count(&self) -> u64;
+
+    /// Returns the numbers of the rows that are in memory, which are the newest ones.
+    fn rows_in_memory(&self) -> std::ops::Range<u64>;
+
+    /// Returns the ledger of the transfer in one of those rows, or `None` if the row holds something else.
+    fn ledger_at(&self, row: u64) -> Option<u32>;
 }
 
 /// Implements the deprecated methods of `StateMachine` by calling their replacements, for callers

@@ -119,6 +119,10 @@ pub struct Replica<M> {
     pub is_void: bool,
     /// The number of times that a snapshot began to replace the state machine's state.
     pub(crate) restores: u64,
+    /// The total time that the core has spent on applying this replica's entries.
+    pub(crate) apply_ns: u64,
+    /// The total time that the core has spent on proposing its writes and executing its reads.
+    pub(crate) request_ns: u64,
     /// The group's snapshot, chapters and sealed segments.
     pub files: GroupFiles,
     /// The source of the timestamps for new entries.
@@ -298,12 +302,34 @@ impl<M> Replica<M> {
             writes: 0,
             is_void: false,
             restores: 0,
+            apply_ns: 0,
+            request_ns: 0,
             files: GroupFiles::default(),
             is_asking: false,
             is_ready: false,
             is_touched: false,
             time: GroupTime::default(),
         }
+    }
+
+    /// Replaces the replica by a vacant one with this empty Raft instance and state machine.
+    pub(crate) fn vacate(&mut self, raft: Raft, machine: M) {
+        let window = Window::starting_at(Index(1));
+        *self = Self {
+            presence: Presence::Vacant,
+            announced: self.announced.take(),
+            recorded: self.recorded,
+            writes: self.writes,
+            cuts: self.cuts + 1,
+            restores: self.restores + 1,
+            // Requests that arrived just before are still queued, and get their refusals from the new replica.
+            waiting_reads: std::mem::take(&mut self.waiting_reads),
+            is_asking: self.is_asking,
+            is_ready: self.is_ready,
+            is_touched: self.is_touched,
+            ..Self::new(self.group, raft, machine, window, Index(0))
+        };
+        self.reach(self.writes);
     }
 
     /// Records that the group's format level is at least `level`.

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 pub use crate::limits::TABLES_MAX;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
+use crate::metrics::load::{CoreLoad, LoadMeter};
 use crate::metrics::stopwatch::{Buckets, STAGES};
 
 /// A copy of one core's metrics and troubles.
@@ -62,6 +63,10 @@ pub struct CoreReport {
     pub groups_total: usize,
     /// The core's current problems, up to `TROUBLES_MAX` of them.
     pub troubles: Vec<Trouble>,
+    /// The core's load, which is `None` until the first interval has been measured.
+    #[doc(hidden)]
+    pub load: Option<CoreLoad>,
+    pub(crate) load_meter: LoadMeter,
     /// The slot of the next group whose report is refreshed.
     pub(crate) cursor: usize,
 }

@@ -3,10 +3,14 @@
 use std::fmt::Write;
 
 use super::{Cluster, Node, Verdict};
+use crate::load::LoadTable;
 use crate::summary::Summary;
 use crate::words::{display_nanos, display_size, percent, printable, thousands};
 
-/// Returns the report. With `has_load` it includes the load and the round trips of each node.
+/// The most groups, and the most ledgers, whose load the report shows.
+const LOAD_ROWS_MAX: usize = 10;
+
+/// Returns the report. With `has_load` it includes the load and the round trips.
 #[must_use]
 pub fn render(cluster: &Cluster, has_load: bool) -> String {
     let mut out = String::new();
@@ -67,7 +71,37 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
             line(format!("{:10}{detail}", ""));
         }
     }
+    if has_load {
+        let tables = cluster.load.tables(LOAD_ROWS_MAX);
+        tables.iter().flat_map(table_lines).for_each(line);
+    }
     out
+}
+
+/// Returns an empty line and the lines of a table, or nothing if the table has no rows.
+fn table_lines(table: &LoadTable) -> Vec<String> {
+    if table.rows.is_empty() {
+        return Vec::new();
+    }
+    let head = Vec::from_iter(table.columns.iter().map(|name| name.to_lowercase()));
+    let rows = || std::iter::once(&head).chain(&table.rows);
+    let width = |column: usize| rows().map(|row| row[column].len()).fold(6, usize::max);
+    let widths = Vec::from_iter((0..head.len()).map(width));
+    let mut lines = vec![String::new()];
+    lines.extend(rows().map(|row| {
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell:>width$}"));
+        Vec::from_iter(cells).join("  ")
+    }));
+    if table.omitted > 0 {
+        lines.push(format!(
+            "and {} more, which --output json lists",
+            table.omitted
+        ));
+    }
+    lines
 }
 
 /// Returns the lines about a node's rows, its sealed segments and its use of the object store.

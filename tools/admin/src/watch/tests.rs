@@ -249,8 +249,8 @@ fn the_largest_node_has_bounded_metrics_and_pages_in_which_text_stays_text() {
         let coordinates = Some((f64::from(node % 7 * 9), f64::from(node * 2) - 120.0));
         (
             node,
-            (
-                Summary {
+            crate::peers::PeerAnswer {
+                summary: Summary {
                     node,
                     version: hostile,
                     coordinates,
@@ -258,8 +258,9 @@ fn the_largest_node_has_bounded_metrics_and_pages_in_which_text_stays_text() {
                     stages,
                     ..watch.summary()
                 },
-                true,
-            ),
+                load: vec![Default::default(); 64],
+                is_current: true,
+            },
         )
     };
     let known = (2..=128).map(peer).collect();

@@ -11,7 +11,7 @@ use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
-    Refusal, RestoreError, StateMachine, TableFill,
+    Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -241,6 +241,10 @@ impl StateMachine for Watched {
 
     fn fullest_table(&self) -> Option<TableFill> {
         self.machine.kept()?.fullest_table()
+    }
+
+    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
+        self.machine.kept()?.transfer_rows()
     }
 
     fn tables(&self, each: &mut dyn FnMut(TableFill)) {

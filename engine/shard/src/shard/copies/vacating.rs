@@ -23,8 +23,6 @@ use crate::context::{Context, Interfaces};
 use crate::group::absence::Presence;
 use crate::group::fault::Fault;
 use crate::group::manifest::manifest_name;
-use crate::group::replica::Replica;
-use crate::group::window::Window;
 use crate::history::ArchivedLogs;
 use crate::io::DynIo;
 use crate::mutants::{Mutant, is_planted};
@@ -330,23 +328,9 @@ fn discard<I: Interfaces>(
     machine.assign_group(group.0, setup.groups);
     raft.discard_log(context.cluster.founding.clone(), setup.seed ^ now.0);
     raft.persist_hard_state_again();
-    let mut new = Replica::new(
-        group,
-        raft,
-        machine,
-        Window::starting_at(Index(1)),
-        Index(0),
-    );
-    new.reach(old.writes);
-    (new.presence, new.announced) = (Presence::Vacant, old.announced.take());
-    (new.recorded, new.is_touched) = (old.recorded, old.is_touched);
-    (new.cuts, new.restores) = (old.cuts + 1, old.restores + 1);
-    // Requests that arrived just before are still queued, and get their refusals from the new replica.
-    (new.is_asking, new.is_ready) = (old.is_asking, old.is_ready);
-    new.waiting_reads = std::mem::take(&mut old.waiting_reads);
     let sealed = old.files.sealed.files().iter();
     background.archived_log.sealing.bytes -= sealed.map(|file| file.bytes).sum::<u64>();
-    *old = new;
+    old.vacate(raft, machine);
     decide::carry(old, slot, context.turn, now);
     background.snapshots.old.late.remove(&slot);
     background.archived_log.offloading.states_due.remove(&slot);

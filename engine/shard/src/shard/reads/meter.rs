@@ -113,6 +113,10 @@ pub(super) struct Meter<'a, C> {
 }
 
 impl<C: Clock> Meter<'_, C> {
+    pub(super) fn now(&self) -> Time {
+        self.clock.now()
+    }
+
     pub(super) const fn has_time(&self) -> bool {
         self.spent < self.budget
     }

@@ -146,6 +146,21 @@ impl Queue {
         self.request_bytes == 0 && self.leaving.is_empty()
     }
 
+    /// Returns true if the client has left its replies unread for too long.
+    fn is_deaf(&self, now: Time) -> bool {
+        !self.leaving.is_empty() && now.since(self.moved_at) > limits::READ_DEAF_NS
+    }
+
+    /// Records a reply of this size that was given to the transport.
+    fn track_reply(&mut self, token: u64, bytes: usize, now: Time) {
+        if self.leaving.is_empty() {
+            self.moved_at = now;
+        }
+        self.leaving.push_back((token, bytes));
+        self.unsent_bytes += bytes;
+        self.reply_bytes += bytes;
+    }
+
     const fn is_of_node(&self) -> bool {
         matches!(self.holder, Some(Holder::Node(_)))
     }
@@ -405,8 +420,7 @@ impl Reads {
         meter: &mut Meter<'_, impl Clock>,
         now: Time,
     ) -> bool {
-        let is_deaf = !queue.leaving.is_empty() && now.since(queue.moved_at) > limits::READ_DEAF_NS;
-        if is_deaf && now < self.kinds[kind].short_until {
+        if queue.is_deaf(now) && now < self.kinds[kind].short_until {
             serving.deaf.push(connection);
             return false;
         }
@@ -433,7 +447,10 @@ impl Reads {
             (serving.replies).refuse(connection, &head, status, leader);
             return true;
         }
-        match read.advance(replica, &mut |cost| meter.spend(cost)) {
+        let began = meter.now();
+        let index = read.advance(replica, &mut |cost| meter.spend(cost));
+        replica.request_ns += meter.now().since(began);
+        match index {
             None if read.wait(replica).is_for_pages() => {
                 serving.missing.insert(read.slot);
                 queue.blocked.push_back(read);
@@ -455,12 +472,7 @@ impl Reads {
                 };
                 let token =
                     (serving.replies).answer_with_token(connection, &head, position, body, stamps);
-                if queue.leaving.is_empty() {
-                    queue.moved_at = now;
-                }
-                queue.leaving.push_back((token, bytes));
-                queue.unsent_bytes += bytes;
-                queue.reply_bytes += bytes;
+                queue.track_reply(token, bytes, now);
                 (self.senders).count(queue.holder, kind, |held| held.replies += bytes);
             }
         }

@@ -3,6 +3,7 @@
 //! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 
 use raft::config::Damage;
+use raft::effects::Role;
 use raft::ids::{NodeId, Term, Time};
 use raft::state_machine::StateMachine;
 
@@ -10,8 +11,10 @@ use crate::group::era;
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
+use crate::metrics::load::Observed;
 use crate::metrics::places::Places;
 use crate::metrics::report::{CoreReport, GroupReport, PeerReport, TABLES_MAX};
+use crate::metrics::stopwatch::Stage;
 use crate::shard::status::{ShardView, condition, troubles};
 
 /// The maximum number of groups that one refresh of the report covers.
@@ -107,6 +110,7 @@ impl<M: StateMachine> ShardView<'_, M> {
             report.leader_changes += u64::from(row.term != 0 && row.term != new.term);
             *row = new;
         }
+        self.measure_load(report, from, now);
         let is_kept = |group| {
             share
                 .binary_search_by_key(&group, |replica| replica.group.0)
@@ -122,6 +126,29 @@ impl<M: StateMachine> ShardView<'_, M> {
             .troubles
             .sort_by_key(|trouble| (trouble.group.is_some(), !trouble.is_failure, trouble.group));
         report.troubles.truncate(limits::TROUBLES_MAX);
+    }
+
+    /// Measures the load of the batch of groups that begins at the slot `from`.
+    fn measure_load(&self, report: &mut CoreReport, from: usize, now: Time) {
+        let (replicas, meter) = (&self.groups.replicas, &mut report.load_meter);
+        let share = &replicas[from..report.cursor];
+        for (slot, replica) in (from..).zip(share) {
+            let observed = Observed {
+                group: replica.group.0,
+                is_leader: replica.raft.role() == Role::Leader,
+                restores: (!replica.is_void).then_some(replica.restores),
+                apply_ns: replica.apply_ns,
+                request_ns: replica.request_ns,
+                rows: replica.machine.transfer_rows(),
+            };
+            meter.observe(slot, &observed, share.len());
+        }
+        let busy_ns = report.stages[Stage::Turn as usize].sum_ns;
+        if report.cursor == replicas.len()
+            && let Some(load) = meter.finish(now, busy_ns, self.setup.cores)
+        {
+            report.load = Some(load);
+        }
     }
 
     fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {

@@ -1,0 +1,25 @@
+//! Lets the shard sample the newest rows, from which it estimates the load of each ledger.
+
+use std::ops::Range;
+
+use raft::state_machine::TransferRows;
+
+use crate::chapter::event_row::RowKind;
+use crate::ledger::Ledger;
+use crate::records::row::TransferRow;
+
+impl TransferRows for Ledger {
+    fn transfer_count(&self) -> u64 {
+        self.books.transfers.counts().transfers
+    }
+
+    fn rows_in_memory(&self) -> Range<u64> {
+        let rows = self.books.transfers.rows();
+        rows.attached() as u64..rows.len() as u64
+    }
+
+    fn ledger_at(&self, row: u64) -> Option<u32> {
+        let row = self.books.transfers.event(TransferRow::new(row as usize));
+        (row.kind() == RowKind::Transfer).then(|| row.fields().ledger.get())
+    }
+}

@@ -1,0 +1,32 @@
+//! The console's page with the load of each node, core, group and ledger.
+
+use maud::{Markup, html};
+
+use crate::console::{ROWS, View, card, table};
+use crate::load::{ClusterLoad, LoadTable};
+
+pub(super) fn page(view: &View<'_>) -> Markup {
+    let reports = view
+        .nodes
+        .iter()
+        .filter_map(|node| Some((node.current?, node.load)));
+    html! {
+        p.soft {
+            "This is the load of the last two seconds, on all nodes that answer. "
+            "A percentage is a share of one core's time. The rates of ledgers are estimated from a sample."
+        }
+        @for one in ClusterLoad::of(reports).tables(ROWS) { (card(one.title, &html! {}, &content(&one))) }
+    }
+}
+
+fn content(load: &LoadTable) -> Markup {
+    let rows = html! {
+        @for row in &load.rows {
+            tr { th scope="row" { (row[0]) } @for cell in &row[1..] { td { (cell) } } }
+        }
+    };
+    html! {
+        @if load.rows.is_empty() { p.soft { "No load was measured." } } @else { (table(load.title, load.columns, &rows)) }
+        @if load.omitted > 0 { p.soft { "A further " (load.omitted) " have less load." } }
+    }
+}

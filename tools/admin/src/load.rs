@@ -1,0 +1,218 @@
+//! Combines the measurements of all cores into the load of each node, core, group and ledger.
+
+use std::collections::BTreeMap;
+
+use engine::monitor::load::{CoreLoad, LedgerLoad, ReplicaLoad};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::summary::Summary;
+use crate::words::thousands;
+
+/// The key under which a node adds the load of its cores to its published summary.
+pub(crate) const KEY: &str = "load";
+
+/// Reads the load of a node's cores from its published summary. The list is empty if the node runs an
+/// older version or has only just started.
+pub(crate) fn of_summary(summary: &Value) -> Vec<CoreLoad> {
+    Vec::deserialize(&summary[KEY]).unwrap_or_default()
+}
+
+/// The load of the nodes that have reported one. Idle groups and ledgers are omitted, and the
+/// busiest come first.
+#[derive(Debug, Default, Serialize)]
+pub struct ClusterLoad {
+    pub nodes: Vec<NodeLoad>,
+    pub groups: Vec<GroupLoad>,
+    pub ledgers: Vec<LedgerLoad>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct NodeLoad {
+    pub node: u32,
+    /// The rate at which the node's own replicas apply transfers.
+    pub transfers_per_second: f64,
+    pub disk_used_ratio: f64,
+    pub cores: Vec<CoreTotals>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct CoreTotals {
+    pub busy_ratio: f64,
+    pub transfers_per_second: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct GroupLoad {
+    pub group: u64,
+    pub leader: Option<u32>,
+    pub transfers_per_second: f64,
+    /// The fraction of a core that each replica needs to apply the group's entries.
+    pub apply_ratio: f64,
+    /// The fraction of a core that all replicas together need for the group's requests.
+    pub request_ratio: f64,
+}
+
+/// A table for people, which both `quorate status` and the console show.
+pub(crate) struct LoadTable {
+    pub(crate) title: &'static str,
+    pub(crate) columns: &'static [&'static str],
+    pub(crate) rows: Vec<Vec<String>>,
+    /// The number of further rows that are not shown.
+    pub(crate) omitted: usize,
+}
+
+impl ClusterLoad {
+    pub(crate) fn of<'a>(reports: impl Iterator<Item = (&'a Summary, &'a [CoreLoad])>) -> Self {
+        let mut nodes = Vec::new();
+        let mut replicas = BTreeMap::<u64, Vec<_>>::new();
+        let mut ledgers = BTreeMap::<_, LedgerLoad>::new();
+        for (summary, cores) in reports.filter(|(_, cores)| !cores.is_empty()) {
+            nodes.push(NodeLoad::of(summary, cores));
+            for replica in cores.iter().flat_map(|core| &core.replicas) {
+                replicas
+                    .entry(replica.group)
+                    .or_default()
+                    .push((summary.node, *replica));
+            }
+            // After a change of leader, two nodes have each sampled a part of the interval.
+            for part in cores.iter().flat_map(|core| &core.ledgers) {
+                ledgers
+                    .entry((part.ledger, part.group))
+                    .and_modify(|sum| sum.transfers_per_second += part.transfers_per_second)
+                    .or_insert(*part);
+            }
+        }
+        let mut groups = Vec::from_iter(replicas.values().map(|all| GroupLoad::of(all)));
+        let mut ledgers = Vec::from_iter(ledgers.into_values());
+        let ratio = |one: &GroupLoad| one.apply_ratio + one.request_ratio;
+        nodes.sort_by_key(|one| one.node);
+        groups.sort_by(|one, other| ratio(other).total_cmp(&ratio(one)));
+        ledgers.sort_by(|one, other| {
+            other
+                .transfers_per_second
+                .total_cmp(&one.transfers_per_second)
+        });
+        Self {
+            nodes,
+            groups,
+            ledgers,
+        }
+    }
+
+    /// Returns the tables of all nodes, and of the `rows_max` busiest groups and ledgers.
+    pub(crate) fn tables(&self, rows_max: usize) -> [LoadTable; 3] {
+        let rate = |per_second: f64| thousands(per_second.round() as u64);
+        let nodes = self.nodes.iter().map(|one| {
+            let cores = Vec::from_iter(one.cores.iter().map(|core| core_share(core.busy_ratio)));
+            vec![
+                one.node.to_string(),
+                rate(one.transfers_per_second),
+                cores.join(", "),
+            ]
+        });
+        let groups = self.groups.iter().map(|one| {
+            vec![
+                one.group.to_string(),
+                rate(one.transfers_per_second),
+                one.leader
+                    .map_or("?".to_owned(), |node| format!("node {node}")),
+                core_share(one.apply_ratio),
+                core_share(one.request_ratio),
+            ]
+        });
+        let ledgers = self.ledgers.iter().map(|one| {
+            vec![
+                one.ledger.to_string(),
+                rate(one.transfers_per_second),
+                one.group.to_string(),
+            ]
+        });
+        [
+            LoadTable {
+                title: "Nodes",
+                columns: &["Node", "Transfers/s", "Busy, by core"],
+                rows: nodes.collect(),
+                omitted: 0,
+            },
+            LoadTable {
+                title: "Groups",
+                columns: &["Group", "Transfers/s", "Leader", "Applying", "Requests"],
+                rows: groups.take(rows_max).collect(),
+                omitted: self.groups.len().saturating_sub(rows_max),
+            },
+            LoadTable {
+                title: "Ledgers",
+                columns: &["Ledger", "Transfers/s", "Group"],
+                rows: ledgers.take(rows_max).collect(),
+                omitted: self.ledgers.len().saturating_sub(rows_max),
+            },
+        ]
+    }
+}
+
+/// Formats a fraction of a core's time as a percentage.
+#[must_use]
+pub fn core_share(ratio: f64) -> String {
+    format!("{:.1} %", 100.0 * ratio)
+}
+
+impl NodeLoad {
+    fn of(summary: &Summary, cores: &[CoreLoad]) -> Self {
+        let totals = |core: &CoreLoad| CoreTotals {
+            busy_ratio: core.busy_ratio,
+            transfers_per_second: core.transfers_per_second,
+        };
+        Self {
+            node: summary.node,
+            transfers_per_second: cores.iter().map(|core| core.transfers_per_second).sum(),
+            disk_used_ratio: summary.disk_used_ratio,
+            cores: cores.iter().map(totals).collect(),
+        }
+    }
+}
+
+impl GroupLoad {
+    /// Combines the replicas of one group, each with its node. It takes medians, because a replica that
+    /// is catching up works faster than its group.
+    fn of(replicas: &[(u32, ReplicaLoad)]) -> Self {
+        let median = |of: fn(&ReplicaLoad) -> f64| {
+            let mut values = Vec::from_iter(replicas.iter().map(|(_, one)| of(one)));
+            values.sort_by(f64::total_cmp);
+            values[(values.len() - 1) / 2]
+        };
+        let leader = replicas.iter().find(|(_, one)| one.is_leader);
+        Self {
+            group: replicas[0].1.group,
+            leader: leader.map(|(node, _)| *node),
+            transfers_per_second: leader.map_or_else(
+                || median(|one| one.transfers_per_second),
+                |(_, one)| one.transfers_per_second,
+            ),
+            apply_ratio: median(|one| one.apply_ratio),
+            request_ratio: replicas.iter().map(|(_, one)| one.request_ratio).sum(),
+        }
+    }
+}
+
+#[test]
+fn a_replica_that_is_catching_up_does_not_count_as_the_load_of_its_group() {
+    let replica = |node, transfers_per_second, apply_ratio| {
+        let load = ReplicaLoad {
+            is_leader: node == 2,
+            transfers_per_second,
+            apply_ratio,
+            ..ReplicaLoad::default()
+        };
+        (node, load)
+    };
+    let group = GroupLoad::of(&[
+        replica(1, 9e5, 0.9),
+        replica(2, 1e5, 0.1),
+        replica(3, 1e5, 0.1),
+    ]);
+    assert_eq!(
+        (group.leader, group.transfers_per_second, group.apply_ratio),
+        (Some(2), 1e5, 0.1)
+    );
+}
