@@ -15,8 +15,8 @@ use std::time::Duration;
 use engine::NodeId;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
-use engine::members::GroupVoters;
 use engine::members::{self, Placed, Placement, Progress, Target, TargetError};
+use engine::members::{DryRun, GroupVoters};
 use net::client::ClientError;
 use net::handshake::LEVEL_OF_MEMBERS;
 use net::refusal::Refusal;
@@ -276,13 +276,41 @@ impl<'a> Survey<'a> {
         Ok(node)
     }
 
-    /// Returns the site of the node at an address. It waits a moment, because the node may be starting.
-    fn site_at(&self, host: &Place) -> Option<String> {
+    /// Fails if the leader of group 0 finds that a new change breaks the residency rules. Nodes that do not
+    /// know this request refuse such a change later, or withhold their data from the new node.
+    pub(crate) fn check_residency(&self, plan: &Plan) -> Result<(), String> {
+        let (present, target) = (self.target(), plan.target());
+        if target.number == present.number {
+            return Ok(());
+        }
+        let newcomers = target
+            .voters
+            .iter()
+            .filter(|node| !present.voters.contains(node));
+        let newcomers = newcomers.filter_map(|node| {
+            let host = target.address_of(*node)?.parse().ok()?;
+            Some((node.0, self.placement_at(&host, Duration::ZERO)?))
+        });
+        let dry_run = DryRun {
+            voters: plan.voter_sets(),
+            newcomers: newcomers.collect(),
+        };
+        let running = self.hosts(|node| self.answers.contains_key(&node));
+        let answers = query_all(self.contact, &running, &dry_run.body());
+        let mut cores = answers.into_iter().flatten().flat_map(|(_, cores)| cores);
+        cores
+            .find_map(|core| core.progress.refused)
+            .map_or(Ok(()), Err)
+    }
+
+    /// Returns the site and the keys of the node at an address. It retries until the timeout, because the
+    /// node may be starting.
+    fn placement_at(&self, host: &Place, timeout: Duration) -> Option<Placement> {
         let began = SystemClock.now();
         loop {
             match Nodes::query_at(host, |address| query_node(self.contact, address, &[])) {
-                Ok((_, (_, mut cores))) => return Some(cores.pop()?.placement.site),
-                Err(_) if Duration::from_nanos(SystemClock.now().since(began)) > TIMEOUT => {
+                Ok((_, (_, mut cores))) => return Some(cores.pop()?.placement),
+                Err(_) if Duration::from_nanos(SystemClock.now().since(began)) >= timeout => {
                     return None;
                 }
                 Err(_) => thread::park_timeout(PAUSE),
@@ -290,15 +318,23 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn again(&mut self, command: &[u8]) {
-        let nodes = &self.newest.nodes.nodes;
+    /// Returns the addresses of the members that `is_wanted` selects.
+    fn hosts(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<Place> {
         let address_of = |node: &members::Node| {
             self.given
                 .get(&node.id)
                 .cloned()
                 .or_else(|| node.place.parse().ok())
         };
-        let hosts: Vec<Place> = nodes.iter().filter_map(address_of).collect();
+        let nodes = self.newest.nodes.nodes.iter();
+        nodes
+            .filter(|node| is_wanted(node.id))
+            .filter_map(address_of)
+            .collect()
+    }
+
+    fn again(&mut self, command: &[u8]) {
+        let (nodes, hosts) = (&self.newest.nodes.nodes, self.hosts(|_| true));
         let members: BTreeSet<u32> = nodes.iter().map(|node| node.id).collect();
         self.answers.clear();
         self.placements.clear();

@@ -18,7 +18,7 @@ pub use raft::target::{Sizes, Target, TargetError};
 pub use shard::peers::placement::{Placement, count_sites};
 use shard::shard::orders::{CORE, ORDER};
 #[doc(hidden)]
-pub use shard::shard::orders::{GroupVoters, assignment_body, order_body};
+pub use shard::shard::orders::{DryRun, GroupVoters, assignment_body, order_body};
 pub use shard::shard::orders::{Node, Nodes, Placed, Progress};
 
 use crate::config::error::EngineError;

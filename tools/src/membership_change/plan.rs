@@ -1,7 +1,7 @@
 //! Computes the membership change that is sent to each group. If only some of the nodes store each
 //! group, it also chooses each group's voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::members::{GroupVoters, Target, assignment_body, order_body};
@@ -10,7 +10,7 @@ use raft::levels::Features;
 use raft::membership::RETIRED_MAX;
 use raft::pool::{Assignment, Candidate, GROUPS_MAX, Pool, spread};
 
-use crate::membership_change::Survey;
+use crate::membership_change::{Survey, TIMEOUT};
 
 /// A numbered membership change.
 pub(crate) enum Plan {
@@ -33,6 +33,22 @@ impl Plan {
             Self::Everywhere(_) => None,
             Self::Assigned(assignment) => Some(assignment.pool.copies),
         }
+    }
+
+    /// Returns the voters of the cluster, and each set of voters that some group gets.
+    pub(super) fn voter_sets(&self) -> BTreeSet<Vec<u32>> {
+        let of_groups = match self {
+            Self::Everywhere(_) => &[][..],
+            Self::Assigned(assignment) => &assignment.voters,
+        };
+        let ids = |voters: &Vec<NodeId>| {
+            Vec::from_iter(BTreeSet::from_iter(voters.iter().map(|node| node.0)))
+        };
+        of_groups
+            .iter()
+            .chain([&self.target().voters])
+            .map(ids)
+            .collect()
     }
 
     /// Returns the request that gives the change to the groups whose numbers are less than `below`.
@@ -147,7 +163,9 @@ impl Survey<'_> {
                 .sites
                 .get(&node.0)
                 .filter(|_| self.answers.contains_key(&node.0));
-            let site = site.cloned().or_else(|| self.site_at(&address?));
+            let site = site
+                .cloned()
+                .or_else(|| Some(self.placement_at(&address?, TIMEOUT)?.site));
             site.map(|site| (node.0, site)).ok_or_else(|| {
                 format!("node {node} does not answer; start it first, because its site decides which groups it gets")
             })

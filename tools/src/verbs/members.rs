@@ -86,5 +86,6 @@ fn plan(change: &Change, survey: &Survey<'_>) -> Result<(Plan, String), String> 
         Plan::Everywhere(target) => cost(survey, target)?,
         Plan::Assigned(assignment) => copies::cost(survey, assignment)?,
     };
+    survey.check_residency(&plan)?;
     Ok((plan, cost))
 }

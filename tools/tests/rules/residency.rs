@@ -88,10 +88,32 @@ fn a_node_at_a_forbidden_site_gets_no_entry_however_it_came_there() {
     ));
     assert_eq!(code, 0, "{reply}");
     cluster.start(3, "--location Virginia");
-    let (code, reply) = office
+    let (add, cause) = (
+        format!("cluster members --add 4={address}"),
+        "the address of node 4",
+    );
+    until("the new node answers", || {
+        office
+            .shell
+            .run(&format!("{add} --dry-run"))
+            .1
+            .contains(cause)
+    });
+    for flags in ["", "--copies 3"] {
+        office
+            .shell
+            .refused(&format!("{add} --timeout 5s {flags}"), &["E4040"]);
+    }
+    assert!(office.shell.json("cluster members")["nodes"][3].is_null());
+
+    // The site of a node that is added before its start cannot be checked in advance.
+    cluster.kill(3);
+    office
         .shell
-        .run(&format!("members --add 4={address} --timeout 5s"));
-    assert!(code != Some(0) && !has_bytes(&folder, &secrets), "{reply}");
+        .refused(&format!("{add} --timeout 2s"), &["E4042"]);
+    cluster.start(3, "--location Virginia");
+    office.await_trouble("node 4 receives no data");
+    assert!(!has_bytes(&folder, &secrets));
 }
 
 #[test]
@@ -145,6 +167,13 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
     office.expect("rules put r.toml", 1, "name only 3");
     office.prepare(1, &rule(3));
     office.expect("rules put r.toml", 0, "exactly 3 sites");
+    for flags in ["--remove 3", "--copies 2"] {
+        office.expect(
+            &format!("cluster members --dry-run {flags}"),
+            1,
+            "would be at 2 sites",
+        );
+    }
     cluster.kill(2);
     let (mut payer, large) = (
         cluster.client(2),

@@ -9,6 +9,7 @@
 //!   may still need to backfill from it.
 
 pub(crate) mod assignments;
+mod dry_run;
 mod levels;
 pub mod orders;
 mod quorum_sizes;

@@ -6,11 +6,12 @@
 //! | operation | body | reply |
 //! |---|---|---|
 //! | [`NODES`] | none | [`Nodes`] |
-//! | [`ORDER`] | none, or a u64 and a target or an assignment for the groups below that number | [`Progress`] |
+//! | [`ORDER`] | none, a dry run, or a u64 and a target or an assignment for the groups below that number | [`Progress`] |
 //!
 //! A membership change reaches only the groups that this core leads, and may be lost if their
 //! leader changes. So the client repeats it until [`Progress`] shows that it has taken effect.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use net::handshake::LEVEL_OF_MEMBERS;
@@ -30,11 +31,13 @@ use crate::group::replica::Replica;
 use crate::history::ArchivedLogs;
 use crate::io::DynWal;
 pub use crate::operations::{NODES, ORDER};
-use crate::peers::placement::Placement;
+use crate::peers::placement::{Placement, count_sites};
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 #[doc(hidden)]
 pub use crate::shard::membership::assignments::{GroupVoters, assignment_body};
 use crate::shard::membership::assignments::{MARKER, group_voters};
+#[doc(hidden)]
+pub use crate::shard::membership::dry_run::DryRun;
 use crate::shard::membership::{Members, cluster_target, newest_pool, newest_target};
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
@@ -203,7 +206,7 @@ impl Members {
         }
         membership.accepts(target)?;
         match assignment {
-            None => check_residency(shared, replica, &target.voters)?,
+            None => check_residency(shared, replica, &target.voters, &BTreeMap::new())?,
             // Group 0 decides for all groups, so that a refusal leaves each of them unchanged.
             Some(assignment) if group.0 == 0 => check_assignment(shared, replica, assignment)?,
             Some(_) => {}
@@ -252,6 +255,9 @@ impl Members {
         body: &[u8],
         now: Time,
     ) -> Option<Result<(), OrderError>> {
+        if let Some(change) = DryRun::parse(body) {
+            return Some(check_dry_run(shared, &change));
+        }
         let (below, change) = body.split_first_chunk()?;
         let below = u64::from_le_bytes(*below);
         let mut groups = shared
@@ -405,29 +411,51 @@ fn check_assignment<M: StateMachine>(
         return Err(TargetError::Retired(*node).into());
     }
     let mut all = std::iter::once(&assignment.pool.cluster.voters).chain(&assignment.voters);
-    all.try_for_each(|voters| check_residency(shared, replica, voters))
+    all.try_for_each(|voters| check_residency(shared, replica, voters, &BTreeMap::new()))
 }
 
-/// Checks a target's voters against the data residency rules, as far as their sites are known.
+/// Checks a change against the data residency rules, if this core leads group 0.
+fn check_dry_run(
+    shared: &SharedState<impl StateMachine>,
+    change: &DryRun,
+) -> Result<(), OrderError> {
+    let replica = shared.groups.replica(GroupId(0));
+    let Some(replica) = replica.filter(|replica| replica.raft.role() == Role::Leader) else {
+        return Ok(());
+    };
+    change.voters.iter().try_for_each(|voters| {
+        let voters = Vec::from_iter(voters.iter().copied().map(NodeId));
+        check_residency(shared, replica, &voters, &change.newcomers)
+    })
+}
+
+/// Checks a target's voters against the data residency rules, as far as their sites are known from
+/// their connections or from `stated`.
 fn check_residency<M: StateMachine>(
     shared: &SharedState<M>,
     replica: &Replica<M>,
     voters: &[NodeId],
+    stated: &BTreeMap<u32, Placement>,
 ) -> Result<(), OrderError> {
     let (Some(residency), known) = (replica.machine.residency(), &shared.cluster.placements) else {
         return Ok(());
     };
-    let is_known = |node: &NodeId| known.site_of(shared.setup.node, *node).is_some();
+    let site_of = |node: &NodeId| match stated.get(&node.0) {
+        Some(placement) => Some(placement.site.as_str()),
+        None => known.site_of(shared.setup.node, *node),
+    };
+    let is_forbidden = |node: &NodeId| match stated.get(&node.0) {
+        Some(one) => !residency.permits_node(&one.site, one.address, one.has_keys),
+        None => site_of(node).is_some() && !shared.cluster.permits_peer(&replica.machine, *node),
+    };
     let mut newcomers = voters
         .iter()
         .filter(|node| !replica.raft.membership().is_voter(**node));
-    if let Some(node) = newcomers
-        .find(|node| is_known(node) && !shared.cluster.permits_peer(&replica.machine, **node))
-    {
+    if let Some(node) = newcomers.find(|node| is_forbidden(node)) {
         return Err(OrderError::OutsideResidency(node.0));
     }
-    let unknown = voters.iter().filter(|node| !is_known(node)).count();
-    let most = known.count_sites(shared.setup.node, voters.iter().copied()) + unknown;
+    let unknown = voters.iter().filter(|node| site_of(node).is_none()).count();
+    let most = count_sites(voters.iter().filter_map(site_of)) + unknown;
     match most < residency.sites_max().into() {
         true => Err(OrderError::TooFewSites(most, residency.sites_max())),
         false => Ok(()),

@@ -1,0 +1,37 @@
+//! The request that checks a membership change against the residency rules, and changes nothing.
+//!
+//! A leader learns a new node's site only after it has accepted the change and connected to that
+//! node. The command therefore asks the new nodes itself, and sends their answers with this request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::peers::placement::Placement;
+
+/// The start of the request's body. In place of the limit on the groups' numbers it has 0, so a version
+/// that does not know this request cannot change a group either.
+const PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0dry-run:";
+
+/// The result of a membership change, as far as the residency rules depend on it.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct DryRun {
+    /// The voters of the cluster, and each set of voters that some group would have.
+    pub voters: BTreeSet<Vec<u32>>,
+    /// The answers of the new nodes that are running.
+    pub newcomers: BTreeMap<u32, Placement>,
+}
+
+impl DryRun {
+    /// Encodes the request's body.
+    #[must_use]
+    pub fn body(&self) -> Vec<u8> {
+        let json = serde_json::to_vec(self).expect("numbers and strings always serialize");
+        [PREFIX, &json].concat()
+    }
+
+    /// Decodes a request's body. Returns `None` if it is not a dry run.
+    pub(super) fn parse(body: &[u8]) -> Option<Self> {
+        serde_json::from_slice(body.strip_prefix(PREFIX)?).ok()
+    }
+}
