@@ -1,5 +1,7 @@
 //! Tests clusters whose groups live on some of their nodes (`quorate cluster members --copies`).
 
+mod rebalancing;
+
 use std::collections::BTreeSet;
 
 use engine::{Account, LedgerClient, Transfer};
@@ -290,4 +292,20 @@ fn an_older_cluster_takes_copies_after_its_upgrade() {
     assert!(before[0].is_disjoint(&before[1]));
     shell.text("cluster upgrade --timeout 2m");
     assert_eq!(holders(&change(&cluster, "")), before);
+}
+
+#[test]
+fn no_copy_is_added_beside_one_whose_site_is_unknown() {
+    let mut cluster = founded(4);
+    change(&cluster, "--copies 3");
+    let new = join(&mut cluster, 3, "");
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..2).for_each(|node| start(&mut cluster, node, ""));
+    let line = format!(
+        "cluster members --copies 4 --add {new} --dry-run --addresses {}",
+        cluster.address(0)
+    );
+    cluster.local().until(&line, |_, report| {
+        report.to_string().contains("the site of node 3 is unknown")
+    });
 }

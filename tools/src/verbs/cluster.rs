@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{limits, members, upgrade};
+use super::{limits, members, rebalance, upgrade};
 use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -25,6 +25,8 @@ pub(crate) struct Arguments {
 enum Action {
     /// Show, add, remove and replace the nodes of a running cluster
     Members(members::Arguments),
+    /// Move leaders and copies of groups from busy cores to idle ones
+    Rebalance(rebalance::Arguments),
     /// Enable new features after all nodes run the newer version
     Upgrade(upgrade::Arguments),
     /// Show how full each group's tables are, and raise their limits
@@ -33,13 +35,17 @@ enum Action {
 
 impl Arguments {
     pub(crate) const fn logs_progress(&self) -> bool {
-        matches!(self.action, Action::Members(_) | Action::Upgrade(_))
+        matches!(
+            self.action,
+            Action::Members(_) | Action::Rebalance(_) | Action::Upgrade(_)
+        )
     }
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     match &arguments.action {
         Action::Members(arguments) => members::run(arguments, output),
+        Action::Rebalance(arguments) => rebalance::run(arguments, output),
         Action::Upgrade(arguments) => upgrade::run(arguments, output),
         Action::Limits(arguments) => limits::run(arguments, output),
     }

@@ -1,4 +1,4 @@
-//! Tests `quorate debug profile` and the slowest requests on a node under load.
+//! Tests `quorate debug profile`, the slowest requests and the page Load on busy nodes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -159,4 +159,24 @@ fn requests_are_timed_where_they_enter_and_a_caller_finds_its_own() {
     let other = TRACEPARENT.replace("0af7", "1111");
     node.shows(&format!("/trace?traceparent={other}"), &["404"]);
     node.shows("/trace?traceparent=0af7", &["400"]);
+}
+
+#[test]
+fn the_console_shows_the_load_that_another_node_has_measured() {
+    let cluster = Cluster::of(2).formatted();
+    let nodes = [1, 2].map(|id| Node::start(&cluster, id, ""));
+    let (mut payer, is_done) = (cluster.client(1), AtomicBool::new(false));
+    create_accounts(&mut payer);
+    std::thread::scope(|scope| {
+        let _stop = processes::SetOnDrop(&is_done);
+        scope.spawn(|| {
+            for id in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                create_transfers(&mut payer, &processes::transfers(id, 1));
+            }
+        });
+        // Only the leader measures the ledgers, and an empty table has no headings.
+        for node in &nodes {
+            node.shows("/load", &["Busy, by core", ">Applying<", ">Ledger<"]);
+        }
+    });
 }

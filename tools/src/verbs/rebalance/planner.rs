@@ -1,0 +1,257 @@
+//! Chooses the moves that make the load of the cores more equal. It is a pure function, which
+//! greedily reduces the sum of the squares of their loads.
+//!
+//! - A move must help in every period of the measurement, so a short burst causes none.
+//! - A move carries at most three quarters of the difference between its two cores. The opposite move
+//!   therefore never qualifies under the same load.
+//! - A copy moves only to a site with no more of the group's other copies than its present site has.
+//! - A plan moves each copy and each leadership at most once.
+
+use raft::ids::NodeId;
+
+/// The number of periods into which a measurement is divided.
+pub(super) const PERIODS: usize = 3;
+/// The most moves in one plan.
+pub(super) const MOVES_MAX: usize = 64;
+/// Two cores are unequal if they differ by this fraction of the busier one's load, and also by
+/// `DIFFERENCE_MIN` of a core's time.
+const IMBALANCE_MIN: f64 = 0.2;
+const DIFFERENCE_MIN: f64 = 0.01;
+/// The smallest and the largest fraction of that difference that a move may carry.
+const CARRIED_MIN: f64 = 0.005;
+const CARRIED_MAX: f64 = 0.75;
+/// The smallest fraction of a core's time that is worth a move.
+const LOAD_MIN: f64 = 0.002;
+/// Moving a copy transfers data, so it is preferred to moving a leader only if it gains this many
+/// times as much.
+const COPY_COST: f64 = 4.0;
+/// A disk that is this full gets no copy from a disk that is emptier by more than `DISK_MARGIN`.
+const DISK_CROWDED: f64 = 0.8;
+const DISK_MARGIN: f64 = 0.01;
+
+/// A fraction of a core's time, in each period.
+pub(super) type Load = [f64; PERIODS];
+
+#[derive(Clone, Debug)]
+pub(super) struct MeasuredNode {
+    pub(super) id: NodeId,
+    pub(super) site: String,
+    pub(super) cores: usize,
+    pub(super) is_resting: bool,
+    pub(super) disk_used_ratio: f64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct MeasuredGroup {
+    pub(super) id: u64,
+    /// The positions of the voters among the nodes, with the leader first.
+    pub(super) voters: Vec<usize>,
+    /// False if the group is not led by its preferred leader, as when another node is nearer to a quorum.
+    /// A new preference would then have no effect.
+    pub(super) follows_preference: bool,
+    /// The load on every voter.
+    pub(super) applying: Load,
+    /// The further load on the leader.
+    pub(super) requests: Load,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum MoveKind {
+    Leader,
+    Copy,
+}
+
+/// One step of a plan.
+#[derive(Clone, Debug, serde::Serialize)]
+pub(super) struct Move {
+    pub(super) group: u64,
+    pub(super) kind: MoveKind,
+    pub(super) from: CoreChange,
+    pub(super) to: CoreChange,
+    /// The group's voters after the move, with its preferred leader first.
+    pub(super) voters: Vec<u32>,
+}
+
+/// The mean load of a core's groups before a move, and the load that is expected after it.
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+pub(super) struct CoreChange {
+    pub(super) node: u32,
+    pub(super) core: usize,
+    pub(super) ratio_before: f64,
+    pub(super) ratio_after: f64,
+}
+
+/// Returns the moves in the order in which they are to be made.
+pub(super) fn plan(nodes: &[MeasuredNode], groups: Vec<MeasuredGroup>) -> Vec<Move> {
+    let mut planner = Planner::new(nodes, groups);
+    while planner.moves.len() < MOVES_MAX
+        && let Some(best) = planner.best_candidate()
+    {
+        planner.make(&best);
+    }
+    planner.moves
+}
+
+fn mean(load: Load) -> f64 {
+    load.iter().sum::<f64>() / PERIODS as f64
+}
+
+fn sum(one: Load, other: Load) -> Load {
+    std::array::from_fn(|period| one[period] + other[period])
+}
+
+impl MeasuredGroup {
+    /// Returns the load of the voter with this rank.
+    fn load_on(&self, rank: usize) -> Load {
+        match rank {
+            0 => sum(self.applying, self.requests),
+            _ => self.applying,
+        }
+    }
+}
+
+/// A possible move. Its group and its destination are positions in the planner's lists.
+struct Candidate {
+    group: usize,
+    /// The rank of the voter that is relieved.
+    rank: usize,
+    to: usize,
+    kind: MoveKind,
+    load: Load,
+    gain: f64,
+}
+
+struct Planner<'a> {
+    nodes: &'a [MeasuredNode],
+    groups: Vec<MeasuredGroup>,
+    /// The load of each core of each node.
+    cores: Vec<Vec<Load>>,
+    moves: Vec<Move>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(nodes: &'a [MeasuredNode], mut groups: Vec<MeasuredGroup>) -> Self {
+        let mut cores = Vec::from_iter(nodes.iter().map(|node| vec![Load::default(); node.cores]));
+        for group in &groups {
+            for (rank, &node) in group.voters.iter().enumerate() {
+                let core = &mut cores[node][nodes[node].core_of(group.id)];
+                *core = sum(*core, group.load_on(rank));
+            }
+        }
+        groups.retain(|group| mean(group.load_on(0)) >= LOAD_MIN);
+        Self {
+            nodes,
+            groups,
+            cores,
+            moves: Vec::new(),
+        }
+    }
+
+    fn best_candidate(&self) -> Option<Candidate> {
+        let ranks =
+            |group: usize| (0..self.groups[group].voters.len()).map(move |rank| (group, rank));
+        (0..self.groups.len())
+            .flat_map(ranks)
+            .flat_map(|(group, rank)| {
+                (0..self.nodes.len()).filter_map(move |to| self.candidate(group, rank, to))
+            })
+            .min_by(|one, other| other.gain.total_cmp(&one.gain))
+    }
+
+    /// Returns the move that relieves one of a group's voters at the expense of the node `to`, if it is
+    /// permitted and helps.
+    fn candidate(&self, position: usize, rank: usize, to: usize) -> Option<Candidate> {
+        let group = &self.groups[position];
+        let from = group.voters[rank];
+        let (kind, load, cost) = match group.voters.contains(&to) {
+            true if rank == 0 && group.follows_preference => {
+                (MoveKind::Leader, group.requests, 1.0)
+            }
+            false if self.may_copy(group, from, to) => {
+                (MoveKind::Copy, group.load_on(rank), COPY_COST)
+            }
+            _ => return None,
+        };
+        let [busier, idler] =
+            [from, to].map(|node| self.cores[node][self.nodes[node].core_of(group.id)]);
+        let helps = |period: usize| {
+            let difference = busier[period] - idler[period];
+            let worthwhile = LOAD_MIN.max(CARRIED_MIN * difference)..=CARRIED_MAX * difference;
+            difference >= DIFFERENCE_MIN.max(IMBALANCE_MIN * busier[period])
+                && worthwhile.contains(&load[period])
+        };
+        let repeats = |made: &Move| {
+            let is_same_copy =
+                made.to.node == self.nodes[from].id.0 || made.from.node == self.nodes[to].id.0;
+            (made.group, made.kind) == (group.id, kind)
+                && (kind == MoveKind::Leader || is_same_copy)
+        };
+        let is_good = !self.nodes[to].is_resting
+            && (0..PERIODS).all(helps)
+            && !self.moves.iter().any(repeats);
+        is_good.then(|| Candidate {
+            group: position,
+            rank,
+            to,
+            kind,
+            load,
+            gain: mean(load) * (mean(busier) - mean(idler) - mean(load)) / cost,
+        })
+    }
+
+    fn may_copy(&self, group: &MeasuredGroup, from: usize, to: usize) -> bool {
+        let others_at_site_of = |node: usize| {
+            let others = group.voters.iter().filter(|voter| **voter != from);
+            others
+                .filter(|voter| self.nodes[**voter].site == self.nodes[node].site)
+                .count()
+        };
+        let disk_max = DISK_CROWDED.max(self.nodes[from].disk_used_ratio + DISK_MARGIN);
+        // A node without a location may be at any site, so the rules do not count it as a further one.
+        let loses_site = self.nodes[to].site.is_empty() && !self.nodes[from].site.is_empty();
+        self.nodes[to].disk_used_ratio <= disk_max
+            && !loses_site
+            && others_at_site_of(to) <= others_at_site_of(from)
+    }
+
+    fn make(&mut self, chosen: &Candidate) {
+        let group = &mut self.groups[chosen.group];
+        let from = group.voters[chosen.rank];
+        match group.voters.iter().position(|voter| *voter == chosen.to) {
+            Some(rank) => group.voters.swap(0, rank),
+            None => group.voters[chosen.rank] = chosen.to,
+        }
+        let [from, to] = [(from, -1.0), (chosen.to, 1.0)].map(|(node, sign)| {
+            let core = self.nodes[node].core_of(group.id);
+            let before = self.cores[node][core];
+            self.cores[node][core] = sum(before, chosen.load.map(|ratio| sign * ratio));
+            CoreChange {
+                node: self.nodes[node].id.0,
+                core,
+                ratio_before: mean(before),
+                ratio_after: mean(self.cores[node][core]),
+            }
+        });
+        self.moves.push(Move {
+            group: group.id,
+            kind: chosen.kind,
+            from,
+            to,
+            voters: group
+                .voters
+                .iter()
+                .map(|node| self.nodes[*node].id.0)
+                .collect(),
+        });
+    }
+}
+
+impl MeasuredNode {
+    fn core_of(&self, group: u64) -> usize {
+        (group % self.cores as u64) as usize
+    }
+}
+
+#[cfg(test)]
+mod tests;
