@@ -210,8 +210,8 @@ impl Start<'_> {
         let (node, notices) = (folder.node(), writer.notices());
         counters.log_to(notices.clone());
         writer.is_of(node);
-        let formatted = (folder.layout(), folder.founding_cores);
-        let plan = Plan::new(dir, formatted, node, options, addresses, &security)?;
+        let (formatted, cores) = (folder.layout(), folder.founding_cores);
+        let plan = Plan::new(dir, formatted, cores, node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
         log_start(&notices, layout, listen, options, dir);

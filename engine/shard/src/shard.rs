@@ -137,8 +137,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.background.log_space.look_at_damage(context, now);
         self.time_passed(now, clock);
         let has_room = self.shared.turn.has_room_for_pulses();
-        self.decide(clock);
         let (shared, io, background) = (&mut self.shared, &mut self.io, &mut self.background);
+        decide_all(shared, io, background, &mut self.shutdown, clock);
         shared.turn.pulse(&mut shared.groups, has_room, clock);
         let prefetches = background.prefetch(shared, io, has_room, clock);
         shared.metrics.slow.has_done(Activity::Decide, clock);
@@ -147,8 +147,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         // Flush now, so that the peers work while this core applies entries.
         io.transport.flush();
         shared.metrics.slow.has_done(Activity::Persist, clock);
-        let left = self.apply(clock);
-        let (shared, transport) = (&mut self.shared, &mut self.io.transport);
+        let transport = &mut io.transport;
+        let left = apply_all(shared, transport, background, &mut self.clients, clock);
         self.clients.reads.meet_demands(shared, transport, now);
         shared.metrics.slow.has_done(Activity::Apply, clock);
         let Some(reads) = self.reply(began, clock) else {
@@ -264,122 +264,131 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             health.wrote(nanos);
         });
     }
+}
 
-    /// Proposes the waiting writes of each group, and starts the confirmation of waiting reads.
-    ///
-    /// Nothing is proposed while the log cannot take more, so the waiting requests accumulate into
-    /// one larger write (group commit). They are refused if the log is full and no free space is
-    /// expected.
-    fn decide(&mut self, clock: &impl Clock) {
-        let (groups, turn) = (&mut self.shared.groups, &mut self.shared.turn);
-        if turn.deciding.is_empty() {
-            return;
+/// Proposes the waiting writes of each group, and starts the confirmation of waiting reads.
+///
+/// Nothing is proposed while the log cannot take more, so the waiting requests accumulate into
+/// one larger write (group commit). They are refused if the log is full and no free space is
+/// expected.
+fn decide_all(
+    shared: &mut SharedState<impl StateMachine>,
+    io: &Io<impl Device, impl Transport>,
+    background: &Background,
+    shutdown: &mut Shutdown,
+    clock: &impl Clock,
+) {
+    let (groups, turn) = (&mut shared.groups, &mut shared.turn);
+    if turn.deciding.is_empty() {
+        return;
+    }
+    let (now, wall) = (clock.now(), clock.wall());
+    let archived_log = &background.archived_log;
+    let is_shut = turn.storage == Persisted::Full || archived_log.is_cut_off(io, &shared.setup);
+    let expects_space = archived_log.expects_space(&shared.metrics.space, now);
+    let is_full = is_shut && !expects_space;
+    let room = turn.write_queue.is_clear() && !is_shut;
+    let snapshot_bytes = turn.write_queue.snapshot_bytes;
+    let slots = std::mem::take(&mut turn.deciding);
+    let mut proposed_at = now;
+    for (at, &slot) in slots.iter().enumerate() {
+        look_ahead(groups, &slots[at + 1..]);
+        shutdown.refuse_late_writes(groups, turn, slot);
+        let replica = &mut groups[slot];
+        // Only a leader refuses requests for a full log. A follower redirects the client to the
+        // leader.
+        let leads = replica.raft.role() == Role::Leader;
+        if is_full && leads {
+            turn.waiting.forget(&replica.waiting);
+            decide::refuse(replica, &mut turn.replies, Status::StorageFull);
         }
-        let (now, wall) = (clock.now(), clock.wall());
-        let archived_log = &self.background.archived_log;
-        let is_shut = turn.storage == Persisted::Full
-            || archived_log.is_cut_off(&self.io, &self.shared.setup);
-        let expects_space = archived_log.expects_space(&self.shared.metrics.space, now);
-        let is_full = is_shut && !expects_space;
-        let room = turn.write_queue.is_clear() && !is_shut;
-        let snapshot_bytes = turn.write_queue.snapshot_bytes;
-        let slots = std::mem::take(&mut turn.deciding);
-        let mut proposed_at = now;
-        for (at, &slot) in slots.iter().enumerate() {
-            look_ahead(groups, &slots[at + 1..]);
-            self.shutdown.refuse_late_writes(groups, turn, slot);
-            let replica = &mut groups[slot];
-            // Only a leader refuses requests for a full log. A follower redirects the client to the
-            // leader.
-            let leads = replica.raft.role() == Role::Leader;
-            if is_full && leads {
-                turn.waiting.forget(&replica.waiting);
-                decide::refuse(replica, &mut turn.replies, Status::StorageFull);
-            }
-            if !replica.waiting_reads.is_empty() {
-                decide::confirm_reads(replica, slot, turn, now);
-            }
-            let is_crowded = snapshot_bytes > 0 && replica.is_crowded(snapshot_bytes);
-            if is_crowded && leads && !expects_space {
-                // No chapter is making progress that would free memory, so the clients get an error
-                // instead of waiting.
-                turn.waiting.forget(&replica.waiting);
-                decide::refuse(replica, &mut turn.replies, Status::Busy);
-            }
-            if !replica.waiting.is_empty() && leads && (!room || is_crowded) {
-                turn.deciding.push(slot);
-                continue;
-            }
-            replica.is_asking = false;
-            if !replica.waiting.is_empty() {
-                turn.waiting.forget(&replica.waiting);
-                let time = replica.entry_time(now, wall);
-                decide::propose(replica, slot, turn, now, time);
-                let began = std::mem::replace(&mut proposed_at, clock.now());
-                replica.request_ns += proposed_at.since(began);
-            }
+        if !replica.waiting_reads.is_empty() {
+            decide::confirm_reads(replica, slot, turn, now);
+        }
+        let is_crowded = snapshot_bytes > 0 && replica.is_crowded(snapshot_bytes);
+        if is_crowded && leads && !expects_space {
+            // No chapter is making progress that would free memory, so the clients get an error
+            // instead of waiting.
+            turn.waiting.forget(&replica.waiting);
+            decide::refuse(replica, &mut turn.replies, Status::Busy);
+        }
+        if !replica.waiting.is_empty() && leads && (!room || is_crowded) {
+            turn.deciding.push(slot);
+            continue;
+        }
+        replica.is_asking = false;
+        if !replica.waiting.is_empty() {
+            turn.waiting.forget(&replica.waiting);
+            let time = replica.entry_time(now, wall);
+            decide::propose(replica, slot, turn, now, time);
+            let began = std::mem::replace(&mut proposed_at, clock.now());
+            replica.request_ns += proposed_at.since(began);
         }
     }
+}
 
-    /// Applies committed entries within the turn's budget. Returns true if more are left.
-    fn apply(&mut self, clock: &impl Clock) -> bool {
-        let (shared, background) = (&mut self.shared, &mut self.background);
-        if shared.turn.ready.is_empty() {
-            return false;
-        }
-        let mut budget = Budget::default();
-        let (mut left, mut served) = (false, 0);
-        let ready = std::mem::take(&mut shared.turn.ready);
-        for slot in ready {
-            let replica = &mut shared.groups[slot];
-            let (before, is_served) = (replica.applied, !budget.is_spent());
-            let began = clock.now();
-            replica.is_ready = apply::apply_entries(
-                replica,
-                &mut shared.turn.replies,
-                &mut budget,
-                &mut shared.turn.scratch,
-                &mut shared.turn.unpacked,
-                clock,
-            );
-            let now = clock.now();
-            replica.apply_ns += now.since(began);
-            for read in apply::take_reads(replica) {
-                (self.clients.reads).queue(shared, &self.io.transport, slot, read, now);
-            }
-            let replica = &mut shared.groups[slot];
-            shared.metrics.counts.applied += replica.applied.0 - before.0;
-            if let Some(notice) = replica.look_at_tables(now) {
-                shared.turn.notices.tell(notice);
-            }
-            let due = replica.machine.due();
-            let due = due.map(|(at, _)| replica.on_wall(at, now, clock.wall()));
-            shared.turn.pulses.set(slot, due);
-            if std::mem::take(&mut replica.files.has_receipt) {
-                background.archived_log.sealing.counts.receipts += 1;
-                background.archived_log.offloading.look_again = true;
-                shared.turn.look_at_log = true;
-            }
-            background.archived_log.offloading.applied(slot, replica);
-            if replica.is_ready {
-                shared.turn.ready.push(slot);
-                left = true;
-            }
-            if is_served {
-                served = shared.turn.ready.len();
-            }
-            if shared.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some()
-            {
-                (background.snapshots.maintenance).want_chapter(slot, replica);
-            }
-            apply::trim(replica, shared.setup.window_bytes);
-            decide::carry(replica, slot, &mut shared.turn, now);
-        }
-        // The groups that the budget did not reach go first in the next turn, so that a busy group
-        // cannot starve them.
-        shared.turn.ready.rotate_left(served);
-        left
+/// Applies committed entries within the turn's budget. Returns true if more are left.
+fn apply_all(
+    shared: &mut SharedState<impl StateMachine>,
+    transport: &impl Transport,
+    background: &mut Background,
+    clients: &mut Clients,
+    clock: &impl Clock,
+) -> bool {
+    if shared.turn.ready.is_empty() {
+        return false;
     }
+    let mut budget = Budget::default();
+    let (mut left, mut served) = (false, 0);
+    let ready = std::mem::take(&mut shared.turn.ready);
+    for slot in ready {
+        let replica = &mut shared.groups[slot];
+        let (before, is_served) = (replica.applied, !budget.is_spent());
+        let began = clock.now();
+        replica.is_ready = apply::apply_entries(
+            replica,
+            &mut shared.turn.replies,
+            &mut budget,
+            &mut shared.turn.scratch,
+            &mut shared.turn.unpacked,
+            clock,
+        );
+        let now = clock.now();
+        replica.apply_ns += now.since(began);
+        for read in apply::take_reads(replica) {
+            clients.reads.queue(shared, transport, slot, read, now);
+        }
+        let replica = &mut shared.groups[slot];
+        shared.metrics.counts.applied += replica.applied.0 - before.0;
+        if let Some(notice) = replica.look_at_tables(now) {
+            shared.turn.notices.tell(notice);
+        }
+        let due = replica.machine.due();
+        let due = due.map(|(at, _)| replica.on_wall(at, now, clock.wall()));
+        shared.turn.pulses.set(slot, due);
+        if std::mem::take(&mut replica.files.has_receipt) {
+            background.archived_log.sealing.counts.receipts += 1;
+            background.archived_log.offloading.look_again = true;
+            shared.turn.look_at_log = true;
+        }
+        background.archived_log.offloading.applied(slot, replica);
+        if replica.is_ready {
+            shared.turn.ready.push(slot);
+            left = true;
+        }
+        if is_served {
+            served = shared.turn.ready.len();
+        }
+        if shared.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some() {
+            (background.snapshots.maintenance).want_chapter(slot, replica);
+        }
+        apply::trim(replica, shared.setup.window_bytes);
+        decide::carry(replica, slot, &mut shared.turn, now);
+    }
+    // The groups that the budget did not reach go first in the next turn, so that a busy group
+    // cannot starve them.
+    shared.turn.ready.rotate_left(served);
+    left
 }
 
 fn send_replies(turn: &mut Turn, io: &mut Io<impl Device, impl Transport>) -> Option<()> {

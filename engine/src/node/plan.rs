@@ -39,7 +39,8 @@ impl Plan {
     /// Validates the settings against the folder's layout, and changes nothing.
     pub(super) fn new(
         dir: &Path,
-        (layout, founding_cores): (&Layout, u16),
+        layout: &Layout,
+        founding_cores: u16,
         node: NodeId,
         options: &Options,
         addresses: Addresses,
@@ -97,8 +98,15 @@ impl NodeBuilder {
         }
         let node = NodeId(folder::owner(dir)?.1);
         let addresses = self.addresses.clone();
-        let formatted = (&formatted, founding_cores);
-        let plan = Plan::new(dir, formatted, node, options, addresses, security)?;
+        let plan = Plan::new(
+            dir,
+            &formatted,
+            founding_cores,
+            node,
+            options,
+            addresses,
+            security,
+        )?;
         let layout = plan.layout;
         security.check_certificate(dir, &layout, node)?;
         match provider {

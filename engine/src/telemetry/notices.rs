@@ -159,7 +159,7 @@ impl NoticeWriter {
     fn start_with(write: impl FnMut(&Event) + Send + 'static) -> io::Result<Self> {
         let (sender, inbox) = sync_channel(QUEUE_MAX);
         let left_out = Arc::<AtomicU64>::default();
-        let coordinator = Coordinator {
+        let event_writer = EventWriter {
             node: None,
             limit: Limit::default(),
             progress: Progress::default(),
@@ -167,7 +167,7 @@ impl NoticeWriter {
             write,
         };
         let thread = thread::Builder::new().name("notices".to_owned());
-        let thread = thread.spawn(move || coordinator.run(&inbox))?;
+        let thread = thread.spawn(move || event_writer.run(&inbox))?;
         let notices = Notices {
             queue: Some(sender),
             left_out,
@@ -203,7 +203,7 @@ impl Drop for NoticeWriter {
     }
 }
 
-struct Coordinator<W> {
+struct EventWriter<W> {
     node: Option<NodeId>,
     limit: Limit,
     progress: Progress,
@@ -211,7 +211,7 @@ struct Coordinator<W> {
     write: W,
 }
 
-impl<W: FnMut(&Event)> Coordinator<W> {
+impl<W: FnMut(&Event)> EventWriter<W> {
     fn run(mut self, inbox: &Receiver<Message>) {
         loop {
             let due = [self.limit.next_due(), self.progress.next_due()];
