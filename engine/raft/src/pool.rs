@@ -20,7 +20,7 @@ use crate::target::{Target, TargetError};
 pub const NODES_MAX: usize = 128;
 /// The most addresses in a pool, which include those of the nodes that are being removed. With this
 /// many, a configuration still fits into one message.
-const ADDRESSES_MAX: usize = 192;
+pub const ADDRESSES_MAX: usize = 192;
 /// The most groups in an [`Assignment`]. With this many, it still fits into one request.
 pub const GROUPS_MAX: usize = 65_536;
 

@@ -8,16 +8,18 @@ use std::collections::{BTreeMap, VecDeque};
 use net::inspect::InspectHead;
 use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Frame, Transport};
-use raft::membership::MEMBERS_MAX;
-use raft::target::ADDRESS_BYTES_MAX;
+use raft::pool::GROUPS_MAX;
+use raft::quorum::VOTERS_MAX;
 
 use crate::limits;
 use crate::operations::ORDER;
 use crate::turn::Turn;
 
-/// An upper bound on the bytes of a valid membership change. It is derived from the nodes'
-/// addresses, which are by far the largest part of a target configuration.
-const CHANGE_BYTES_MAX: usize = 2 * MEMBERS_MAX * 2 * ADDRESS_BYTES_MAX;
+/// An upper bound on the bytes of a valid membership change. The largest is an assignment, with one
+/// byte for each copy of a group, and with the lists of nodes and their addresses.
+const CHANGE_BYTES_MAX: usize = GROUPS_MAX * VOTERS_MAX + 60 * 1024;
+
+const _: () = assert!(CHANGE_BYTES_MAX <= net::limits::CLIENT_BULK_BYTES_MAX);
 
 pub(crate) enum ReportRequest {
     Inspection(InspectHead),
@@ -96,4 +98,27 @@ impl ReportQueue {
             (turn.replies).refuse(connection, head, Status::Busy, None);
         }
     }
+}
+
+#[test]
+fn the_largest_assignment_is_within_the_limit_of_a_change() {
+    use raft::ids::NodeId;
+    use raft::pool::{ADDRESSES_MAX, Assignment, NODES_MAX, Pool};
+    use raft::target::{ADDRESS_BYTES_MAX, Target};
+
+    let nodes = |count: usize| Vec::from_iter((1..=count as u32).map(NodeId));
+    let address = |node| (node, "a".repeat(ADDRESS_BYTES_MAX));
+    let cluster = Target {
+        voters: nodes(NODES_MAX),
+        resting: nodes(NODES_MAX - 1),
+        addresses: nodes(ADDRESSES_MAX).into_iter().map(address).collect(),
+        ..Target::default()
+    };
+    let copies = VOTERS_MAX as u8;
+    let assignment = Assignment {
+        pool: Pool { cluster, copies }.into(),
+        removed: nodes(raft::membership::RETIRED_MAX),
+        voters: vec![nodes(VOTERS_MAX); GROUPS_MAX],
+    };
+    assert!(crate::shard::orders::assignment_body(0, &assignment).len() <= CHANGE_BYTES_MAX);
 }
