@@ -276,11 +276,11 @@ impl<'a> Survey<'a> {
         Ok(node)
     }
 
-    /// Fails if the leader of group 0 finds that a new change breaks the residency rules. Nodes that do not
-    /// know this request refuse such a change later, or withhold their data from the new node.
+    /// Fails if the leader of group 0 finds that a new change breaks the residency rules. If it does not
+    /// answer, the nodes still refuse such a change later, or withhold their data from the new node.
     pub(crate) fn check_residency(&self, plan: &Plan) -> Result<(), String> {
         let (present, target) = (self.target(), plan.target());
-        if target.number == present.number {
+        if target.number == present.number || !raft::levels::Features::of(self.level()).rules {
             return Ok(());
         }
         let newcomers = target
@@ -298,9 +298,13 @@ impl<'a> Survey<'a> {
         let running = self.hosts(|node| self.answers.contains_key(&node));
         let answers = query_all(self.contact, &running, &dry_run.body());
         let mut cores = answers.into_iter().flatten().flat_map(|(_, cores)| cores);
-        cores
-            .find_map(|core| core.progress.refused)
-            .map_or(Ok(()), Err)
+        let Some(leader) = cores.find(|core| core.checks_dry_runs) else {
+            log::warn!(
+                "residency rules were not checked in advance; that needs an operator's rights, and a leader of group 0 that runs this version"
+            );
+            return Ok(());
+        };
+        leader.progress.refused.map_or(Ok(()), Err)
     }
 
     /// Returns the site and the keys of the node at an address. It retries until the timeout, because the
@@ -309,7 +313,12 @@ impl<'a> Survey<'a> {
         let began = SystemClock.now();
         loop {
             match Nodes::query_at(host, |address| query_node(self.contact, address, &[])) {
-                Ok((_, (_, mut cores))) => return Some(cores.pop()?.placement),
+                Ok((address, (_, mut cores))) => {
+                    let mut placement = cores.pop()?.placement;
+                    // The node may resolve its own name to the loopback.
+                    placement.address = Some(address.ip());
+                    return Some(placement);
+                }
                 Err(_) if Duration::from_nanos(SystemClock.now().since(began)) >= timeout => {
                     return None;
                 }

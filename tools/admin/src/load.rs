@@ -39,6 +39,9 @@ pub struct NodeLoad {
 #[derive(Debug, Serialize)]
 pub struct CoreTotals {
     pub busy_ratio: f64,
+    /// The fraction of the time that was spent on groups beyond the core's list of its busiest ones.
+    #[serde(skip)]
+    pub unlisted_ratio: f64,
     pub transfers_per_second: f64,
 }
 
@@ -161,6 +164,7 @@ impl NodeLoad {
     fn of(summary: &Summary, cores: &[CoreLoad]) -> Self {
         let totals = |core: &CoreLoad| CoreTotals {
             busy_ratio: core.busy_ratio,
+            unlisted_ratio: core.unlisted_ratio,
             transfers_per_second: core.transfers_per_second,
         };
         Self {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::load::core_share;
-use admin::words::count;
 use clap::Args;
 use raft::ids::NodeId;
 use raft::pool::Assignment;
@@ -69,18 +68,17 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let moves = planner::plan(&measured.nodes, measured.groups.into_values().collect());
     for (number, next) in (1..).zip(&moves).filter(|_| arguments.apply) {
         survey = Survey::take(&arguments.nodes)?;
-        check_unchanged(&survey, &assignment).map_err(|cause| {
-            let cause = format!(
-                "{cause}; {} of {} were made",
-                number - 1,
-                count(moves.len() as u64, "move")
-            );
-            survey.failure(&cluster::ORDER_REFUSED, cause)
-        })?;
+        if survey.target() != assignment.pool.cluster {
+            let cause = "another command has changed the cluster meanwhile, so the remaining moves are not made";
+            return Err(survey.failure(&cluster::ORDER_REFUSED, cause));
+        }
         log::info!("move {number} of {}: {next}", moves.len());
         Arc::make_mut(&mut assignment.pool).cluster.number += 1;
         assignment.voters[next.group as usize] = next.voters.iter().copied().map(NodeId).collect();
         survey.carry_out(&Plan::Assigned(assignment.clone()), arguments.timeout)?;
+        if number < moves.len() {
+            measurement::poll(&arguments.nodes, &survey)?;
+        }
     }
     let report = RebalanceReport {
         schema_version: SCHEMA_VERSION,
@@ -94,7 +92,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     )))
 }
 
-/// Returns the present voters of all groups. With `--apply`, it first completes an interrupted move.
+/// Returns the present voters of all groups. With `--apply`, it first completes an interrupted change.
 fn settled_assignment(
     survey: &mut Survey<'_>,
     arguments: &Arguments,
@@ -110,11 +108,11 @@ fn settled_assignment(
     };
     check_all_answer(survey).map_err(refused)?;
     let open = survey.open(&present).join("; ");
-    // The plan has a new number only if some groups have yet to receive a change of the members or of
-    // their number of copies. The command that began that change knows best how to complete it.
+    // Completing a change here keeps the groups that have not received it where they are. That is
+    // impossible after a removal or a new number of copies, for which the plan has a new target.
     if *plan.target() != present || !open.is_empty() && !arguments.apply {
         return Err(refused(format!(
-            "a change is under way ({open}); wait for it, or repeat its command if that was interrupted"
+            "a change is under way, or a group has no leader ({open}); wait for it, or repeat its command if that was interrupted"
         )));
     }
     if !open.is_empty() {
@@ -122,14 +120,6 @@ fn settled_assignment(
         survey.carry_out(&plan, arguments.timeout)?;
     }
     Ok(assignment.clone())
-}
-
-/// Fails if the cluster is no longer the one for which the moves were planned.
-fn check_unchanged(survey: &Survey<'_>, assignment: &Assignment) -> Result<(), String> {
-    match survey.target() == assignment.pool.cluster {
-        true => check_all_answer(survey),
-        false => Err("another command has changed the cluster meanwhile".to_owned()),
-    }
 }
 
 fn check_all_answer(survey: &Survey<'_>) -> Result<(), String> {

@@ -32,6 +32,8 @@ pub struct CoreLoad {
     pub transfers_per_second: f64,
     /// The busiest replicas, in descending order.
     pub replicas: Vec<ReplicaLoad>,
+    /// The fraction of the time that was spent on the other replicas.
+    pub unlisted_ratio: f64,
     /// The busiest ledgers of the groups that the core leads, in descending order.
     pub ledgers: Vec<LedgerLoad>,
 }
@@ -121,7 +123,7 @@ impl LoadMeter {
         let Some(rows) = replica.rows.filter(|_| replica.is_leader) else {
             return;
         };
-        // The rows in memory also represent the new rows that have already moved into a chapter.
+        // The sample is scaled up to cover the new rows that are already in a chapter.
         let first = first_new.max(in_memory.start);
         let count = in_memory.end.saturating_sub(first);
         let samples = count.min((SAMPLES / groups).max(SAMPLES_MIN) as u64);
@@ -155,7 +157,7 @@ impl LoadMeter {
         let ratio = |one: &ReplicaLoad| one.apply_ratio + one.request_ratio;
         let total =
             |of: fn(&ReplicaLoad) -> f64| replicas.iter().fold(0.0, |sum, one| sum + of(one));
-        // The working time omits the turns that received nothing, although they may apply entries.
+        // The groups' time can exceed the working time, which omits the turns that received nothing.
         let busy_ratio = (busy_ns.wrapping_sub(busy_before) as f64 / nanos).max(total(ratio));
         let transfers_per_second = total(|one| one.transfers_per_second);
         replicas.sort_by(|one, other| ratio(other).total_cmp(&ratio(one)));
@@ -165,12 +167,13 @@ impl LoadMeter {
                 .total_cmp(&one.transfers_per_second)
         });
         let listed = (LISTED_MAX / usize::from(cores)).max(LISTED_MIN);
-        replicas.truncate(listed);
+        let unlisted = replicas.split_off(listed.min(replicas.len()));
         ledgers.truncate(listed);
         Some(CoreLoad {
             busy_ratio: busy_ratio.min(1.0),
             transfers_per_second,
             replicas,
+            unlisted_ratio: unlisted.iter().map(ratio).sum(),
             ledgers,
         })
     }
@@ -282,6 +285,13 @@ mod tests {
         assert_eq!(
             (load.ledgers.len(), load.transfers_per_second),
             (256, 30_000.0)
+        );
+        let unlisted_ns = (1..=744)
+            .map(|factor| 80.0 * f64::from(factor))
+            .sum::<f64>();
+        assert_eq!(
+            (load.unlisted_ratio * INTERVAL_NS as f64).round(),
+            unlisted_ns
         );
     }
 }

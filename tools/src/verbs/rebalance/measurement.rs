@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
+use admin::cluster::Cluster;
 use admin::load::ClusterLoad;
 use engine::monitor::load::INTERVAL_NS;
 use raft::ids::NodeId;
@@ -18,8 +19,8 @@ use crate::verbs::status;
 
 const INTERVAL: Duration = Duration::from_nanos(INTERVAL_NS);
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The number of polls in a row in which a node may report no load, as it does just after its start.
-const ATTEMPTS: usize = 3;
+/// The number of polls in a row that may fail, as they do just after a start or a move.
+const ATTEMPTS: usize = 5;
 
 /// The measured load of a cluster.
 #[derive(Default)]
@@ -31,7 +32,7 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
-    /// Measures for at least `duration`. Fails if a member reports no load.
+    /// Measures for at least `duration`.
     pub(super) fn take(
         given: &Nodes,
         survey: &Survey<'_>,
@@ -47,29 +48,49 @@ impl Measurement {
         );
         let mut measurement = Self::default();
         for period in 0..PERIODS {
-            let (mut done, mut failed) = (0, 0);
-            while done < polls {
-                thread::park_timeout(INTERVAL);
-                let health = status::health(given, TIMEOUT)?;
-                match members(health.load(), survey, assignment) {
-                    Ok(nodes) => {
-                        (measurement.nodes, done, failed) = (nodes, done + 1, 0);
-                        measurement.add(health.load(), assignment, period, polls as f64);
-                    }
-                    Err(_) if failed + 1 < ATTEMPTS => failed += 1,
-                    Err(node) => {
-                        let cause =
-                            format!("node {node} reports no load; check it with `quorate status`");
-                        return Err(survey.failure(&cluster::ORDER_REFUSED, cause));
-                    }
-                }
+            for _ in 0..polls {
+                let health = poll(given, survey)?;
+                measurement.add_nodes(health.load(), survey, period, polls as f64);
+                measurement.add_groups(health.load(), assignment, period, polls as f64);
             }
         }
         Ok(measurement)
     }
 
-    /// Adds one of the `polls` results of a period.
-    fn add(&mut self, load: &ClusterLoad, assignment: &Assignment, period: usize, polls: f64) {
+    /// Adds the nodes from one of the `polls` results of a period.
+    fn add_nodes(&mut self, load: &ClusterLoad, survey: &Survey<'_>, period: usize, polls: f64) {
+        let target = survey.target();
+        for (position, &id) in target.voters.iter().enumerate() {
+            let measured = load.nodes.iter().find(|one| one.node == id.0);
+            let measured = measured.expect("the poll has checked that every member reports a load");
+            if position == self.nodes.len() {
+                self.nodes.push(MeasuredNode {
+                    id,
+                    site: survey
+                        .placements
+                        .get(&id.0)
+                        .map_or_else(String::new, |one| one.site.clone()),
+                    cores: Vec::new(),
+                    is_resting: !target.lets_lead(id),
+                    disk_used_ratio: measured.disk_used_ratio,
+                });
+            }
+            let cores = &mut self.nodes[position].cores;
+            cores.resize(measured.cores.len(), Load::default());
+            for (sum, core) in cores.iter_mut().zip(&measured.cores) {
+                sum[period] += core.unlisted_ratio / polls;
+            }
+        }
+    }
+
+    /// Adds the groups from that result.
+    fn add_groups(
+        &mut self,
+        load: &ClusterLoad,
+        assignment: &Assignment,
+        period: usize,
+        polls: f64,
+    ) {
         let position = |node: &NodeId| self.nodes.iter().position(|one| one.id == *node);
         for measured in &load.groups {
             let Some(wanted) = assignment.voters.get(measured.group as usize) else {
@@ -93,27 +114,29 @@ impl Measurement {
                 .iter()
                 .position(|node| Some(node.0) == measured.leader);
             group.follows_preference = leader == preferred;
-            group.voters.swap(0, leader.or(preferred).unwrap_or(0));
+            // Requests count for the preferred leader, because a moved leadership may not have arrived yet.
+            group.voters.swap(0, preferred.unwrap_or(0));
         }
     }
 }
 
-/// Describes all nodes of the pool, or returns one that has reported no load.
-fn members(
-    load: &ClusterLoad,
-    survey: &Survey<'_>,
-    assignment: &Assignment,
-) -> Result<Vec<MeasuredNode>, NodeId> {
-    let target = &assignment.pool.cluster;
-    let member = |&id: &NodeId| {
-        let measured = load.nodes.iter().find(|one| one.node == id.0).ok_or(id)?;
-        Ok(MeasuredNode {
-            id,
-            site: survey.placements.get(&id.0).ok_or(id)?.site.clone(),
-            cores: measured.cores.len(),
-            is_resting: !target.lets_lead(id),
-            disk_used_ratio: measured.disk_used_ratio,
-        })
-    };
-    target.voters.iter().map(member).collect()
+/// Waits for the nodes' next interval, and returns the cluster's status. Fails unless the cluster is healthy
+/// apart from its store and other regions, and every member reports a load.
+pub(super) fn poll(given: &Nodes, survey: &Survey<'_>) -> Result<Cluster, Failure> {
+    let (members, mut cause) = (survey.target().voters, String::new());
+    for _ in 0..ATTEMPTS {
+        thread::park_timeout(INTERVAL);
+        let health = status::health(given, TIMEOUT)?;
+        let lacks_load = |node: &&NodeId| health.load().nodes.iter().all(|one| one.node != node.0);
+        cause = match members.iter().find(lacks_load) {
+            _ if !health.is_replicated() => {
+                "the cluster is not healthy; `quorate status` says why".to_owned()
+            }
+            Some(node) => {
+                format!("node {node} reports no load; run it with `quorate start` of this version")
+            }
+            None => return Ok(health),
+        };
+    }
+    Err(survey.failure(&cluster::ORDER_REFUSED, cause))
 }

@@ -4,7 +4,7 @@
 //! - A move must help in every period of the measurement, so a short burst causes none.
 //! - A move carries at most three quarters of the difference between its two cores. The opposite move
 //!   therefore never qualifies under the same load.
-//! - A copy moves only to a site with no more of the group's other copies than its present site has.
+//! - A move never concentrates a group's copies at one site more than before.
 //! - A plan moves each copy and each leadership at most once.
 
 use raft::ids::NodeId;
@@ -36,7 +36,8 @@ pub(super) type Load = [f64; PERIODS];
 pub(super) struct MeasuredNode {
     pub(super) id: NodeId,
     pub(super) site: String,
-    pub(super) cores: usize,
+    /// For each core, the load of the groups that are too small to be listed.
+    pub(super) cores: Vec<Load>,
     pub(super) is_resting: bool,
     pub(super) disk_used_ratio: f64,
 }
@@ -44,7 +45,7 @@ pub(super) struct MeasuredNode {
 #[derive(Clone, Debug)]
 pub(super) struct MeasuredGroup {
     pub(super) id: u64,
-    /// The positions of the voters among the nodes, with the leader first.
+    /// The positions of the voters among the nodes, with the preferred leader first.
     pub(super) voters: Vec<usize>,
     /// False if the group is not led by its preferred leader, as when another node is nearer to a quorum.
     /// A new preference would then have no effect.
@@ -132,7 +133,7 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(nodes: &'a [MeasuredNode], mut groups: Vec<MeasuredGroup>) -> Self {
-        let mut cores = Vec::from_iter(nodes.iter().map(|node| vec![Load::default(); node.cores]));
+        let mut cores = Vec::from_iter(nodes.iter().map(|node| node.cores.clone()));
         for group in &groups {
             for (rank, &node) in group.voters.iter().enumerate() {
                 let core = &mut cores[node][nodes[node].core_of(group.id)];
@@ -208,7 +209,7 @@ impl<'a> Planner<'a> {
                 .count()
         };
         let disk_max = DISK_CROWDED.max(self.nodes[from].disk_used_ratio + DISK_MARGIN);
-        // A node without a location may be at any site, so the rules do not count it as a further one.
+        // A node without a location may be at any site, so the rules do not count it as a further site.
         let loses_site = self.nodes[to].site.is_empty() && !self.nodes[from].site.is_empty();
         self.nodes[to].disk_used_ratio <= disk_max
             && !loses_site
@@ -249,7 +250,7 @@ impl<'a> Planner<'a> {
 
 impl MeasuredNode {
     fn core_of(&self, group: u64) -> usize {
-        (group % self.cores as u64) as usize
+        (group % self.cores.len() as u64) as usize
     }
 }
 

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::placement::Placement;
 
-/// The start of the request's body. In place of the limit on the groups' numbers it has 0, so a version
-/// that does not know this request cannot change a group either.
+/// The start of the request's body. An older version reads the first eight bytes as the number of groups
+/// to change, and so changes none.
 const PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0dry-run:";
 
 /// The result of a membership change, as far as the residency rules depend on it.

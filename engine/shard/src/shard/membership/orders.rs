@@ -136,6 +136,10 @@ pub struct Placed {
     #[doc(hidden)]
     #[serde(default)]
     pub peer_sites: Vec<(u32, String)>,
+    /// True if this core leads group 0, and is therefore the one that checks a dry run.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub checks_dry_runs: bool,
 }
 
 /// The reason why a target configuration is refused.
@@ -321,6 +325,7 @@ impl Members {
         Some(Placed {
             progress,
             pool,
+            checks_dry_runs: leader_of_group_0(shared).is_some(),
             group_voters: group_voters(&shared.groups.replicas),
             peer_sites: sites.map(|(node, site)| (node.0, site.clone())).collect(),
             placement: residency::placement(shared),
@@ -414,13 +419,17 @@ fn check_assignment<M: StateMachine>(
     all.try_for_each(|voters| check_residency(shared, replica, voters, &BTreeMap::new()))
 }
 
+fn leader_of_group_0<M>(shared: &SharedState<M>) -> Option<&Replica<M>> {
+    let replica = shared.groups.replica(GroupId(0));
+    replica.filter(|replica| replica.raft.role() == Role::Leader)
+}
+
 /// Checks a change against the data residency rules, if this core leads group 0.
 fn check_dry_run(
     shared: &SharedState<impl StateMachine>,
     change: &DryRun,
 ) -> Result<(), OrderError> {
-    let replica = shared.groups.replica(GroupId(0));
-    let Some(replica) = replica.filter(|replica| replica.raft.role() == Role::Leader) else {
+    let Some(replica) = leader_of_group_0(shared) else {
         return Ok(());
     };
     change.voters.iter().try_for_each(|voters| {
@@ -429,8 +438,8 @@ fn check_dry_run(
     })
 }
 
-/// Checks a target's voters against the data residency rules, as far as their sites are known from
-/// their connections or from `stated`.
+/// Checks a target's voters against the data residency rules, as far as their sites are known.
+/// `stated` has the answers that new nodes have given to the operator's command.
 fn check_residency<M: StateMachine>(
     shared: &SharedState<M>,
     replica: &Replica<M>,

@@ -11,11 +11,15 @@ fn at_sites(letters: &str) -> Vec<MeasuredNode> {
     let node = |(id, site): (u32, char)| MeasuredNode {
         id: NodeId(id),
         site: site.to_string().trim().to_owned(),
-        cores: 1,
+        cores: idle_cores(1),
         is_resting: false,
         disk_used_ratio: 0.5,
     };
     (0..).zip(letters.chars()).map(node).collect()
+}
+
+fn idle_cores(count: usize) -> Vec<Load> {
+    vec![Load::default(); count]
 }
 
 /// Returns equal groups on the first three nodes.
@@ -68,7 +72,7 @@ fn nothing_moves_for_a_single_busy_group_a_light_load_or_a_burst() {
 #[test]
 fn groups_on_different_cores_do_not_compete() {
     let mut nodes = at_sites("abcabc");
-    (nodes[0].cores, nodes[2].cores) = (2, 4);
+    (nodes[0].cores, nodes[2].cores) = (idle_cores(2), idle_cores(4));
     assert_eq!(
         moves(&nodes, on_three(2, 0.3, 0.0)),
         [(MoveKind::Copy, 1, 4)]
@@ -76,8 +80,9 @@ fn groups_on_different_cores_do_not_compete() {
 }
 
 #[test]
-fn a_node_gets_nothing_if_it_rests_lacks_disk_space_or_has_no_location() {
-    let mut nodes = at_sites("abcab ");
+fn a_node_gets_nothing_if_it_rests_lacks_space_has_no_location_or_is_busy_with_small_groups() {
+    let mut nodes = at_sites("abcab c");
+    nodes[6].cores[0] = [0.5; PERIODS];
     (nodes[3].is_resting, nodes[4].disk_used_ratio) = (true, 0.85);
     assert_eq!(moves(&nodes, on_three(2, 0.3, 0.0)), []);
 }
@@ -88,7 +93,9 @@ fn random_cluster(seed: u64) -> (Vec<MeasuredNode>, Vec<MeasuredGroup>) {
     let mut nodes = at_sites(&String::from_iter(
         (0..3 + below(7)).map(|_| ['a', 'b', 'c', 'd'][below(4)]),
     ));
-    nodes.iter_mut().for_each(|node| node.cores = 1 + below(3));
+    nodes
+        .iter_mut()
+        .for_each(|node| node.cores = idle_cores(1 + below(3)));
     let mut groups = on_three(1 + below(20) as u64, 0.0, 0.0);
     for group in &mut groups {
         let mut others = Vec::from_iter(0..nodes.len());
