@@ -931,9 +931,8 @@ impl Node {
     #[must_use]
     pub fn replica(&self, scope: Scope) -> Option<&Replica<Watched>> {
         let replicas = self.shard_of(scope.group)?.replicas();
-        replicas
-            .iter()
-            .find(|replica| replica.group.0 == scope.group)
+        let slot = replicas.binary_search_by_key(&scope.group, |replica| replica.group.0);
+        Some(&replicas[slot.ok()?])
     }
 
     /// Returns the replicas of all cores. There are none while the node is down.
