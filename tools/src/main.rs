@@ -24,6 +24,7 @@ mod nodes;
 mod old_spellings;
 mod out_file;
 mod panics;
+mod polling;
 mod quantity;
 mod refusal;
 mod relay;

@@ -9,7 +9,6 @@ mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::thread;
 use std::time::Duration;
 
 use engine::NodeId;
@@ -26,6 +25,7 @@ use raft::pool::Pool;
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 use crate::nodes::{Contact, Nodes, QueryError, in_parallel, unanswered};
+use crate::polling;
 
 pub(crate) use self::plan::Plan;
 
@@ -265,7 +265,7 @@ impl<'a> Survey<'a> {
                 log::info!("{open}");
                 (logged_at, logged) = (now, open);
             }
-            thread::park_timeout(PAUSE);
+            polling::pause(PAUSE);
         }
     }
 
@@ -322,7 +322,7 @@ impl<'a> Survey<'a> {
                 Err(_) if Duration::from_nanos(SystemClock.now().since(began)) >= timeout => {
                     return None;
                 }
-                Err(_) => thread::park_timeout(PAUSE),
+                Err(_) => polling::pause(PAUSE),
             }
         }
     }

@@ -11,7 +11,6 @@
 mod all;
 
 use std::io::{self, Write};
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -33,6 +32,7 @@ use crate::certificates;
 use crate::client::is_forbidden;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
+use crate::polling;
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
@@ -125,7 +125,7 @@ fn waits_out(arguments: &Arguments, error: &ClientError) -> bool {
     };
     if arguments.follow && is_outage {
         log::warn!("{error}; waiting for the cluster");
-        thread::park_timeout(OUTAGE_PAUSE);
+        polling::pause(OUTAGE_PAUSE);
     }
     arguments.follow && is_outage
 }
@@ -190,7 +190,7 @@ fn print_group(
             if !arguments.follow {
                 break;
             }
-            thread::park_timeout(IDLE);
+            polling::pause(IDLE);
         }
     }
     Ok(())

@@ -19,6 +19,7 @@ use crate::answer::Answer;
 use crate::catalogue::{internal, usage};
 use crate::choices::{Io, Output};
 use crate::failure::Failure;
+use crate::polling;
 use crate::refusal;
 use crate::verbs::bench::driver;
 
@@ -88,7 +89,7 @@ fn commands() -> io::Result<Receiver<String>> {
         loop {
             // The terminal would suspend a process in the background that reads from it.
             if rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != own) {
-                thread::park_timeout(LOOK);
+                polling::pause(LOOK);
                 continue;
             }
             let mut line = Vec::new();
@@ -140,7 +141,7 @@ fn converse(
             (watches, watched_at) = (watches - 1, SystemClock.now());
             is_read = say(&state(&demo));
         }
-        thread::park_timeout(LOOK);
+        polling::pause(LOOK);
     }
     Ok(())
 }

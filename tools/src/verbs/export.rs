@@ -26,6 +26,7 @@ use crate::choices::Output;
 use crate::client::{rules_if_readable, unanswered};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
+use crate::polling;
 use crate::quantity::parse_positive_duration;
 use crate::verbs::cold::Session;
 use crate::verbs::restore;
@@ -178,7 +179,7 @@ impl ExportRun<'_> {
         update(&mut self)?;
         while self.arguments.follow {
             self.bar.set_message("is up to date");
-            thread::park_timeout(self.arguments.interval);
+            polling::pause(self.arguments.interval);
             match update(&mut self) {
                 Err(failure)
                     if failure.is(&cluster::NOBODY_ANSWERS)

@@ -261,3 +261,17 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
     };
     assert!(log.lines().filter(is_about_it).count() <= 20, "{log}");
 }
+
+#[test]
+fn a_watch_pauses_for_its_interval_between_two_reports() {
+    let cluster = Cluster::of(1).formatted();
+    let mut command = cluster
+        .remote()
+        .command("status --watch=200ms --output=json");
+    let began = engine::clock::SystemClock.now();
+    let mut watch = KillOnDrop(command.stdout(Stdio::piped()).spawn().expect("it runs"));
+    let reports = BufReader::new(watch.0.stdout.take().expect("piped")).lines();
+    assert_eq!(reports.take(6).count(), 6);
+    // A slow machine only makes this longer.
+    assert!(engine::clock::SystemClock.now().since(began) >= 1_000_000_000);
+}

@@ -1,7 +1,6 @@
 //! `quorate changes --all` prints the new accounts and the changes of all groups as one stream.
 
 use std::io::{self, BufWriter, Write};
-use std::thread;
 
 use engine::Client;
 use engine::changes::{ChangesError, Position, Stream};
@@ -11,6 +10,7 @@ use crate::answer::is_still_read;
 use crate::catalogue::disk;
 use crate::client::unanswered;
 use crate::failure::Failure;
+use crate::polling;
 
 /// The number of changes that are read ahead, over all groups.
 const AHEAD: usize = 32_768;
@@ -54,7 +54,7 @@ pub(super) fn print(
                     return Ok(());
                 }
             }
-            None if arguments.follow && is_still_read(out.flush())? => thread::park_timeout(IDLE),
+            None if arguments.follow && is_still_read(out.flush())? => polling::pause(IDLE),
             None => break,
         }
     }

@@ -2,7 +2,6 @@
 //! and accepts their loss.
 
 use std::fmt::Write;
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -22,6 +21,7 @@ use crate::choices::Output;
 use crate::failure::Failure;
 use crate::instants::display_instant;
 use crate::nodes::Nodes;
+use crate::polling;
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
@@ -230,7 +230,7 @@ impl Arguments {
                     false => "the search has not ended, or a store does not answer",
                 }));
             }
-            thread::park_timeout(QUERY_EVERY);
+            polling::pause(QUERY_EVERY);
         }
     }
 }

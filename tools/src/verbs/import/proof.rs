@@ -1,6 +1,5 @@
 //! Verifies an import by comparing every account in the source with its copy.
 
-use std::thread;
 use std::time::Duration;
 
 use ledger::account::{Account, AccountFlags};
@@ -10,6 +9,7 @@ use zerocopy::little_endian::U128;
 
 use super::{BATCH, Import, accounts};
 use crate::failure::Failure;
+use crate::polling;
 
 /// The number of times that differing accounts are compared again. A pending transfer may expire
 /// slightly earlier in one cluster than in the other.
@@ -49,7 +49,7 @@ pub(super) fn compare(import: &mut Import) -> Result<Found, Failure> {
             break;
         }
         if look + 1 < LOOKS {
-            thread::park_timeout(PAUSE);
+            polling::pause(PAUSE);
         }
     }
     Ok(found)

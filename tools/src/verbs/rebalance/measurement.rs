@@ -1,7 +1,6 @@
 //! Polls the nodes for their load, and averages it over each period of the measurement.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Duration;
 
 use admin::cluster::Cluster;
@@ -14,6 +13,7 @@ use crate::catalogue::cluster;
 use crate::failure::Failure;
 use crate::membership_change::Survey;
 use crate::nodes::Nodes;
+use crate::polling;
 use crate::verbs::rebalance::planner::{Load, MeasuredGroup, MeasuredNode, PERIODS};
 use crate::verbs::status;
 
@@ -125,7 +125,7 @@ impl Measurement {
 pub(super) fn poll(given: &Nodes, survey: &Survey<'_>) -> Result<Cluster, Failure> {
     let (members, mut cause) = (survey.target().voters, String::new());
     for _ in 0..ATTEMPTS {
-        thread::park_timeout(INTERVAL);
+        polling::pause(INTERVAL);
         let health = status::health(given, TIMEOUT)?;
         let lacks_load = |node: &&NodeId| health.load().nodes.iter().all(|one| one.node != node.0);
         cause = match members.iter().find(lacks_load) {

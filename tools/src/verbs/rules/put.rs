@@ -1,7 +1,6 @@
 //! `quorate rules put` gives a signed file to group 0, and waits until the nodes have carried it to all groups.
 
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -25,6 +24,7 @@ use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::membership_change::Survey;
+use crate::polling;
 
 const POLL: Duration = Duration::from_millis(50);
 
@@ -243,7 +243,7 @@ fn wait(
             )
             .with_fix(vec![fix.to_owned()]));
         } else {
-            thread::park_timeout(POLL);
+            polling::pause(POLL);
         }
     }
     Ok(is_in_force)

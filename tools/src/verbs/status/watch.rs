@@ -2,7 +2,6 @@
 //! answers.
 
 use std::io::{self, IsTerminal, Write};
-use std::thread;
 use std::time::Duration;
 
 use admin::words::timestamp;
@@ -12,6 +11,7 @@ use super::{Arguments, MemberPoll, look};
 use crate::answer::{Answer, Exit, is_still_read};
 use crate::choices::Output;
 use crate::failure::Failure;
+use crate::polling;
 
 /// The polling interval of `--until` without `--watch`.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -46,7 +46,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 ..answer
             });
         }
-        thread::park_timeout(arguments.watch.unwrap_or(PAUSE));
+        polling::pause(arguments.watch.unwrap_or(PAUSE));
     }
 }
 
