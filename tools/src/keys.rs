@@ -7,6 +7,7 @@ use engine::keys::{FolderKeys, KeysError, Provider};
 
 use crate::catalogue::disk;
 use crate::failure::Failure;
+use crate::polling;
 use crate::refusal;
 
 /// The value of `--keys` with which a node stays unencrypted on purpose.
@@ -27,10 +28,6 @@ pub(crate) fn provider(text: &str) -> Result<Provider, Failure> {
 }
 
 /// Opens the keys of a data folder. It retries for as long as the provider is unavailable.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a key service tells nobody when it is back"
-)]
 pub(crate) fn open(text: &str, dir: &Path, cluster: Option<u64>) -> Result<FolderKeys, Failure> {
     let (provider, mut pause) = (provider(text)?, PAUSES.0);
     loop {
@@ -38,7 +35,7 @@ pub(crate) fn open(text: &str, dir: &Path, cluster: Option<u64>) -> Result<Folde
             Err(error) if error.is_passing() => {
                 let code = disk::KEY_PROVIDER_AWAY.code;
                 log::warn!("waits for the key provider ({code}): {error}");
-                std::thread::sleep(pause);
+                polling::pause(pause);
                 pause = PAUSES.1.min(pause * 2);
             }
             other => return other.map_err(|error| failure(&error, &dir.display().to_string())),

@@ -1,7 +1,7 @@
 //! `quorate cluster rebalance` measures the load, and moves leaders and copies from busy cores to idle ones.
 //!
-//! Each move is a membership change of its own. So only one copy is fetched at a time, and an interrupted
-//! command leaves at most one move unfinished.
+//! Each move is a membership change of its own. So an interrupted command leaves
+//! at most one move unfinished.
 
 mod measurement;
 mod planner;

@@ -250,7 +250,7 @@ impl<'a> Planner<'a> {
 
 impl MeasuredNode {
     fn core_of(&self, group: u64) -> usize {
-        (group % self.cores.len() as u64) as usize
+        net::placement::core_of(group, self.cores.len() as u16).into()
     }
 }
 
