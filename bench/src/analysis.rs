@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::compare::{Comparison, Difference, compare};
 pub use self::html::html;
+pub(crate) use self::html::over_time;
 pub use self::merge::merge;
 use crate::measurement::report::{SCHEMA_VERSION, Summary};
 use crate::measurement::stages::{CLIENT_E2E, encode, latencies};

@@ -41,6 +41,8 @@ pub use basics::{clock, error, host, options, program, progress, schedule, text,
 pub use generator::{acks, choice, wire, workload};
 pub use measurement::{across, hiccup, hlog, report, stages, trend, verdict, warning};
 pub use nodes::{status, target};
+#[doc(hidden)]
+pub use scenarios::grow;
 pub use scenarios::{drill, exchanges, reads, roll, sites, world};
 #[cfg(feature = "campaigns")]
 pub use scenarios::{faults, years};

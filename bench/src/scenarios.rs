@@ -7,6 +7,8 @@ pub mod exchanges;
 #[cfg(feature = "campaigns")]
 pub mod faults;
 pub(crate) mod fleet;
+#[doc(hidden)]
+pub mod grow;
 pub mod reads;
 pub mod roll;
 pub mod sites;

@@ -9,6 +9,7 @@
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
 mod amendments;
+mod directory;
 pub mod discovery;
 mod leaders;
 pub mod log_reader;
@@ -77,6 +78,10 @@ pub struct Client {
     /// The time from which the current request is overdue.
     overdue_at: Time,
     caller: Option<Caller>,
+    /// The directory, once the client has read it.
+    directory: Option<ledger::directory::Directory>,
+    /// True if a group has refused a request because it has a newer directory.
+    is_outdated: bool,
 }
 
 impl Client {
@@ -95,6 +100,8 @@ impl Client {
             search: discovery.search(),
             overdue_at: Time(0),
             caller: discovery.caller(),
+            directory: None,
+            is_outdated: false,
             layout: discovery.layout,
             identity,
             number: 0,
@@ -197,14 +204,25 @@ impl Client {
                 true => deadline,
                 false => deadline.min(SystemClock.now().plus(self.attempt_nanos())),
             };
-            let reply = self.attempt(node, &head, &body, until, deadline);
+            let mut reply = self.attempt(node, &head, &body, until, deadline);
+            if let Ok((head, _)) = &mut reply
+                && (head.status, head.leader) == (Status::UnknownGroup, 0)
+                && only.is_none()
+                && self.is_later_group(group.0)
+            {
+                head.status = Status::Unavailable;
+            }
             let outcome = self.outcome_of(node, reply.as_ref().ok());
             let pause = self.leaders.record(group, node, outcome, &mut attempts);
             match reply {
                 Ok((reply, result)) => match reply.status {
                     Status::Ok => return Ok(result),
                     status if is_passing(status) => last = ClientError::Unavailable(status),
-                    status => return Err(ClientError::Refused(status)),
+                    status => {
+                        self.is_outdated |=
+                            status == Status::UnknownGroup && self.directory.is_some();
+                        return Err(ClientError::Refused(status));
+                    }
                 },
                 Err(error) => {
                     if matches!(&error, ConnectionError::Session(cause) if cause.is_for_good()) {
@@ -236,7 +254,7 @@ impl Client {
             consistency,
             sent_at: now.0,
             client: self.identity,
-            number: self.number,
+            number: self.read_number(group, operation).unwrap_or(self.number),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Gives the same random requests to one group and to four, through the coordinator of the gateway.
+//! Gives the same random requests to one group and to several, through the coordinator of the gateway.
 //!
 //! The requests avoid the differences that the README lists: an id and an account belong to one
 //! ledger, a post of an unknown pending transfer is not sent again with a ledger, and rows are in
@@ -7,6 +7,7 @@
 mod cluster;
 #[path = "../transaction/tests/sequences/events.rs"]
 mod events;
+mod splitter;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -32,7 +33,7 @@ struct Pair {
     seed: u64,
     random: Events,
     one: Cluster,
-    four: Cluster,
+    several: Cluster,
     /// The ids of all accounts and transfers that were sent.
     accounts: Vec<u128>,
     transfers: Vec<u128>,
@@ -41,9 +42,14 @@ struct Pair {
 }
 
 impl Pair {
-    fn same<T: PartialEq + Debug>(&self, what: &str, one: &[T], four: &[T]) {
-        for at in 0..one.len().max(four.len()) {
-            assert_eq!(one.get(at), four.get(at), "seed {}: {what} {at}", self.seed);
+    fn same<T: PartialEq + Debug>(&self, what: &str, one: &[T], several: &[T]) {
+        for at in 0..one.len().max(several.len()) {
+            assert_eq!(
+                one.get(at),
+                several.get(at),
+                "seed {}: {what} {at}",
+                self.seed
+            );
         }
     }
 
@@ -57,16 +63,16 @@ impl Pair {
         let statuses =
             |all: Vec<CreateResult>| Vec::from_iter(all.iter().map(|one| one.status.get()));
         let one = statuses(self.one.call(operation, &batches));
-        let four = statuses(self.four.call(operation, &batches));
+        let several = statuses(self.several.call(operation, &batches));
         let with_events = |statuses: &[u32]| Vec::from_iter(all.iter().zip(statuses.to_vec()));
-        if one != four {
+        if one != several {
             let text = |statuses| {
                 Vec::from_iter(with_events(statuses).iter().map(|one| format!("{one:?}")))
             };
-            self.same("result", &text(&one), &text(&four));
+            self.same("result", &text(&one), &text(&several));
         }
         if self.random.below(4) == 0 {
-            let again = self.four.repeat(operation, &batches).expect("a reply");
+            let again = self.several.repeat(operation, &batches).expect("a reply");
             self.same("result of a retry", &one, &statuses(again));
         }
         one
@@ -117,7 +123,7 @@ impl Pair {
         T: IntoBytes + Immutable,
         R: FromBytes + IntoBytes,
     {
-        [&mut self.one, &mut self.four].map(|cluster| {
+        [&mut self.one, &mut self.several].map(|cluster| {
             let mut rows: Vec<R> = cluster.call(operation, &[requested]);
             (rows.iter_mut()).for_each(|row| row.as_mut_bytes()[time_at..time_at + 8].fill(0));
             rows
@@ -125,10 +131,10 @@ impl Pair {
     }
 
     fn compare_lookups(&mut self, accounts: &[u128], transfers: &[u128]) {
-        let [one, four] = self.read::<_, Account>(op::LOOKUP_ACCOUNTS, accounts, TIME_AT);
-        self.same("account", &one, &four);
-        let [one, four] = self.read::<_, Transfer>(op::LOOKUP_TRANSFERS, transfers, TIME_AT);
-        self.same("transfer", &one, &four);
+        let [one, several] = self.read::<_, Account>(op::LOOKUP_ACCOUNTS, accounts, TIME_AT);
+        self.same("account", &one, &several);
+        let [one, several] = self.read::<_, Transfer>(op::LOOKUP_TRANSFERS, transfers, TIME_AT);
+        self.same("transfer", &one, &several);
     }
 
     fn compare_queries(&mut self) {
@@ -148,15 +154,15 @@ impl Pair {
             let mut filter = AccountFilter::new_zeroed();
             (filter.account_id, filter.limit) = (u128::from(id).into(), 8_000.into());
             filter.flags.set(1 + self.random.below(3) as u32);
-            let [one, four] =
+            let [one, several] =
                 self.read::<_, Transfer>(op::GET_ACCOUNT_TRANSFERS, &[filter], TIME_AT);
-            self.same("transfer of an account", &one, &four);
+            self.same("transfer of an account", &one, &several);
             let time_at = offset_of!(AccountBalance, timestamp);
-            let [one, four] =
+            let [one, several] =
                 self.read::<_, AccountBalance>(op::GET_ACCOUNT_BALANCES, &[filter], time_at);
-            self.same("balance", &one, &four);
+            self.same("balance", &one, &several);
         }
-        let mut rows = [self.one.changes(), self.four.changes()];
+        let mut rows = [self.one.changes(), self.several.changes()];
         for rows in &mut rows {
             rows.sort_by_key(|one| ledger_of(one.transfer_id.get()));
         }
@@ -165,21 +171,21 @@ impl Pair {
 
     /// Lets some timeouts pass. An idle group has no write that would process its expiries.
     fn let_time_pass(&mut self) {
-        for cluster in [&mut self.one, &mut self.four] {
+        for cluster in [&mut self.one, &mut self.several] {
             cluster.wall += 1_400_000_000_000;
             let invalid = Vec::from_iter((1..=LEDGERS as u32).map(|at| Transfer::new(0, at, 1)));
             cluster.call::<_, CreateResult>(op::CREATE_TRANSFERS, &[&invalid]);
         }
     }
 
-    fn run(seed: u64, statuses: BTreeMap<u32, usize>) -> BTreeMap<u32, usize> {
+    fn run(seed: u64, several: Cluster, statuses: BTreeMap<u32, usize>) -> Self {
         let random = Events::new(seed);
         let accounts = random.accounts();
         let mut pair = Self {
             seed,
             random,
             one: Cluster::new(1, SAFE_RETRIES_LEVEL),
-            four: Cluster::new(4, SAFE_RETRIES_LEVEL),
+            several,
             accounts: accounts.iter().map(|one| one.id.get()).collect(),
             transfers: Vec::new(),
             statuses,
@@ -203,24 +209,45 @@ impl Pair {
                 _ => {}
             }
         }
-        let is_open = pair.four.groups.iter().any(StateMachine::is_unfinished);
+        let is_open = pair.several.groups.iter().any(StateMachine::is_unfinished);
         assert!(!is_open, "seed {seed}: a transaction stays open");
         pair.compare_lookups(&pair.accounts.clone(), &pair.transfers.clone());
         pair.compare_queries();
-        pair.statuses
+        pair
     }
 }
 
 #[test]
 fn four_groups_answer_as_one_does() {
+    compare_with_one_group(|_| Cluster::new(4, SAFE_RETRIES_LEVEL));
+}
+
+#[test]
+fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
+    let mean_groups = compare_with_one_group(|seed| {
+        let mut cluster = Cluster::new(1, SAFE_RETRIES_LEVEL);
+        cluster.splitter = Some(splitter::Splitter::new(seed, 1));
+        cluster
+    });
+    assert!(mean_groups >= 3);
+}
+
+/// Runs seeds on the clusters that `make` returns. Returns the mean number of groups with which they have ended.
+fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
     let requested = std::env::var("QUORATE_EVENTS");
     let events = requested.map_or(EVENTS, |n| n.parse().expect("QUORATE_EVENTS is a number"));
-    let (mut seed, mut statuses) = (0, BTreeMap::new());
+    let (mut seed, mut groups, mut statuses) = (0, 0, BTreeMap::new());
     while statuses.values().sum::<usize>() < events.max(EVENTS) {
-        (seed, statuses) = (seed + 1, Pair::run(seed, statuses));
+        let pair = Pair::run(seed, make(seed), statuses);
+        (seed, groups, statuses) = (
+            seed + 1,
+            groups + pair.several.groups.len() as u64,
+            pair.statuses,
+        );
     }
     assert!(statuses[&u32::MAX] > events / 4, "{statuses:?}");
     assert!(statuses.len() >= 20, "{statuses:?}");
+    groups / seed
 }
 
 #[test]

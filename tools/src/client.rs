@@ -7,6 +7,7 @@ use std::time::Duration;
 use engine::clock::SystemClock;
 use engine::{Account, LedgerClient, LedgerClientError, Pending};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
+use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::period::{BalanceAt, Moment};
 use net::client::ClientError;
@@ -24,15 +25,17 @@ pub(crate) struct Ledger<'a> {
     client: LedgerClient,
     nodes: &'a Nodes,
     timeout: Duration,
-    /// The number of groups in the cluster.
-    pub(crate) groups: u64,
+    /// The groups and their ledgers, when the command began.
+    pub(crate) directory: Directory,
 }
 
 impl<'a> Ledger<'a> {
     /// Fetches the cluster's layout from the given nodes, and connects a ledger client to them.
     pub(crate) fn connect(nodes: &'a Nodes, timeout: Duration) -> Result<Self, Failure> {
         let discovery = nodes.discover(timeout)?;
-        let (groups, caller) = (discovery.layout().groups, discovery.caller());
+        let mut client = engine::Client::discovered(discovery.clone(), fresh_id(0));
+        client.set_patience(timeout);
+        let (directory, caller) = (nodes.directory(&mut client)?, discovery.caller());
         let client = LedgerClient::discovered(discovery);
         Ok(Self {
             client: client
@@ -40,7 +43,7 @@ impl<'a> Ledger<'a> {
                 .acting_for(caller),
             nodes,
             timeout,
-            groups,
+            directory,
         })
     }
 
@@ -212,6 +215,14 @@ pub(crate) fn unanswered(error: &engine::client::ClientError, location: String) 
     match error {
         engine::client::ClientError::TimedOut(Some(cause)) if is_forbidden(cause) => {
             Failure::new(&cluster::CERTIFICATE_REFUSED, cause.to_string(), location)
+        }
+        engine::client::ClientError::Refused(net::request::Status::UnknownGroup) => {
+            let cause =
+                "the group does not exist, or its ledgers have changed while the command ran";
+            Failure::new(&cluster::NOBODY_ANSWERS, cause, location).with_fix(vec![
+                "list the groups with  quorate cluster assign,  and run the command again"
+                    .to_owned(),
+            ])
         }
         _ => Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), location),
     }

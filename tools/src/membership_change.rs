@@ -57,6 +57,8 @@ pub(crate) struct Survey<'a> {
     pub(crate) group_voters: BTreeMap<u64, GroupVoters>,
     /// The site of each node, as the node itself or else a peer has reported it.
     sites: BTreeMap<u32, String>,
+    /// True if a node has a map of regions.
+    pub(crate) is_region: bool,
 }
 
 impl<'a> Survey<'a> {
@@ -73,6 +75,7 @@ impl<'a> Survey<'a> {
             pool: None,
             group_voters: BTreeMap::new(),
             sites: BTreeMap::new(),
+            is_region: false,
         };
         let mut silent = Vec::new();
         for (host, answer) in
@@ -369,6 +372,7 @@ impl<'a> Survey<'a> {
             }
         }
         if let Some(first) = cores.first() {
+            self.is_region |= first.is_in_region;
             for (peer, site) in &first.peer_sites {
                 self.sites.entry(*peer).or_insert_with(|| site.clone());
             }

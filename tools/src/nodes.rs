@@ -16,6 +16,7 @@ use engine::addresses::place::Place;
 use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
 use engine::tls::Tls;
+use ledger::directory::Directory;
 use net::client::{ClientConnection, ClientError, ClientOptions};
 use net::refusal::Refusal;
 use net::session::SessionError;
@@ -137,6 +138,13 @@ impl Nodes {
             Client::discovered(self.discover(timeout)?, u128::from(SystemClock.wall()));
         client.set_patience(timeout);
         Ok(client)
+    }
+
+    /// Returns which group has each ledger.
+    pub(crate) fn directory(&self, client: &mut Client) -> Result<Directory, Failure> {
+        client.directory().map_err(|error| {
+            crate::client::unanswered(&error, format!("group 0 at {}", self.addresses_text()))
+        })
     }
 
     /// Calls `query` with each IP address of a host name until one succeeds. If all fail, a refusal

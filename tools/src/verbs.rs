@@ -29,6 +29,7 @@ pub(crate) mod payments;
 pub(crate) mod plan;
 pub(crate) mod profile;
 pub(crate) mod proxy;
+mod reassign;
 pub(crate) mod rebalance;
 pub(crate) mod reconcile;
 pub(crate) mod restore;

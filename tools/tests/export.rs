@@ -47,7 +47,7 @@ pub(crate) fn number(row: &Row, name: &str) -> u128 {
 }
 
 /// Checks that the posted balances are the sums of the transfers, and returns the transfers' ids.
-fn check(lake: &Path) -> Vec<u128> {
+pub(crate) fn check(lake: &Path) -> Vec<u128> {
     let transfers = rows(&lake.join("transfers"));
     let is_posted = |row: &&Row| {
         ["single_phase", "two_phase_posted"]

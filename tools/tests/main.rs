@@ -67,6 +67,7 @@ mod rules;
 mod secrets;
 mod shell;
 mod skipping;
+mod splits;
 mod starved;
 mod stopped;
 mod surroundings;

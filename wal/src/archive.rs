@@ -29,6 +29,7 @@ mod unchanged;
 pub use unchanged::check_unchanged;
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -191,6 +192,41 @@ pub struct Place {
     pub is_last: bool,
 }
 
+/// The files with which a new group begins, which are those of its parent.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Inheritance {
+    /// The parent's snapshot.
+    pub snapshot: Name,
+    /// The chapters that the snapshot lists. The earlier ones are inherited as retired files.
+    pub chapters: Range<u64>,
+    /// The lowest number of the files that are named like chapters but index them. They are retired too.
+    pub first_index: u64,
+    /// The content of the new group's manifest.
+    pub manifest: Vec<u8>,
+}
+
+impl Inheritance {
+    /// Returns the name under which the group of `manifest` inherits a file, and whether it is retired there.
+    fn name_of(&self, file: Name, manifest: Name) -> Option<(Name, bool)> {
+        let is_later = (self.chapters.end..self.first_index).contains(&file.number);
+        let number = match file.kind {
+            _ if file == self.snapshot => manifest.number,
+            FileKind::Chapter if file.group == self.snapshot.group && !is_later => file.number,
+            _ => return None,
+        };
+        let is_retired = file.kind == FileKind::Chapter && !self.chapters.contains(&number);
+        Some((
+            Name {
+                group: manifest.group,
+                number,
+                ..file
+            },
+            is_retired,
+        ))
+    }
+}
+
 /// The immutable files of one core.
 pub trait Archive {
     /// Returns the name and length in bytes of every finished file, sorted by name. Removes the
@@ -339,6 +375,29 @@ pub trait Archive {
     #[doc(hidden)]
     fn remove_group(&mut self, now_ns: u64, group: u64) {
         let _ = (now_ns, group);
+    }
+
+    /// Starts to offer files to the archive of the core that runs a new group, without copying them. `manifest`
+    /// is the name of that group's first manifest, for which `Finished` or `Failed` follows. Without an
+    /// inheritance, it records that this node must never offer one for that group. The default returns false.
+    #[doc(hidden)]
+    fn hand_down(&mut self, _now_ns: u64, _manifest: Name, _files: Option<Inheritance>) -> bool {
+        false
+    }
+
+    /// Returns the groups to which files are offered, in ascending order. It is cheap while there are none.
+    #[doc(hidden)]
+    fn heirs_now(&mut self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// Moves the offered files of a group into the archive, with the manifest last, or else deletes them.
+    ///
+    /// # Errors
+    /// Fails if the disk does. The call can be repeated.
+    #[doc(hidden)]
+    fn inherit_now(&mut self, _group: u64, _accepts: bool) -> Result<(), ArchiveError> {
+        Ok(())
     }
 
     /// Hints that a mapped file will rarely be read, so that its pages can be evicted from memory.

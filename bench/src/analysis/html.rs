@@ -54,6 +54,41 @@ pub fn html(text: &str, reports: &[(String, SavedReport)], sweep: Option<&Sweep>
     let curves = reports.iter().flat_map(|(name, report)| {
         curves(report).map(move |(what, points)| (prefixed(name, &what), points))
     });
+    let plots = html! {
+        @if let Some(sweep) = sweep { (against_load(sweep)) }
+        @for (name, report) in reports.iter().filter(|(_, report)| report.headline != title) {
+            p { (name) ": " (report.headline) }
+        }
+        (lines("Throughput over time", &SECOND, &RATE, &rates))
+        (lines("Latency by percentile, as far as the samples reach", &PERCENTILE, &LATENCY, &Vec::from_iter(curves)))
+        @for (name, report) in reports {
+            @if let Some(why) = &report.latency.why_not { p { (prefixed(name, "These latencies are not valid")) " (" (why) ")." } }
+        }
+        @for (name, report) in reports {
+            (bars(&prefixed(name, "Mean time of each stage on the leader"), &stages(report)))
+            (bars(&prefixed(name, "Processor time by thread, on the busiest node"), &threads(report)))
+        }
+    };
+    page(text, &plots)
+}
+
+/// Returns a page with the transfers of each second of a run, and with its longest latency in milliseconds.
+pub(crate) fn over_time(text: &str, transfers: &[u64], worst_ms: &[u64]) -> String {
+    let line = |name: &str, values: &[u64], unit: f64| {
+        let points = (0..)
+            .zip(values)
+            .map(|(second, value)| (f64::from(second), *value as f64 * unit));
+        [(name.to_owned(), points.collect())]
+    };
+    let plots = html! {
+        (lines("Throughput over time", &SECOND, &RATE, &line("confirmed", transfers, 1.0)))
+        (lines("Latency over time", &SECOND, &LATENCY, &line("longest", worst_ms, 1e6)))
+    };
+    page(text, &plots)
+}
+
+fn page(text: &str, plots: &Markup) -> String {
+    let title = text.lines().next().unwrap_or_default();
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -65,19 +100,7 @@ pub fn html(text: &str, reports: &[(String, SavedReport)], sweep: Option<&Sweep>
             }
             body {
                 h1 { (title) }
-                @if let Some(sweep) = sweep { (against_load(sweep)) }
-                @for (name, report) in reports.iter().filter(|(_, report)| report.headline != title) {
-                    p { (name) ": " (report.headline) }
-                }
-                (lines("Throughput over time", &SECOND, &RATE, &rates))
-                (lines("Latency by percentile, as far as the samples reach", &PERCENTILE, &LATENCY, &Vec::from_iter(curves)))
-                @for (name, report) in reports {
-                    @if let Some(why) = &report.latency.why_not { p { (prefixed(name, "These latencies are not valid")) " (" (why) ")." } }
-                }
-                @for (name, report) in reports {
-                    (bars(&prefixed(name, "Mean time of each stage on the leader"), &stages(report)))
-                    (bars(&prefixed(name, "Processor time by thread, on the busiest node"), &threads(report)))
-                }
+                (plots)
                 h2 { "All figures" }
                 pre { (text) }
             }

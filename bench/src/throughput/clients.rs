@@ -14,7 +14,7 @@
 //! - Every transfer must be created, unless it is meant to overdraw. Any other status ends the run with an error.
 
 mod calls;
-mod mix;
+pub(crate) mod mix;
 mod sender;
 mod verification;
 

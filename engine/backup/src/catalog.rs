@@ -48,7 +48,7 @@ pub struct Route {
     pub time: u64,
     /// The oldest readable restore point that is not before that time.
     pub moment: StoredMoment,
-    /// The objects of each group, in the order of the groups.
+    /// The objects of each group that existed at that time, in the order of the groups.
     pub groups: Vec<GroupRoute>,
     /// The missing or damaged objects that a better route would have used.
     pub passed_over: Vec<ObjectError>,
@@ -217,7 +217,11 @@ impl<'a> Survey<'a> {
         time: u64,
     ) -> Result<Route, Obstacle> {
         let (barriers, cluster) = (
-            Vec::from_iter(restore_point.marks()),
+            Vec::from_iter(
+                restore_point
+                    .marks()
+                    .take(restore_point.groups_at(time) as usize),
+            ),
             restore_point.source().cluster,
         );
         let mut groups = Vec::new();

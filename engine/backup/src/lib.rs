@@ -10,6 +10,7 @@
 //! clock. A [`runner::Runner`] polls them and passes their requests to an object store, so the
 //! simulator runs the same code as a node.
 
+mod ancestry;
 pub mod catalog;
 mod clock;
 pub mod cut;

@@ -28,6 +28,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use cold::offload::Policy;
 use futures_lite::future::or;
+use raft::ownership::Split;
 use transaction::Ask;
 
 use self::barrier_writer::BarrierWriter;
@@ -55,7 +56,7 @@ pub type Groups = Port<Ask, Option<Bytes>>;
 pub struct Settings {
     /// The cluster, as its restore points describe it.
     pub source: Source,
-    /// The number of groups, at least 1.
+    /// The number of groups with which the cluster was formatted, at least 1.
     pub groups: u64,
     /// The nanoseconds between two restore points while the groups change.
     pub every: u64,
@@ -102,6 +103,8 @@ struct Draft {
 struct MakerState<'a> {
     store: Store,
     settings: Settings,
+    /// The splits that have made the groups after the founding ones.
+    splits: Vec<Split>,
     /// The drafts that wait for the store, oldest first.
     drafts: RefCell<VecDeque<Rc<Draft>>>,
     /// The time of the last restore point that this maker stored, unless it may have become unusable.
@@ -112,7 +115,7 @@ struct MakerState<'a> {
     snapshots_at: Vec<Cell<u64>>,
     /// For each group, true if the store has lost one of its objects and no new snapshot was requested yet.
     are_broken: Vec<Cell<bool>>,
-    report: RefCell<Report>,
+    report: &'a RefCell<Report>,
     on_report: &'a dyn Fn(&Report),
 }
 
@@ -132,16 +135,35 @@ pub async fn make_moments(
     settings: Settings,
     on_report: impl Fn(&Report),
 ) -> Infallible {
+    let (mut splits, report) = (Vec::new(), RefCell::default());
+    loop {
+        store.learn_splits(&splits);
+        splits =
+            make_until_split(store, groups.clone(), settings, splits, &report, &on_report).await;
+    }
+}
+
+/// Makes restore points of the groups that these splits give. Returns all splits when there are more.
+async fn make_until_split(
+    store: &Store,
+    groups: Groups,
+    settings: Settings,
+    splits: Vec<Split>,
+    report: &RefCell<Report>,
+    on_report: &dyn Fn(&Report),
+) -> Vec<Split> {
+    let count = settings.groups as usize + splits.len();
     let shared = MakerState {
+        splits,
         store: store.with_attempts(ATTEMPTS),
         settings,
         drafts: RefCell::default(),
         published: Cell::new(None),
-        summaries: vec![Cell::new(None); settings.groups as usize],
-        snapshots_at: vec![Cell::new(0); settings.groups as usize],
-        are_broken: vec![Cell::new(false); settings.groups as usize],
-        report: RefCell::default(),
-        on_report: &on_report,
+        summaries: vec![Cell::new(None); count],
+        snapshots_at: vec![Cell::new(0); count],
+        are_broken: vec![Cell::new(false); count],
+        report,
+        on_report,
     };
     let mut barrier_writer = BarrierWriter::new(&shared, groups);
     while let Err(obstacle) = prepare(&shared, &mut barrier_writer).await {
@@ -151,10 +173,9 @@ pub async fn make_moments(
     let leaps = LeapWatch::after(shared.report.borrow().newest, store.now());
     let maintenance = or(tend(&shared), check(&shared));
     // The publisher is polled after the barrier writer, so it sees a new draft in the same poll.
-    or(
-        barrier_writer.run(),
-        or(publisher::run(&shared, leaps), maintenance),
-    )
+    or(barrier_writer.run(), async {
+        match or(publisher::run(&shared, leaps), maintenance).await {}
+    })
     .await
 }
 

@@ -4,14 +4,41 @@
 //! first timestamp is at most T. This holds for the restore point's own time and for every earlier one.
 
 use cold::name::ContentHash;
+use raft::ownership::Split;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U64;
 
 use crate::error::ObjectError;
 use crate::name;
 use crate::runner::Store;
 
 pub(crate) const MAGIC: &[u8; 8] = b"QRTMOMT1";
+
+/// The magic of a restore point whose cluster has split a group. The splits come before the archive.
+const MAGIC_WITH_SPLITS: &[u8; 8] = b"QRTMOMT2";
+
+/// Returns the splits and the archive in the content of a restore point's object.
+fn parts(content: &[u8]) -> Option<(Vec<Split>, &[u8])> {
+    let Some(rest) = content.strip_prefix(MAGIC_WITH_SPLITS) else {
+        return Some((Vec::new(), content.strip_prefix(MAGIC)?));
+    };
+    let (count, rest) = U64::read_from_prefix(rest).ok()?;
+    let (splits, archive) =
+        <[[U64; 5]]>::ref_from_prefix_with_elems(rest, count.get() as usize).ok()?;
+    let split = |fields: &[U64; 5]| {
+        let [parent, child, time, first_chapter, volumes] = fields.map(U64::get);
+        Split {
+            parent,
+            child,
+            time,
+            first_chapter,
+            volumes,
+        }
+    };
+    Some((splits.iter().map(split).collect(), archive))
+}
 
 /// The settings of the cluster that made a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
@@ -68,9 +95,11 @@ impl Moment {
     /// Validates the content of a restore point's object, and returns the archive within it.
     #[must_use]
     pub fn access(content: &[u8]) -> Option<&ArchivedMoment> {
-        let restore_point =
-            rkyv::access::<ArchivedMoment, Failure>(content.strip_prefix(MAGIC)?).ok()?;
-        (!restore_point.marks.is_empty()).then_some(restore_point)
+        let (splits, archive) = parts(content)?;
+        let restore_point = rkyv::access::<ArchivedMoment, Failure>(archive).ok()?;
+        let founding = restore_point.marks.len().saturating_sub(splits.len()) as u64;
+        let is_sound = |(child, split): (u64, &Split)| split.child == child && split.parent < child;
+        (founding > 0 && (founding..).zip(&splits).all(is_sound)).then_some(restore_point)
     }
 
     /// Stores the restore point and reads it back.
@@ -78,7 +107,26 @@ impl Moment {
     /// # Errors
     /// Fails if the store fails, or has another restore point at this time.
     pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
-        let (name, content) = (name::moment(self.time), self.encode());
+        self.put_with(store, &[]).await
+    }
+
+    /// Acts as [`Self::put`] for a cluster whose last groups were made by these splits.
+    pub(crate) async fn put_with(
+        &self,
+        store: &Store,
+        splits: &[Split],
+    ) -> Result<(), ObjectError> {
+        let (name, mut content) = (name::moment(self.time), self.encode());
+        if !splits.is_empty() {
+            let fields = splits
+                .iter()
+                .flat_map(|it| [it.parent, it.child, it.time, it.first_chapter, it.volumes]);
+            let head = [u64::from_le_bytes(*MAGIC_WITH_SPLITS), splits.len() as u64];
+            content.splice(
+                ..MAGIC.len(),
+                head.into_iter().chain(fields).flat_map(u64::to_le_bytes),
+            );
+        }
         store.put(&name, &content, ContentHash::of(&content)).await
     }
 }
@@ -96,7 +144,9 @@ impl StoredMoment {
         let name = name::moment(time);
         let content = store.get(&name).await?;
         match Moment::access(&content) {
-            Some(restore_point) if restore_point.time == time => Ok(Self(content)),
+            Some(restore_point) if restore_point.time == time => {
+                Ok(Self(content)).inspect(|it| store.learn_splits(&it.splits()))
+            }
             _ => Err(ObjectError::damaged(&name, "it is not this restore point")),
         }
     }
@@ -111,6 +161,25 @@ impl StoredMoment {
     #[must_use]
     pub fn time(&self) -> u64 {
         self.archive().time.to_native()
+    }
+
+    /// Returns the splits that have made the last groups, in their order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn splits(&self) -> Vec<Split> {
+        parts(&self.0).expect("it was validated").0
+    }
+
+    /// Returns the number of groups that the cluster had at this time. The time 0 gives the founding ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn groups_at(&self, time: u64) -> u64 {
+        (self.marks().len()
+            - self
+                .splits()
+                .iter()
+                .filter(|split| split.time > time)
+                .count()) as u64
     }
 
     /// Returns the cluster that made the restore point.

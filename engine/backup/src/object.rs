@@ -61,7 +61,7 @@ impl Store {
         while !encoder.step(content, content.len()) {}
         let pieces = encoder.finish();
         let create = Task::Create {
-            name: name.to_owned(),
+            name: self.stored_name(name),
             pieces: pieces.clone(),
         };
         match self.perform(create).await {
@@ -111,7 +111,10 @@ impl Store {
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
     pub async fn get(&self, name: &str) -> Result<Vec<u8>, ObjectError> {
-        let content = self.port.download(name, None, Depth::Keep).await;
+        let content = self
+            .port
+            .download(&self.stored_name(name), None, Depth::Keep)
+            .await;
         content
             .map(Option::unwrap_or_default)
             .map_err(|error| failure(name, error))
@@ -122,7 +125,10 @@ impl Store {
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store fails.
     pub async fn check_without_keys(&self, name: &str) -> Result<(), ObjectError> {
-        let checked = self.port.download(name, None, Depth::WithoutKeys).await;
+        let checked = self
+            .port
+            .download(&self.stored_name(name), None, Depth::WithoutKeys)
+            .await;
         checked.map(drop).map_err(|error| failure(name, error))
     }
 
@@ -132,7 +138,7 @@ impl Store {
         name: &str,
         range: Range<u64>,
     ) -> Result<Bytes, ObjectError> {
-        (self.port.get(name, range).await).map_err(|error| failure(name, error))
+        (self.port.get(&self.stored_name(name), range).await).map_err(|error| failure(name, error))
     }
 
     /// Returns the data key of the object that starts with these bytes, if it is encrypted.
@@ -155,6 +161,17 @@ impl Store {
         prefix: &str,
         after: &str,
     ) -> Result<(Vec<Listed>, bool), ObjectError> {
+        match self.list_inherited(prefix, after).await? {
+            Some(page) => Ok(page),
+            None => self.list_stored(prefix, after).await,
+        }
+    }
+
+    pub(crate) async fn list_stored(
+        &self,
+        prefix: &str,
+        after: &str,
+    ) -> Result<(Vec<Listed>, bool), ObjectError> {
         (self.port.list(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
@@ -172,6 +189,14 @@ impl Store {
         prefix: &str,
         after: &str,
     ) -> Result<Vec<Listed>, ObjectError> {
+        let (mut all, mut last) = (Vec::new(), after.to_owned());
+        while let Some((page, has_more)) = self.list_inherited(prefix, &last).await? {
+            all.extend(page);
+            match all.last().filter(|_| has_more) {
+                Some(listed) => last.clone_from(&listed.name),
+                None => return Ok(all),
+            }
+        }
         (self.port.list_all(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
@@ -206,7 +231,7 @@ impl Store {
 
     pub(crate) async fn has(&self, name: &str) -> Result<bool, ObjectError> {
         let head = Task::Head {
-            name: name.to_owned(),
+            name: self.stored_name(name),
         };
         match self.perform(head).await {
             Ok(_) => Ok(true),
@@ -221,7 +246,7 @@ impl Store {
     /// Fails if the store fails.
     pub async fn lock(&self, name: &str, until: u64) -> Result<(), ObjectError> {
         let lock = Task::Lock {
-            name: name.to_owned(),
+            name: self.stored_name(name),
             until,
         };
         match self.perform(lock).await {

@@ -171,7 +171,8 @@ pub async fn replay<M: Machine>(
     members: &Membership,
 ) -> Result<Vec<RestoredGroup>, ReplayError> {
     let (mut files, mut restored) = (Files::new(store, archive, &|_| {}), Vec::new());
-    let groups = route.groups.len() as u64;
+    let groups = route.moment.groups_at(0);
+    store.learn_splits(&route.moment.splits());
     for (group, part) in (0..).zip(&route.groups).filter(|(group, _)| is_own(*group)) {
         let mut replay = Replay::new(group, groups);
         (replay.advance(&mut files, &machine, part, route.time)).await?;
@@ -208,7 +209,7 @@ pub struct Replay<M> {
 }
 
 impl<M: Machine> Replay<M> {
-    /// Begins with the empty state of one of `groups` groups.
+    /// Begins with the empty state of a group, in a cluster that was formatted with `groups` groups.
     #[must_use]
     pub const fn new(group: u64, groups: u64) -> Self {
         Self {

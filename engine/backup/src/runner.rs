@@ -4,8 +4,8 @@
 //! again whenever an answer has arrived or [`Runner::wake_at`] has passed. Every poll must reach all
 //! futures that wait, as `futures_lite::future::zip` and [`InOrder`] do.
 
-use std::cell::Cell;
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,6 +16,7 @@ use cold::jobs::{Job, JobError, Step};
 use cold::retry::ATTEMPTS_MAX;
 use cold::store::{Ended, ObjectStore, Outcome, StoreError, Task};
 use foundation::executor;
+use raft::ownership::Split;
 
 use crate::clock::ClockReading;
 
@@ -66,6 +67,8 @@ pub struct Store {
     /// The last reading of the store's clock.
     pub(crate) reading: Rc<Cell<Option<ClockReading>>>,
     is_encrypted: bool,
+    /// The split that has made each group, as far as it is known.
+    pub(crate) splits: Rc<RefCell<BTreeMap<u64, Split>>>,
 }
 
 impl Store {
@@ -74,6 +77,7 @@ impl Store {
             port,
             wall: Rc::default(),
             reading: Rc::default(),
+            splits: Rc::default(),
             is_encrypted,
         }
     }

@@ -59,7 +59,7 @@ pub async fn route_onward(
     let identity = identity_of(store).await?;
     let restore_point = own_restore_point(store, identity, time).await?;
     let barriers = Vec::from_iter(restore_point.marks());
-    if barriers.len() != applied.len() {
+    if barriers.len() != applied.len() || restore_point.groups_at(time) != applied.len() as u64 {
         return Ok(None);
     }
     manifests.extend((manifests.len() as u64..barriers.len() as u64).map(Manifest::empty));

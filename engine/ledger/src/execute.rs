@@ -13,6 +13,7 @@ pub mod imported;
 mod intents;
 mod last_agent;
 pub(crate) mod new_transfer;
+mod reassignment;
 pub(crate) mod resolution;
 mod rule_decisions;
 pub(crate) mod transactions;

@@ -15,6 +15,7 @@ mod barriers;
 mod callers;
 mod lost_rows;
 mod old_history;
+mod ownership;
 mod reads;
 mod residency;
 mod row_prefetch;
@@ -27,6 +28,7 @@ use raft::caller::{self, Caller};
 use raft::ids::Index;
 use raft::levels::Features;
 use raft::old_history::{OldHistory, Recall};
+use raft::ownership::Ownership;
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::{
@@ -82,6 +84,10 @@ pub struct Ledger {
     /// The numbers of the group and of its cluster, on which applying an entry never depends.
     group: u64,
     cluster: Option<u64>,
+    /// The number of groups with which the cluster was formatted.
+    founding_groups: u64,
+    /// The index of the last split that this instance has applied, and the new group.
+    last_split: Option<(Index, u64)>,
     digest: Digest,
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
@@ -150,6 +156,8 @@ impl Ledger {
             own_lane: Lane::ALL,
             group: 0,
             cluster: None,
+            founding_groups: 1,
+            last_split: None,
             digest: Digest::default(),
             undo_log: UndoLog::default(),
             snapshot: None,
@@ -248,11 +256,11 @@ impl Ledger {
         self.books.bytes() + self.pool.bytes()
     }
 
-    const fn lane(&self) -> Lane {
-        if self.books.features.lanes {
-            self.own_lane
-        } else {
-            Lane::ALL
+    fn lane(&self) -> Lane {
+        match &self.books.ownership.own {
+            Some(own) => own.lane,
+            None if self.books.features.lanes => self.own_lane,
+            None => Lane::ALL,
         }
     }
 
@@ -337,14 +345,14 @@ impl Ledger {
                 parts.iter().for_each(|most| self.books.raise_limits(most));
                 reply.extend_from_slice(self.books.capacity().as_bytes());
             }
-            Write::AcceptLoss(records) => self.accept_loss(records, command.index),
-            Write::MarkPartnerPayments(marked) => {
-                if self.books.features.safe_retries {
-                    marked
-                        .iter()
-                        .for_each(|one| self.books.partners.set_status(one));
-                }
+            Write::ProposeReassignment((step, next)) | Write::Reassign((step, next)) => {
+                self.reassign(*step, next, time, command.index, reply)
             }
+            Write::AcceptLoss(records) => self.accept_loss(records, command.index),
+            Write::MarkPartnerPayments(_) if !self.books.features.safe_retries => {}
+            Write::MarkPartnerPayments(all) => all
+                .iter()
+                .for_each(|one| self.books.partners.set_status(one)),
             Write::CloseTime(_) => {
                 // Advance the clock past every timestamp that the caller has seen, and reply with
                 // the new time.
@@ -379,6 +387,9 @@ impl Ledger {
             Ok(Request::Write(
                 Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_),
             )) if !self.books.features.rules => {}
+            Ok(Request::Write(Write::ProposeReassignment(_) | Write::Reassign(_)))
+                if !self.books.features.directory => {}
+            Ok(Request::Write(request)) if self.has_moved(&request) => {}
             Ok(Request::Write(request)) => {
                 match caller {
                     _ if !self.must_name(command.operation) => {}
@@ -501,6 +512,7 @@ impl Ledger {
             own_lane: self.own_lane,
             group: self.group,
             cluster: self.cluster,
+            founding_groups: self.founding_groups,
             growth: self.growth,
             ..Self::empty(self.limits, self.hasher)
         };
@@ -573,6 +585,7 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
         Write::MarkMoment(_) => (features.backup, false),
         Write::RaiseLimits(_) => (features.growing_tables, false),
         Write::AcceptLoss(_) => (features.origins, false),
+        Write::ProposeReassignment(_) | Write::Reassign(_) => (features.directory, false),
         Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => {
             (features.rules, true)
         }
@@ -582,6 +595,10 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
 /// Returns the time for a command. It is later than the timestamps that the request has seen,
 /// unless those are more than `AHEAD_MAX` ahead of the leader's clock.
 fn after(request: &Write<'_>, time: u64) -> u64 {
+    if let Write::Reassign((_, next)) = request {
+        // A restore must not find a step without the one before it, however slow this group's clock is.
+        return time.max(next.last().time.saturating_add(1));
+    }
     let Some(seen) = crate::seen::latest(request) else {
         return time;
     };
@@ -692,6 +709,11 @@ impl StateMachine for Ledger {
         Some(self)
     }
 
+    #[inline]
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        self.books.ownership.writable().map(|_| self as _)
+    }
+
     fn fullest_table(&self) -> Option<TableFill> {
         let mut fullest = None;
         self.tables(&mut |table| {
@@ -753,6 +775,7 @@ impl StateMachine for Ledger {
 
     fn assign_group(&mut self, group: u64, groups: u64) {
         (self.own_lane, self.group) = (Lane::of(group, groups), group);
+        self.founding_groups = groups.max(1);
     }
 
     fn raise(&mut self, level: u8) {
@@ -883,6 +906,7 @@ impl StateMachine for Ledger {
         let restore = self.restore.take().ok_or(RestoreError::Incomplete)?;
         let ended = restore.end(&mut self.books).and_then(|(clock, expected)| {
             (self.timestamp, self.digest) = (clock.timestamp, clock.digest);
+            self.books.restored_in(self.group);
             if self.digest() == expected {
                 Ok(())
             } else {

@@ -41,8 +41,6 @@ pub use crate::execute::{capacity, imported};
 pub use crate::memory::id_index;
 pub use crate::persist::snapshot;
 pub use crate::query::audit;
-#[doc(hidden)]
-pub use crate::records::lost_rows;
 pub use crate::records::mark;
 #[cfg(feature = "mutants")]
 pub use crate::records::mutants;
@@ -50,6 +48,8 @@ pub use crate::records::{
     account, amendment, change, credit_limit, filter, limits, payment, period, regime, selection,
     status, transaction, transfer,
 };
+#[doc(hidden)]
+pub use crate::records::{directory, lost_rows};
 pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;

@@ -7,6 +7,7 @@ pub mod amendment;
 pub mod change;
 pub mod credit_limit;
 pub mod customers;
+pub mod directory;
 pub mod filter;
 pub mod limits;
 pub mod lost_rows;

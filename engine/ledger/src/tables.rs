@@ -15,6 +15,7 @@ pub(crate) mod limit_table;
 pub(crate) mod open_transactions;
 pub(crate) mod outcomes;
 pub(crate) mod owner_marks;
+pub(crate) mod ownership;
 pub mod partners;
 pub(crate) mod pending;
 pub(crate) mod totals;

@@ -83,5 +83,7 @@ mod status;
 mod storage;
 mod tail;
 
+#[doc(hidden)]
+pub use crate::machine::ownership;
 pub use crate::machine::{caller, levels, old_history, residency, sender, state_machine};
 pub use crate::raft::Raft;

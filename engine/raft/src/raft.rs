@@ -285,7 +285,9 @@ impl Raft {
 
     /// Reports that the state machine has applied all entries up to `upto`.
     pub fn applied(&mut self, upto: Index) {
+        let before = self.applied;
         self.applied = self.applied.max(upto);
+        self.settle_delayed_repair(before);
     }
 
     /// Adds the effects of all calls since the last drain to `effects`.

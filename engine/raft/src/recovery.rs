@@ -33,6 +33,8 @@ pub(crate) struct Recovery {
     /// The index up to which the log must be durable for the repair to be complete. It is set once
     /// all lost entries have been received again.
     whole_at: Option<Index>,
+    /// The index that must be applied before lost votes count as repaired.
+    applied_min: Index,
     /// The end of the verified log when the leader first declared it repaired. Any later entry was
     /// proposed after the leader knew of the loss.
     declared_repaired_at: Option<Index>,
@@ -323,9 +325,26 @@ impl Raft {
         }
     }
 
+    /// Keeps lost votes from counting as repaired until this index is applied, so that the owner knows of
+    /// the loss when it applies the entries before it.
+    #[doc(hidden)]
+    pub fn delay_repair_until(&mut self, applied: Index) {
+        self.recovery.applied_min = self.recovery.applied_min.max(applied);
+    }
+
+    /// Completes a repair that has waited for the entries after `before` to be applied.
+    #[inline]
+    pub(crate) fn settle_delayed_repair(&mut self, before: Index) {
+        if before < self.recovery.applied_min {
+            self.settle_repair();
+        }
+    }
+
     /// Clears the damage once all restored entries are durable.
     pub(crate) fn settle_repair(&mut self) {
-        if self.damage == Damage::None {
+        // The awaited entry may have been superseded by a shorter log.
+        let is_delayed = || self.applied < self.recovery.applied_min.min(self.log.last_index());
+        if self.damage == Damage::None || self.damage == Damage::Votes && is_delayed() {
             return;
         }
         let durable = self.durable();

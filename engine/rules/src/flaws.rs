@@ -184,22 +184,26 @@ impl Policy {
     /// each of them.
     #[must_use]
     pub fn total_over_groups(&self, groups: u64) -> Option<usize> {
-        let is_split = |rule: &Rule| {
-            let ledgers = match rule.is_outgoing {
-                true => &rule.when.payer_ledgers,
-                false => &rule.when.ledgers,
-            };
-            let ledgers = ledgers.clone().unwrap_or_else(Numbers::all);
+        self.total_over(|ledgers| {
             let mut all = ledgers
                 .ranges()
                 .flatten()
                 .map(|one| u64::from(one) % groups);
-            all.next()
-                .is_some_and(|first| all.any(|other| other != first))
-        };
+            groups > 1
+                && all
+                    .next()
+                    .is_some_and(|first| all.any(|other| other != first))
+        })
+    }
+
+    /// Returns the index of the first rule that keeps a total for each owner over ledgers which `are_parted`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn total_over(&self, are_parted: impl Fn(&Numbers) -> bool) -> Option<usize> {
         let is_of_owners =
             |rule: &Rule| rule.total.is_some_and(|total| total.sum.per.is_of_owner());
-        (self.rules.iter()).position(|rule| groups > 1 && is_of_owners(rule) && is_split(rule))
+        (self.rules.iter())
+            .position(|rule| is_of_owners(rule) && are_parted(&rule.customer_ledgers()))
     }
 }
 

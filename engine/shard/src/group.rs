@@ -18,6 +18,7 @@ pub(crate) mod refetched;
 pub mod replica;
 pub mod sealed_segments;
 pub(crate) mod shown_terms;
+pub(crate) mod splitting;
 pub(crate) mod stall;
 pub mod window;
 

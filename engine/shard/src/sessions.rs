@@ -43,6 +43,7 @@ use raft::caller::{self, Caller, NAMED};
 use raft::ids::Index;
 use raft::levels::Features;
 use raft::old_history::{OldHistory, Recall};
+use raft::ownership::Ownership;
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
@@ -132,6 +133,17 @@ pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
 /// The value that replaces an [`Outcome`] when a table is full. The request was neither executed
 /// nor remembered, and may be retried.
 const NO_ROOM: u32 = 4;
+
+/// The value that replaces an [`Outcome`] when a request needs keys that the group has given away. It
+/// is remembered like a reply, so that no other copy of the request is executed.
+const MOVED: u32 = 5;
+
+/// Returns whether this reply to a [`Once`] says that the group will never execute the request.
+#[doc(hidden)]
+#[must_use]
+pub fn has_moved(reply: &[u8]) -> bool {
+    Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.outcome.get() == MOVED)
+}
 
 /// Returns whether this reply to a [`Once`] says that the request has to wait for unfinished work.
 /// Such a reply has session 0 and also satisfies [`lacks_room`], so that older clients retry the
@@ -258,6 +270,14 @@ impl<M: StateMachine> Sessions<M> {
         origin != 0 && !is_certified && requester.number > number(session, request)
     }
 
+    #[inline]
+    fn has_moved(&self, once: Once, payload: &[u8]) -> bool {
+        self.inner.ownership().is_some_and(|ownership| {
+            let batches = Batches::parse(payload, once.event_bytes);
+            batches.is_ok_and(|all| ownership.refuses_in_session(once.inner, all.elements()))
+        })
+    }
+
     fn certifies_origins(&self) -> bool {
         Features::of(self.level()).certified_sessions
     }
@@ -332,10 +352,11 @@ impl<M: StateMachine> Sessions<M> {
         if self.is_anothers(caller, requester) {
             return judge(reply, command, session, Outcome::NoSession);
         }
-        if self.has_to_wait(once, origin, requester, command.payload) {
+        let has_moved = self.has_moved(once, command.payload);
+        if !has_moved && self.has_to_wait(once, origin, requester, command.payload) {
             return write_verdict(reply, command, session, NO_ROOM);
         }
-        if let Some(payload) = &self.held_events(once, requester, command.payload) {
+        if !has_moved && let Some(payload) = &self.held_events(once, requester, command.payload) {
             let operation = once.inner;
             if let Some(held) = self.inner.held_commands() {
                 held.note_held(Command {
@@ -355,8 +376,12 @@ impl<M: StateMachine> Sessions<M> {
         match self.table.find(&request_id, command.index.0) {
             Found::New(session) => {
                 let start = reply.len();
-                self.run(once, caller, command, reply);
-                judge(reply, command, session, Outcome::Done);
+                if has_moved {
+                    write_verdict(reply, command, session, MOVED);
+                } else {
+                    self.run(once, caller, command, reply);
+                    judge(reply, command, session, Outcome::Done);
+                }
                 self.table
                     .keep(requester.client, request, command.index.0, &reply[start..]);
             }
@@ -489,6 +514,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
 
     fn fullest_table(&self) -> Option<TableFill> {
         self.inner.fullest_table()
+    }
+
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        self.inner.ownership()
     }
 
     fn transfer_rows(&self) -> Option<&dyn TransferRows> {

@@ -74,7 +74,8 @@ pub struct Setup {
     /// The number of nodes at the front of `nodes` that are the initial voters of every group. The
     /// others are spares until a group's configuration names them.
     pub founders: usize,
-    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of this node.
+    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of this node. A running shard
+    /// raises it in its own copy when it gets a group that was split off another.
     pub groups: u64,
     /// The time in nanoseconds without a message from the leader's node after which a follower
     /// starts an election.
@@ -124,6 +125,11 @@ impl Setup {
     /// Returns the groups that run on this core.
     pub fn own_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         placement::groups_of(self.core, self.cores, self.groups).map(GroupId)
+    }
+
+    /// Raises the number of groups so that it includes this one.
+    pub(crate) fn include(&mut self, group: GroupId) {
+        self.groups = self.groups.max(group.0 + 1);
     }
 
     pub(crate) const fn node_core(&self) -> NodeCore {

@@ -25,6 +25,7 @@ pub mod reads;
 pub(crate) mod replication;
 pub(crate) mod shared_state;
 pub(crate) mod sites;
+pub(crate) mod splits;
 pub(crate) mod status;
 
 use net::transport::Transport;
@@ -56,6 +57,7 @@ pub use crate::shard::membership::orders;
 use crate::shard::replication::Replication;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
+use crate::shard::splits::Splits;
 pub use crate::shard::status::unfinished;
 use crate::turn::apply::{self, Budget};
 use crate::turn::persist::{Persisted, UNASKED};
@@ -87,6 +89,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) replication: Replication,
     pub(crate) members: Members,
     pub(crate) copies: Copies<M>,
+    pub(crate) splits: Splits,
     pub(crate) disk_loss: DiskLoss,
     pub(crate) sites: Sites,
     pub(crate) shutdown: Shutdown,
@@ -162,7 +165,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             turn.notices.tell(Notice::LogFailed);
             return NextTurn::Stop;
         }
-        let left = left || !turn.outbound.is_empty() || !self.clients.reports.is_empty();
+        let left = left
+            || !turn.outbound.is_empty()
+            || !turn.ready.is_empty()
+            || !self.clients.reports.is_empty();
         if busy || left {
             metrics.watch.record(Stage::Turn, clock.now().since(began));
         }
@@ -372,6 +378,7 @@ fn apply_all(
             shared.turn.look_at_log = true;
         }
         background.archived_log.offloading.applied(slot, replica);
+        background.snapshots.maintenance.serve_heir(slot, replica);
         if replica.is_ready {
             shared.turn.ready.push(slot);
             left = true;

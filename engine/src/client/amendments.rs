@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use ledger::amendment::Amendment;
+use ledger::directory::Directory;
 use ledger::instruction::operation::AMEND_ACCOUNTS;
+use ledger::instruction::operation::GET_RULES;
 use ledger::limits::EVENTS_MAX;
 use ledger::status::{AmendmentStatus, CreateResult};
 use net::request::Status;
@@ -25,17 +27,39 @@ impl Client {
         &mut self,
         amendments: &[Amendment],
     ) -> Result<Vec<CreateResult>, ClientError> {
+        let mut results = vec![None; amendments.len()];
+        self.with_directory(|client, directory| {
+            client.amend_in(directory, amendments, &mut results)?;
+            // A group that was split off meanwhile may lack an owner's amendment. Its parent then refuses any read.
+            let has_owners = amendments.iter().any(Amendment::is_of_owner);
+            (0..directory.groups())
+                .filter(|_| has_owners)
+                .try_for_each(|group| {
+                    client
+                        .request(GroupId(group), GET_RULES, vec![0; 8])
+                        .map(drop)
+                })
+        })??;
+        Ok(results.into_iter().flatten().collect())
+    }
+
+    fn amend_in(
+        &mut self,
+        directory: &Directory,
+        amendments: &[Amendment],
+        results: &mut [Option<CreateResult>],
+    ) -> Result<(), ClientError> {
         let mut indexes: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
         for (at, one) in amendments.iter().enumerate() {
-            let own = u64::from(one.ledger.get()) % self.layout.groups;
+            let own = directory.group_of(one.ledger.get());
             let groups = if one.is_of_owner() {
-                0..self.layout.groups
+                0..directory.groups()
             } else {
                 own..own + 1
             };
             groups.for_each(|group| indexes.entry(group).or_default().push(at));
         }
-        let mut results: Vec<Option<CreateResult>> = vec![None; amendments.len()];
+
         // An owner's mark (a label such as `frozen`) is set in group 0 last, and removed from it
         // first. If group 0 shows the mark, every group therefore has it.
         let mut indexes = Vec::from_iter(indexes);
@@ -59,7 +83,7 @@ impl Client {
                 }
             }
         }
-        Ok(results.into_iter().flatten().collect())
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Creates a core's shard: opens its log on the device that fits the driver, and reads it.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -311,7 +311,10 @@ impl<M: StateMachine + 'static> Host<M> {
             core,
             source: OpenError::Archive(error),
         };
-        let archive = archive.map_err(unopened)?.trusting_unchanged(scrub > 0);
+        let archive = archive
+            .map_err(unopened)?
+            .trusting_unchanged(scrub > 0)
+            .among(archives(&self.path, self.layout.cores));
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();
         let addresses: Vec<SocketAddr> = nodes.map(|node| node.address).collect();
@@ -392,6 +395,17 @@ impl<M: StateMachine + 'static> Host<M> {
             .and_then(SecurityReport::region)
             .cloned()
         {
+            if shard
+                .replicas()
+                .iter()
+                .any(|one| one.machine.ownership().is_some())
+            {
+                let cause = "the cluster has split a group or assigned a ledger, and other regions could not find that ledger; start it without --map";
+                return Err(EngineError::Start {
+                    core,
+                    source: std::io::Error::other(cause),
+                });
+            }
             shard.set_status_annex(Box::new(move || {
                 let bank = region.findings().bank.clone();
                 bank.map(|bank| bank.to_reply()).unwrap_or_default()
@@ -407,4 +421,12 @@ impl<M: StateMachine + 'static> Host<M> {
         }
         Ok(shard)
     }
+}
+
+/// Returns the archives of all cores of the node to which this core's folder belongs.
+fn archives(own: &Path, cores: u16) -> Vec<PathBuf> {
+    let dir = own.parent().unwrap_or(own);
+    (0..cores)
+        .map(|core| crate::storage::folder::core_dir(dir, core).join(ARCHIVE))
+        .collect()
 }

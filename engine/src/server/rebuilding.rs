@@ -222,6 +222,13 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     fn run(&mut self, chapter: u64) -> Result<(), Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);
+        let splits = Vec::from_iter(
+            self.watch
+                .client
+                .with_directory(|_, directory| directory.clone())?
+                .splits(),
+        );
+        self.own.store().learn_splits(&splits);
         let listed = async |store: &Store| lost_chapters(store, group).await;
         let mut wanted = self.watch.run(&mut self.own, listed)??;
         wanted.insert(chapter);

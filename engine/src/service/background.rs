@@ -44,6 +44,7 @@ struct RunnerState {
     node_index: usize,
     clock: Clock,
     has_pool: Cell<bool>,
+    groups: Cell<u64>,
     map: RefCell<Option<Arc<Regions>>>,
     /// The time until which each cluster is skipped.
     skipped: RefCell<BTreeMap<u32, Time>>,
@@ -60,6 +61,15 @@ pub(crate) struct Calls {
 impl Calls {
     pub(crate) fn layout(&self) -> &Layout {
         &self.shared.layout
+    }
+
+    /// Returns the number of groups, including those that are known to have been split off.
+    pub(crate) fn groups(&self) -> u64 {
+        self.shared.groups.get()
+    }
+
+    pub(crate) fn learn_groups(&self, groups: u64) {
+        self.shared.groups.set(self.groups().max(groups));
     }
 
     /// Returns the index of the local node in the layout.
@@ -114,8 +124,8 @@ impl Calls {
     pub(crate) async fn unfinished_groups(&self) -> Vec<(u64, u64)> {
         let (layout, mut groups) = (self.layout(), Vec::new());
         // Each core is addressed through its first group.
-        for group in (0..layout.cores).filter_map(|core| layout.groups_of(core).next()) {
-            let answer = self.read_local(group.0, UNFINISHED, Vec::new()).await;
+        for group in 0..self.groups().min(layout.cores.into()) {
+            let answer = self.read_local(group, UNFINISHED, Vec::new()).await;
             let answer = answer.unwrap_or_default();
             let pairs = <[[U64; 2]]>::ref_from_bytes(&answer).unwrap_or_default();
             groups.extend(pairs.iter().map(|[group, time]| (group.get(), time.get())));
@@ -186,6 +196,7 @@ impl Runner {
             node_index,
             clock: Clock::default(),
             has_pool: Cell::new(false),
+            groups: Cell::new(layout.groups),
             map: RefCell::new(map.cloned()),
             skipped: RefCell::default(),
             spawned: RefCell::default(),

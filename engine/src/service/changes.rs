@@ -8,7 +8,9 @@ mod stream;
 
 use bytes::Bytes;
 use ledger::change::{Change, ChangesFilter};
+use ledger::directory::{Directory, Listing};
 use ledger::instruction::operation::GET_CHANGES;
+use ledger::instruction::operation::GET_DIRECTORY;
 use ledger::limits::CHANGES_MAX;
 use net::request::Status;
 use raft::ids::GroupId;
@@ -63,6 +65,10 @@ impl Source for Client {
     fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError> {
         self.request(group, operation, body.to_vec())
     }
+
+    fn reassignments(&mut self, _: GroupId) -> Result<Option<Directory>, ClientError> {
+        Ok(Some(self.directory()?).filter(|directory| directory.version() > 0))
+    }
 }
 
 /// A source of the groups' ledgers: a cluster, or a copy from its backup.
@@ -72,6 +78,18 @@ pub trait Source {
     /// # Errors
     /// Fails if the group cannot be read.
     fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError>;
+
+    /// Returns a directory with all reassignments that concern a group, or `None` if there are none. The one for
+    /// group 0 has those of all groups.
+    #[doc(hidden)]
+    fn reassignments(&mut self, group: GroupId) -> Result<Option<Directory>, ClientError> {
+        match self.query(group, GET_DIRECTORY, &[]) {
+            Err(ClientError::Refused(_)) => Ok(None),
+            reply => Ok(Listing::decode(&reply?)
+                .map(|it| it.published)
+                .filter(|it| it.version() > 0)),
+        }
+    }
 
     /// Executes a read whose reply is a list of records.
     ///

@@ -125,6 +125,13 @@ impl LedgerClient {
         Self::connect_by_name(cluster, &endpoints(addresses), None)
     }
 
+    /// Returns an upper bound on the number of groups that splits had added at the last read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn splits_max(&self) -> usize {
+        self.reader.directory_version() as usize
+    }
+
     /// Connects like [`LedgerClient::connect`], but over TLS. The certificates must be those of a
     /// `client`, or of an `auditor`, who can only read.
     ///

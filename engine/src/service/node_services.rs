@@ -2,16 +2,18 @@
 //!
 //! ```text
 //! service            thread          runs if the cluster
-//! transactions       transactions    has several groups, or is a region
+//! reassignments      transactions    keeps a ledger
+//! transactions       transactions    keeps a ledger
 //! rules              transactions    has several groups
 //! region::watch      transactions    is a region
 //! region::map_file   region-map      is a region
 //! region::survey     region-survey   is a region
 //! ```
 //!
-//! The first three are procedures, which the simulator runs too. None of the threads is awaited at a stop,
+//! The first four are procedures, which the simulator runs too. None of the threads is awaited at a stop,
 //! because they have no durable state.
 
+mod reassignments;
 mod rules;
 mod transactions;
 
@@ -49,7 +51,7 @@ pub(crate) fn start(
 ) -> io::Result<Vec<ServiceThread>> {
     let mut threads = Vec::new();
     let index = layout.nodes.iter().position(|known| known.id == node.0);
-    let Some(index) = index.filter(|_| layout.groups > 1 || region.is_some()) else {
+    let Some(index) = index else {
         return Ok(threads);
     };
     let (region, (counted, counts)) = (region.map(Region::refreshed), sync_channel(0));
@@ -104,14 +106,10 @@ impl Runner {
     fn spawn_reporting(&mut self, report: impl Fn(Finding) + 'static) {
         self.act_for(Caller::RESOLVER);
         let calls = &self.calls;
-        let (has_groups, is_region) = (calls.layout().groups > 1, calls.map().is_some());
-        if has_groups || is_region {
-            calls.spawn(transactions::resolve(calls.clone()));
-        }
-        if has_groups {
-            calls.spawn(rules::carry_versions(calls.clone()));
-        }
-        if is_region {
+        calls.spawn(reassignments::carry_out(calls.clone()));
+        calls.spawn(transactions::resolve(calls.clone()));
+        calls.spawn(rules::carry_versions(calls.clone()));
+        if calls.map().is_some() {
             let report = Rc::new(report);
             calls.spawn(watch::count(calls.clone(), report.clone()));
             calls.spawn(watch::check(calls.clone(), report));

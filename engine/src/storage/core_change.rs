@@ -17,6 +17,7 @@ use std::time::Duration;
 use net::placement::core_of;
 use shard::recovery::core_change::CoreChange;
 use wal::archive::Name;
+use wal::archive::folder::OFFERED;
 use wal::device::file::FileDevice;
 
 use crate::config::CORES_MAX;
@@ -86,6 +87,7 @@ fn source_folders(dir: &Path, cores: u16) -> impl Iterator<Item = PathBuf> {
             core_dir(dir, core),
             archive.join(OLD),
             archive.join(SET_ASIDE),
+            archive.join(OFFERED),
             archive,
         ]
     };
@@ -186,7 +188,7 @@ pub(super) fn complete(dir: &Path, cores: u16) -> Result<(), EngineError> {
 /// Moves the files of an old core's groups to their new cores in `new`, and removes its log.
 fn dissolve_core(old: &Path, new: &Path, cores: u16) -> io::Result<()> {
     let archive = old.join(ARCHIVE);
-    for subfolder in [OLD, SET_ASIDE, ""] {
+    for subfolder in [OLD, SET_ASIDE, OFFERED, ""] {
         let target = |core| core_dir(new, core).join(ARCHIVE).join(subfolder);
         for path in entries(&archive.join(subfolder))? {
             if let Some(group) = group_of(&path, subfolder) {
@@ -227,6 +229,7 @@ fn group_of(path: &Path, subfolder: &str) -> Option<u64> {
     let name = path.file_name()?.to_str()?;
     match subfolder {
         OLD => name.parse().ok(),
+        OFFERED => name.split('.').next()?.parse().ok(),
         SET_ASIDE => Some(Name::parse(name.split_once('.')?.0)?.group),
         _ => Some(Name::parse(name)?.group),
     }

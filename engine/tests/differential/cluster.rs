@@ -16,10 +16,14 @@ use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Announced, Envelope, Message, Request};
 use net::tigerbeetle::operation::{REGISTER, REGISTER_BYTES};
 use raft::ids::Time;
+use raft::ownership::is_misrouted;
+use shard::sessions::SESSION_OF;
 use shard::sessions::Sessions;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-const LIMITS: Limits = Limits {
+use super::splitter::Splitter;
+
+pub(super) const LIMITS: Limits = Limits {
     accounts_max: 10_000,
     transfers_max: 100_000,
     pendings_max: 20_000,
@@ -36,6 +40,12 @@ pub(super) struct Cluster {
     index: u64,
     session: u64,
     number: u32,
+    /// The context of the last reply, and the one that the present request returns.
+    context: u128,
+    parent: u128,
+    /// The operator and the node services of a cluster whose groups are split.
+    pub(super) splitter: Option<Splitter>,
+    layout: Layout,
 }
 
 impl Cluster {
@@ -66,7 +76,11 @@ impl Cluster {
         let mut cluster = Self {
             groups: (0..groups).map(group).collect(),
             wall: 1_000_000_000_000,
-            coordinator: Coordinator::of_client(layout, Arc::default()),
+            coordinator: Coordinator::of_client(layout.clone(), Arc::default()),
+            layout,
+            context: 0,
+            parent: 0,
+            splitter: None,
             now: Time(1),
             index: 0,
             session: 0,
@@ -83,7 +97,7 @@ impl Cluster {
         T: IntoBytes + Immutable,
         R: FromBytes,
     {
-        self.number += 1;
+        (self.number, self.parent) = (self.number + 1, self.context);
         self.repeat(operation, batches).expect("a reply")
     }
 
@@ -113,7 +127,7 @@ impl Cluster {
             replica: 0,
         };
         let request = Request {
-            parent: 0,
+            parent: self.parent,
             client: 7,
             session: self.session,
             timestamp: 0,
@@ -128,15 +142,23 @@ impl Cluster {
             origin: 0,
         };
         let mut out = Vec::new();
+        // A repeated request may reach a gateway that knows no split yet.
+        if self.splitter.is_some() && self.index.is_multiple_of(5) {
+            self.coordinator = Coordinator::of_client(self.layout.clone(), Arc::default());
+        }
         (self.coordinator).request(from, envelope, request, body.into(), self.now, &mut out);
         for _ in 0..20_000 {
+            self.advance_split();
             // The groups answer in varying order.
             let at = (self.index * 7 / 3) as usize % out.len().max(1);
             match (!out.is_empty()).then(|| out.swap_remove(at)) {
                 Some(Effect::Ask { head, body, .. }) => self.answer(&head, &body, &mut out),
                 Some(Effect::Say { header, body, .. }) => {
                     return match Announced::parse(&header).expect("a header").message {
-                        Message::Reply(reply) => Some((reply.commit, body)),
+                        Message::Reply(reply) => {
+                            self.context = reply.context;
+                            Some((reply.commit, body))
+                        }
                         other => panic!("{other:?}"),
                     };
                 }
@@ -148,6 +170,13 @@ impl Cluster {
             }
         }
         None
+    }
+
+    fn advance_split(&mut self) {
+        if let Some(splitter) = &mut self.splitter {
+            self.index += 1;
+            splitter.advance(&mut self.groups, Index(self.index), self.wall);
+        }
     }
 
     fn answer(&mut self, head: &RequestHead, payload: &[u8], out: &mut Vec<Effect>) {
@@ -165,6 +194,11 @@ impl Cluster {
         };
         let (mut reply, mut body) = (head.reply(Status::Ok), Vec::new());
         match group.admit_for(sender, operation, payload) {
+            Ok(Admission::Read)
+                if operation != SESSION_OF && is_misrouted(head.number, group.ownership()) =>
+            {
+                reply.status = Status::UnknownGroup
+            }
             Ok(Admission::Read) => group.query(operation, payload, &mut body),
             Ok(_) => group.apply_for(sender, command, &mut body),
             Err(_) if group.level() == 0 => reply.status = Status::Unavailable,
@@ -176,7 +210,7 @@ impl Cluster {
 
     /// Sends a new request, and returns whether it gets a reply.
     pub(super) fn answers<T: IntoBytes + Immutable>(&mut self, operation: u8, all: &[T]) -> bool {
-        self.number += 1;
+        (self.number, self.parent) = (self.number + 1, self.context);
         self.repeat::<T, [u8; 16]>(operation, &[all]).is_some()
     }
 

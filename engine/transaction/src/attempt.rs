@@ -19,12 +19,13 @@
 
 mod account_ids;
 mod intents;
+mod rerouting;
 mod shortcut;
 mod sub_requests;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
-pub(crate) use ledger::transaction::RESTARTED;
 use ledger::transaction::{Answer, CONCEALED, HELD, State};
+pub(crate) use ledger::transaction::{MOVED, RESTARTED};
 use ledger::transfer::Transfer;
 
 pub(crate) use self::intents::IntentState;
@@ -62,7 +63,7 @@ const SPLIT: u32 = 1107;
 /// Returns whether a status says something about a customer, so that only the regions of the client and
 /// of the failed event may learn it.
 pub(crate) fn is_confidential(status: u32) -> bool {
-    ![0, GIVEN_UP, RESTARTED].contains(&status) && !is_planted(Mutant::CauseTravels)
+    ![0, GIVEN_UP, RESTARTED, MOVED].contains(&status) && !is_planted(Mutant::CauseTravels)
 }
 
 /// The phase of the two-phase commit that an attempt is in.
@@ -535,6 +536,8 @@ impl CommitAttempt {
         // first failed event is unknown.
         let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
         let first_failed_event = self.first_failed_event().map(|found| match self.intents {
+            // A post without a ledger fails in the former group of a pending transfer that only the new one knows.
+            _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
             Some(intents) if intents.splits_from.is_some_and(|first| found.0 >= first) => {
                 (found.0, SPLIT)
             }

@@ -4,6 +4,7 @@
 //! has no memory of its own, and its number is computed only if it runs alone.
 
 use std::ops::Range;
+use std::slice;
 
 use ledger::transaction::Context;
 use ledger::transfer::{Transfer, TransferFlags};
@@ -22,6 +23,11 @@ pub struct RequestEvents {
     pub events: Vec<Transfer>,
     /// The group of each event.
     pub groups: Vec<u64>,
+    /// The same for each later version of the directory in which it differs. A *routing* is a position among
+    /// these lists, where 0 means `groups`.
+    pub later_groups: Vec<Vec<u64>>,
+    /// The routing of first attempts, which is that of the last combined attempt.
+    pub routing: usize,
     /// The cluster, the client and the request, as [`numbers::first`] takes them.
     pub origin: (u64, u128, u64),
 }
@@ -55,18 +61,49 @@ impl RequestEvents {
             is_open_ended: self.events[chain.events.clone()][1..]
                 .last()
                 .is_some_and(is_linked),
+            routing: self.routing,
             ..IntentState::default()
         }
+    }
+
+    fn groups_in(&self, routing: usize) -> &[u64] {
+        routing
+            .checked_sub(1)
+            .and_then(|at| self.later_groups.get(at))
+            .unwrap_or(&self.groups)
+    }
+
+    /// Routes an attempt of these chains anew if it waits for that, and notes whether its routing is the newest.
+    pub(crate) fn route(&self, attempt: &mut CommitAttempt, chains: &[ChainSpan]) {
+        if self.later_groups.is_empty() {
+            return;
+        }
+        let groups_in = |routing| {
+            let sent = |chain: &ChainSpan| {
+                chain.events.start
+                    ..chain.events.end - usize::from(self.intent_state(chain).is_open_ended)
+            };
+            Vec::from_iter(
+                chains
+                    .iter()
+                    .flat_map(|chain| &self.groups_in(routing)[sent(chain)])
+                    .copied(),
+            )
+        };
+        attempt.route(groups_in, self.later_groups.len());
     }
 
     /// Returns a transaction for each chain.
     pub(crate) fn attempts(&self, chains: &[ChainSpan]) -> Vec<CommitAttempt> {
         let attempt = |chain: &ChainSpan| {
             let (Range { start, end }, intents) = (chain.events.clone(), self.intent_state(chain));
-            let groups = &self.groups[start..end - usize::from(intents.is_open_ended)];
+            let groups =
+                &self.groups_in(self.routing)[start..end - usize::from(intents.is_open_ended)];
             let events = self.events[start..end].to_vec();
-            CommitAttempt::new(self.number(chain), events, groups, chain.across)
-                .with_intents(intents)
+            let mut attempt = CommitAttempt::new(self.number(chain), events, groups, chain.across)
+                .with_intents(intents);
+            self.route(&mut attempt, slice::from_ref(chain));
+            attempt
         };
         chains.iter().map(attempt).collect()
     }
@@ -87,15 +124,18 @@ impl RequestEvents {
         let (mut groups, mut events) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for run in chains.chunk_by(|one, next| one.events.end == next.events.start) {
             let run = run[0].events.start..run[run.len() - 1].events.end;
-            groups.extend_from_slice(&self.groups[run.clone()]);
+            groups.extend_from_slice(&self.groups_in(self.routing)[run.clone()]);
             events.extend_from_slice(&self.events[run]);
         }
         let intents = IntentState {
             flags,
             is_combined: true,
+            routing: self.routing,
             ..IntentState::default()
         };
         let attempt = CommitAttempt::new(self.number(first), events, &groups, None);
-        Some(attempt.with_intents(intents).renumbered())
+        let mut attempt = attempt.with_intents(intents).renumbered();
+        self.route(&mut attempt, chains);
+        Some(attempt)
     }
 }

@@ -386,7 +386,7 @@ impl IntentCoordinator {
             .map_or(usize::MAX, |at| (self.first - at) / CHAINS_PER_INTENT);
         for at in (self.first..self.chains.len()).take(self.window.min(calm.max(1))) {
             let chain = &mut self.chains[at];
-            if chain.is_blocked() {
+            if chain.is_blocked() || chain.is_unrouted() {
                 break;
             }
             chain.unblock(at == self.first);
@@ -443,6 +443,7 @@ impl IntentCoordinator {
         };
         self.round.pause_ns = self.round.pause_ns.max(self.chains[at].backoff_ns());
         self.chains[at] = next;
+        self.route(at);
         // Stop the payee's direct votes, which could post a later chain before this one's next
         // attempt.
         self.leave_shortcut();
@@ -501,6 +502,7 @@ impl IntentCoordinator {
         if self.is_combined && !ended.is_empty() && !self.chains[0].is_posted() {
             match self.chains[0].split_at() {
                 Some(failed) => self.split(failed),
+                None if self.chains[0].has_moved() => _ = self.end(0),
                 None => self.end_combined_attempt(),
             }
             return Ok(());
@@ -515,6 +517,12 @@ impl IntentCoordinator {
         if ended.first() == Some(&self.first) && self.chains[self.first].restarts() >= STALLS_MAX {
             self.window = 1;
         }
+        self.pass_ended_chains();
+        self.renew();
+        Ok(())
+    }
+
+    fn pass_ended_chains(&mut self) {
         let before = self.first;
         while self
             .chains
@@ -526,8 +534,45 @@ impl IntentCoordinator {
         if self.first > before {
             self.window = self.members.len().min(2 * self.window);
         }
-        self.renew();
-        Ok(())
+    }
+
+    fn route(&mut self, at: usize) {
+        if self.is_combined {
+            self.request.route(&mut self.chains[0], &self.members);
+            self.request.routing = self.chains[0].routing();
+        } else {
+            self.request
+                .route(&mut self.chains[at], &self.members[at..=at]);
+        }
+    }
+
+    /// Returns whether [`Self::asks`] has returned no request only because a ledger has moved to an unknown group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unrouted(&self) -> bool {
+        self.chains
+            .get(self.first)
+            .is_some_and(CommitAttempt::is_unrouted)
+    }
+
+    /// Continues after the directory was read again, between two rounds or in place of the answers about ids.
+    /// The cluster has `groups` groups now, and `is_settled` says that no further version is in progress.
+    #[doc(hidden)]
+    pub fn reroute(&mut self, later_groups: Vec<Vec<u64>>, groups: u64, is_settled: bool) {
+        self.request.later_groups = later_groups;
+        if self.groups > 0 {
+            self.groups = groups;
+        }
+        self.checking.clear();
+        (self.first..self.chains.len()).for_each(|at| self.route(at));
+        match is_settled && self.is_unrouted() {
+            true if self.is_combined => self.end_combined_attempt(),
+            true => {
+                self.chains[self.first].fail_unrouted();
+                self.pass_ended_chains();
+            }
+            false => {}
+        }
     }
 
     /// Postpones all chains as three runs: the chain that has the event with the index `failed`, the

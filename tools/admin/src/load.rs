@@ -25,6 +25,9 @@ pub struct ClusterLoad {
     pub nodes: Vec<NodeLoad>,
     pub groups: Vec<GroupLoad>,
     pub ledgers: Vec<LedgerLoad>,
+    /// The pairs of ledgers that share chains within a group, each with its chains per second.
+    #[serde(skip)]
+    pub chains: Vec<([u32; 2], f64)>,
 }
 
 #[derive(Debug, Serialize)]
@@ -67,11 +70,12 @@ pub(crate) struct LoadTable {
 
 impl ClusterLoad {
     pub(crate) fn of<'a>(reports: impl Iterator<Item = (&'a Summary, &'a [CoreLoad])>) -> Self {
-        let mut nodes = Vec::new();
+        let (mut nodes, mut chains) = (Vec::new(), Vec::new());
         let mut replicas = BTreeMap::<u64, Vec<_>>::new();
         let mut ledgers = BTreeMap::<_, LedgerLoad>::new();
         for (summary, cores) in reports.filter(|(_, cores)| !cores.is_empty()) {
             nodes.push(NodeLoad::of(summary, cores));
+            chains.extend(cores.iter().flat_map(|core| &core.chains));
             for replica in cores.iter().flat_map(|core| &core.replicas) {
                 replicas
                     .entry(replica.group)
@@ -100,6 +104,7 @@ impl ClusterLoad {
             nodes,
             groups,
             ledgers,
+            chains,
         }
     }
 

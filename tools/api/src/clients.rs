@@ -253,6 +253,7 @@ impl Clients {
         client.set_patience(timeout);
         client.act_for(caller_of(holder));
         let outcome = work(&mut client);
+        client.forget_directory();
         lock(&self.idle).push(client);
         outcome
     }

@@ -313,6 +313,7 @@ impl Handler {
             let cause = format!("nothing has the id {id}, or had it at the given time");
             return Err(NOT_FOUND.because(cause));
         }
+        let page = page.map(|page| page.with_splits(client.splits_max()));
         let is_long = found.len() > INLINE_ROWS_MAX * row.bytes;
         let respond = move || {
             let (rows, cursor) = page.map_or((&found[..], None), |page| page.cut(row, &found));
@@ -344,15 +345,25 @@ impl Handler {
     ) -> Result<Response, Problem> {
         let (options, operation) = (&admitted.parameters.options, admitted.route.operation);
         let group = GroupId(options.group.get().into());
-        let last = self.clients.layout.groups - 1;
-        if group.0 > last {
-            return Err(NOT_FOUND.because(format!("the cluster has the groups 0 to {last}")));
-        }
-        let send = |client: &mut engine::Client| client.request(group, operation, Bytes::new());
+        let send = |client: &mut engine::Client| {
+            client
+                .request(group, operation, Bytes::new())
+                .map_err(unread)
+        };
+        let send = |client: &mut engine::Client| match group.0 < client.layout().groups {
+            true => send(client),
+            false => client
+                .with_directory(|client, directory| match directory.groups() - 1 {
+                    last if group.0 > last => {
+                        Err(NOT_FOUND.because(format!("the cluster has the groups 0 to {last}")))
+                    }
+                    _ => send(client),
+                })
+                .map_err(unread)?,
+        };
         let reply = self
             .clients
-            .with_groups(admitted.holder, timeout_of(options), send)
-            .map_err(unread)?;
+            .with_groups(admitted.holder, timeout_of(options), send)?;
         let reply = reply.get(..record.bytes);
         let mut text = Vec::new();
         encode::record(

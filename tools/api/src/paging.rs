@@ -75,6 +75,13 @@ impl Page {
         Ok(page)
     }
 
+    pub(crate) const fn with_splits(self, splits: usize) -> Self {
+        Self {
+            groups: self.groups + splits,
+            ..self
+        }
+    }
+
     const fn direction(&self) -> char {
         if self.is_reversed { 'r' } else { 'f' }
     }

@@ -20,13 +20,26 @@ const PAGE_MIN: usize = 1_000;
 
 /// Answers a read about the rules, whose parameters have filled `record`. Returns its JSON.
 pub(crate) fn read(client: &mut Client, route: &Route, record: &[u8]) -> Result<Vec<u8>, Problem> {
+    client
+        .with_directory(|client, directory| read_groups(client, directory.groups(), route, record))
+        .map_err(unread)?
+}
+
+fn read_groups(
+    client: &mut Client,
+    groups: u64,
+    route: &Route,
+    record: &[u8],
+) -> Result<Vec<u8>, Problem> {
     let reply = match route.form {
         Form::Marked => {
             let (name, after) = (&MARK_FILTER.fields[0], &MARK_FILTER.fields[1]);
-            marked(client, name.text(record), after.get(record) as u64)?
+            marked(client, groups, name.text(record), after.get(record) as u64)?
         }
-        Form::Totals { is_of_owner } => totals(client, ID.fields[0].get(record), is_of_owner)?,
-        _ => return explain(client, ID.fields[0].get(record)),
+        Form::Totals { is_of_owner } => {
+            totals(client, groups, ID.fields[0].get(record), is_of_owner)?
+        }
+        _ => return explain(client, groups, ID.fields[0].get(record)),
     };
     Ok(reply.to_string().into_bytes())
 }
@@ -41,11 +54,8 @@ fn unanswered(error: ReadError) -> Problem {
 /// Returns a page of the owners and accounts that have a mark. The lower half of a cursor is a
 /// position in a table. Its upper half is 0 for the owners, and otherwise the number of a group
 /// plus 1.
-fn marked(client: &mut Client, name: &str, mut cursor: u64) -> Result<Value, Problem> {
-    let (groups, mark) = (
-        client.layout().groups,
-        Name::new(name).expect("its field has that size"),
-    );
+fn marked(client: &mut Client, groups: u64, name: &str, mut cursor: u64) -> Result<Value, Problem> {
+    let mark = Name::new(name).expect("its field has that size");
     let (mut all, mut is_partial) = (Vec::new(), false);
     while cursor >> 32 <= groups && all.len() < PAGE_MIN {
         let (table, position) = (cursor >> 32, cursor as u32);
@@ -75,11 +85,8 @@ fn marked(client: &mut Client, name: &str, mut cursor: u64) -> Result<Value, Pro
     Ok(page)
 }
 
-fn totals(client: &mut Client, id: u128, is_of_owner: bool) -> Result<Value, Problem> {
-    let (groups, filter) = (
-        client.layout().groups,
-        TotalsFilter::new(id, is_of_owner, SystemClock.wall()),
-    );
+fn totals(client: &mut Client, groups: u64, id: u128, is_of_owner: bool) -> Result<Value, Problem> {
+    let filter = TotalsFilter::new(id, is_of_owner, SystemClock.wall());
     let found = customers::totals(client, groups, &filter).map_err(unanswered)?;
     let found = found.ok_or_else(|| NOT_FOUND.because(format!("there is no account {id}")))?;
     let one = |one: &TotalUsage| {
@@ -100,8 +107,7 @@ fn totals(client: &mut Client, id: u128, is_of_owner: bool) -> Result<Value, Pro
 }
 
 /// Returns the JSON list of the explanations for an id.
-fn explain(client: &mut Client, id: u128) -> Result<Vec<u8>, Problem> {
-    let groups = client.layout().groups;
+fn explain(client: &mut Client, groups: u64, id: u128) -> Result<Vec<u8>, Problem> {
     let found = explanation::why(client, groups, id).map_err(unanswered)?;
     if found.is_empty() {
         let cause = format!("no rule and no missing right has refused an event with the id {id}");

@@ -57,6 +57,7 @@ pub(crate) fn update(
     folder: &Folder,
     source: &mut impl Source,
     group: GroupId,
+    directory_version: u32,
     time: u64,
     progress: &dyn Fn(u64),
 ) -> Result<u64, ExportError> {
@@ -66,10 +67,18 @@ pub(crate) fn update(
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
-    let Some(newest) = newest.first().map(|newest| newest.timestamp) else {
+    // The file of a group that has given all of its accounts away is emptied.
+    let newest = newest
+        .first()
+        .map(|newest| newest.timestamp)
+        .or(path.exists().then_some(1.into()));
+    let Some(newest) = newest else {
         return Ok(0);
     };
-    let version = format!("{time}-{newest}");
+    let version = match directory_version {
+        0 => format!("{time}-{newest}"),
+        _ => format!("{time}-{newest}-{directory_version}"),
+    };
     if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
         return Ok(0);
     }

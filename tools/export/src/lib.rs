@@ -8,6 +8,7 @@
 //! - A file appears whole or not at all, and is durable before the next one is begun.
 //! - Each file's footer says where it ends. An export therefore continues after an interruption,
 //!   and notices if a restore has removed something that it has exported.
+//! - After a split, a transfer stays with the group that has made it, and an account moves with its ledger.
 //! - The balances are those after the group's last exported transfer, even while payments go on.
 
 mod accounts;
@@ -64,9 +65,13 @@ impl Export {
         group: GroupId,
         progress: &dyn Fn(u64),
     ) -> Result<Written, ExportError> {
+        let directory = source.reassignments(group)?;
+        let (version, born_at) =
+            directory.map_or((0, 0), |it| (it.version_of(group.0), it.born_at(group.0)));
         let source = &mut Remains::of(source, group)?;
         let (transfers, time) = transfers::update(&self.0, source, group, progress)?;
-        let accounts = accounts::update(&self.0, source, group, time, progress)?;
+        let accounts =
+            accounts::update(&self.0, source, group, version, time.max(born_at), progress)?;
         Ok(Written {
             accounts,
             transfers,

@@ -101,7 +101,7 @@ pub struct Log {
 /// # Errors
 /// Fails if a group does not answer.
 pub fn close_time(source: &mut impl Source, groups: u64) -> Result<u64, ReadError> {
-    (0..groups).try_fold(u64::MAX, |now, group| {
+    (0..stored::directory(source, groups)?.groups()).try_fold(u64::MAX, |now, group| {
         let closed = source.query(GroupId(group), CLOSE_TIME, &[0; 8])?;
         Ok(now.min(
             U64::read_from_bytes(&closed)
@@ -122,6 +122,8 @@ pub fn log(
     since: Option<Checkpoint>,
     most: usize,
 ) -> Result<Log, ReadError> {
+    let directory = stored::directory(source, groups)?;
+    let groups = directory.groups();
     let now = close_time(source, groups)?;
     let (then, mut lines) = (since.map_or(0, |since| since.time), Vec::new());
     let (mut new, mut verified, now) = (0, 0, now.max(then));
@@ -129,12 +131,13 @@ pub fn log(
     for group in 0..groups {
         let mut own = Vec::new();
         stored::trail(source, group, |record| {
-            verified += 1;
+            let is_own = record.time > directory.born_at(group);
+            verified += u64::from(is_own);
             for (time, newest) in [(now, &mut newest_now), (then, &mut newest_then)] {
                 let newest = &mut newest[group as usize];
                 *newest = newest.or((record.time <= time).then_some(record.hash));
             }
-            if then < record.time && record.time <= now {
+            if is_own && then < record.time && record.time <= now {
                 new += 1;
                 if own.len() < most {
                     own.push(record);
@@ -144,6 +147,14 @@ pub fn log(
         lines.extend(own.into_iter().rev());
         lines.sort_by_key(|record| record.time);
         lines.drain(..lines.len().saturating_sub(most));
+    }
+    // A checkpoint covers the groups that existed at its time.
+    for (time, newest) in [(now, &mut newest_now), (then, &mut newest_then)] {
+        newest.truncate(
+            (0..groups)
+                .filter(|group| directory.born_at(*group) <= time)
+                .count(),
+        );
     }
     if since.is_some_and(|since| since != Checkpoint::of(then, &newest_then)) {
         return Err(ReadError::NotTheCheckpoint(moment(then)));

@@ -6,7 +6,7 @@ use ledger::customers::{Marked, MarkedFilter, MarkedPage, Name, TotalUsage, Tota
 use ledger::instruction::operation::{GET_MARKED, GET_TOTALS, LOOKUP_ACCOUNTS};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::stored::ReadError;
+use crate::stored::{self, ReadError};
 
 /// Returns one page of the accounts or the owners that have a mark in a group.
 ///
@@ -56,8 +56,9 @@ pub fn totals(
     groups: u64,
     filter: &TotalsFilter,
 ) -> Result<Option<Vec<TotalUsage>>, ReadError> {
+    let directory = stored::directory(source, groups)?;
     let mut found = None::<Vec<TotalUsage>>;
-    for group in 0..groups {
+    for group in 0..directory.groups() {
         let id = filter.customer.as_bytes();
         if filter.is_of_owner == 0
             && source
@@ -69,7 +70,7 @@ pub fn totals(
         let reply = source.query(GroupId(group), GET_TOTALS, filter.as_bytes())?;
         let all =
             <[TotalUsage]>::ref_from_bytes(&reply).map_err(|_| ReadError::Malformed(group))?;
-        let is_kept_here = |one: &&TotalUsage| u64::from(one.ledger.get()) % groups == group;
+        let is_kept_here = |one: &&TotalUsage| directory.group_of(one.ledger.get()) == group;
         found
             .get_or_insert_default()
             .extend(all.iter().filter(is_kept_here));

@@ -1,6 +1,7 @@
 //! Explains a refusal: by which rule or missing right, under which version, and with which figures.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 
 use engine::changes::Source;
@@ -249,11 +250,15 @@ impl Versions {
 /// Fails if a group does not answer.
 pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explanation>, ReadError> {
     let (mut versions, mut found) = (Versions::default(), Vec::new());
+    // After a split, both groups have the earlier records.
+    let (groups, mut seen) = (stored::directory(source, groups)?.groups(), BTreeSet::new());
     for group in 0..groups {
         let reply = source.query(GroupId(group), GET_REFUSALS, &id.to_le_bytes())?;
         let mut rest = &reply[..];
         while let Some(record) = Record::take(&mut rest) {
-            found.push(versions.explain(source, &Recorded::of(group, &record)?)?);
+            if seen.insert(record.hash()) {
+                found.push(versions.explain(source, &Recorded::of(group, &record)?)?);
+            }
         }
     }
     for group in 0..if found.is_empty() { groups } else { 0 } {
@@ -263,7 +268,7 @@ pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explan
                 newest.get_or_insert(record);
             }
         })?;
-        if let Some(record) = newest {
+        if let Some(record) = newest.filter(|record| seen.insert(record.hash)) {
             found.push(versions.explain(source, &record)?);
         }
     }

@@ -5,6 +5,7 @@ mod total;
 mod values;
 
 use cold::location::Location;
+use ledger::directory::Directory;
 use rules::flaws::Flaw;
 use rules::limits::TEXT_BYTES_MAX;
 use rules::policy::{Approver, Policy};
@@ -112,12 +113,23 @@ impl File {
     /// # Errors
     /// Returns the first rule for which that is not so.
     pub fn check_groups(&self, groups: u64) -> Result<(), FileError> {
-        self.policy().total_over_groups(groups).map_or(Ok(()), |at| {
+        self.check_directory(&Directory::new(groups.max(1)))
+    }
+
+    /// Acts as [`Self::check_groups`] for a cluster whose ledgers may have been reassigned.
+    #[doc(hidden)]
+    pub fn check_directory(&self, directory: &Directory) -> Result<(), FileError> {
+        let groups = directory.groups();
+        let together = match directory.version() {
+            0 => format!("have the same remainder when divided by {groups}"),
+            _ => "are in one group, as `quorate cluster assign` shows".to_owned(),
+        };
+        self.policy().total_over(|ledgers| directory.parts(ledgers)).map_or(Ok(()), |at| {
             let rule = &self.policy().rules[at];
             let key = if rule.is_outgoing { "payer_ledgers" } else { "ledgers" };
             let cause = format!(
                 "rule {:?}: its total would be kept in several of the cluster's {groups} groups, and an owner could use it once in each; \
-                 give `{key}` that have the same remainder when divided by {groups}",
+                 give `{key}` that {together}",
                 rule.name
             );
             Err(FileError { line: self.lines[at], cause })

@@ -149,6 +149,16 @@ pub(crate) fn replay(
     marks: &[String],
     mut each: impl FnMut(&Happening),
 ) -> Result<(), ReadError> {
+    // A total goes on over a split, so the group that has a ledger now replays all of its past.
+    let directory = source.reassignments(GroupId(group))?;
+    let mut each = |one: &Happening| {
+        if directory
+            .as_ref()
+            .is_none_or(|it| it.group_of(one.facts.ledger) == group)
+        {
+            each(one)
+        }
+    };
     let mut records = VecDeque::new();
     stored::trail(source, group, |record| {
         let is_needed = match &record.entry.event {
@@ -172,6 +182,9 @@ pub(crate) fn replay(
     };
     let mut filter = ChangesFilter::new_zeroed();
     (filter.timestamp_min, filter.limit) = (times.start.into(), (CHANGES_MAX as u32).into());
+    filter.reserved[0] = directory
+        .as_ref()
+        .map_or(0, |_| ChangesFilter::WITH_INHERITED_ROWS);
     loop {
         let page = source.records::<Change>(GroupId(group), GET_CHANGES, filter.as_bytes())?;
         for Change { number, event, .. } in page

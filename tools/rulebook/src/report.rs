@@ -205,7 +205,9 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
             }
         }
     };
-    for group in (0..groups).filter(|_| !judges.is_empty()) {
+    for group in
+        (0..crate::stored::directory(source, groups)?.groups()).filter(|_| !judges.is_empty())
+    {
         past::replay(source, group, times.clone(), &marks, &mut take)?;
     }
     items.extend(sums.into_values().filter_map(|sum| sum.reported(day)));

@@ -2,6 +2,7 @@
 
 use engine::changes::Source;
 use engine::{ClientError, GroupId};
+use ledger::directory::Directory;
 use ledger::instruction::operation::{GET_RESIDENCY, GET_RULES, GET_TRAIL};
 use ledger::regime::{RulesState, TrailFilter};
 use rules::policy::Policy;
@@ -195,4 +196,11 @@ pub(crate) fn newest_records(
         }
     }
     Ok(())
+}
+
+/// Returns the directory of a cluster that has this many groups unless some were split.
+pub(crate) fn directory(source: &mut impl Source, groups: u64) -> Result<Directory, ReadError> {
+    Ok(source
+        .reassignments(GroupId(0))?
+        .unwrap_or(Directory::new(groups)))
 }

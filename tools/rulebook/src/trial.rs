@@ -295,7 +295,7 @@ pub fn run(
         refusals: vec![0; policy.rules.len()],
         ..Trial::default()
     };
-    for group in 0..groups {
+    for group in 0..crate::stored::directory(source, groups)?.groups() {
         let (mut marks, before) = (Vec::new(), trial.refused.len());
         policy.add_marks(&mut marks);
         let lineage = start.map(|_| Lineage::read(source, group, policy, &mut marks));

@@ -51,7 +51,13 @@ impl World {
                 let group = replica.group.0;
                 let scope = Scope { cluster, group };
                 let bytes = replica.machine.bytes() as u64;
-                let allowed = of_state(&self.plan, self.chronicle.agreed_bytes(scope));
+                let allowed = of_state(
+                    &self.plan,
+                    self.plan
+                        .lineage(scope)
+                        .map(|one| self.chronicle.agreed_bytes(one))
+                        .sum(),
+                );
                 most += allowed;
                 if bytes > allowed {
                     return Err(Broken::StateOverBudget {

@@ -174,6 +174,13 @@ impl Campaign {
         };
         let mut suited = Vec::from_iter(worlds.iter().filter(has_pool));
         if suited.is_empty() {
+            suited.extend(
+                worlds
+                    .iter()
+                    .filter(|world| stack::splits::are_made_with(seed, world)),
+            );
+        }
+        if suited.is_empty() {
             suited.extend(worlds);
         }
         suited[(seed % suited.len() as u64) as usize]

@@ -72,7 +72,15 @@ impl Node {
 
     fn is_stored(&self, name: Name) -> bool {
         let store = self.object_store.as_ref();
-        store.is_some_and(|store| store.has_old_file(name.group, name.number))
+        // A group that was split off another shares the files from before the split.
+        let first = if name.group < self.founding_groups {
+            name.group
+        } else {
+            0
+        };
+        store.is_some_and(|store| {
+            (first..=name.group).any(|group| store.has_old_file(group, name.number))
+        })
     }
 
     pub(crate) fn old_history(&self, scope: Scope) -> Option<Report> {

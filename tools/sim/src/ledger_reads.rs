@@ -19,8 +19,14 @@ pub(crate) fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) ->
 
 /// Returns the changes from this number on. It leaves out the placeholders.
 pub(crate) fn changes(ledger: &Ledger, first: u64) -> Vec<Change> {
+    changes_with(ledger, first, 0)
+}
+
+/// Acts as [`changes`], with an option of [`ChangesFilter`].
+pub(crate) fn changes_with(ledger: &Ledger, first: u64, option: u8) -> Vec<Change> {
     let (mut all, mut filter) = (Vec::new(), ChangesFilter::new_zeroed());
     (filter.number_min, filter.limit) = (first.into(), u32::MAX.into());
+    filter.reserved[0] = option;
     loop {
         let page: Vec<Change> = read(ledger, operation::GET_CHANGES, filter.as_bytes());
         let Some(last) = page.last() else {

@@ -165,6 +165,16 @@ mod list {
             &[9_000_021],
         ),
         (
+            "split-group-serves-moved-ledgers",
+            Books(B::MovedLedgerServed),
+            &[10_090_000],
+        ),
+        (
+            "split-groups-both-expire-a-hold",
+            Books(B::ExpiresInBothGroups),
+            &[10_090_000],
+        ),
+        (
             "cores-change-without-votes",
             Turn(T::CoreChangeForgetsVotes),
             &[9_700_000],

@@ -51,6 +51,8 @@ pub struct Node {
     pub founders: usize,
     /// The number of groups in the cluster.
     pub groups: u64,
+    /// The number of those that no split has added.
+    pub(crate) founding_groups: u64,
     /// The node's monotonic clock and wall clock.
     pub clock: NodeClock,
     /// The time at which a fault first stepped the wall clock, or `u64::MAX` if none has.
@@ -249,7 +251,7 @@ impl Node {
             cores,
             nodes: self.listed().map(|(id, _)| id).collect(),
             founders: self.founders,
-            groups: self.groups,
+            groups: self.founding_groups,
             election_timeout: self.election_ns,
             heartbeat_interval: self.election_ns / 8,
             stopwatch: false,
@@ -261,7 +263,11 @@ impl Node {
         let machine = self.machines(plan, chronicle);
         let keys = crate::plan::log_keys(plan, incarnation);
         let device = self.disks[usize::from(core)].device().with_keys(keys);
-        let archive = Box::new(self.stores[usize::from(core)].archive());
+        let archive = Box::new(
+            self.stores[usize::from(core)]
+                .archive()
+                .among(self.stores.clone()),
+        );
         let setup = setup.accepting(self.flags.accepted());
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, &machine, Time(local))?;

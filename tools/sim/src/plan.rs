@@ -10,7 +10,7 @@ use crate::chance::Chance;
 use crate::chronicle::Flaw;
 use crate::faults::{Kind, Swarm};
 use crate::machine::{Model, Workload};
-use crate::stack::stores;
+use crate::stack::{splits, stores};
 use crate::topology::Topology;
 
 const SECOND: u64 = 1_000_000_000;
@@ -259,9 +259,7 @@ impl Plan {
     pub fn draw(seed: u64, mut options: Asked) -> Self {
         let mut chance = Chance::named(seed, "plan");
         let mut swarm = swarm(seed, &options);
-        if swarm.kinds.iter().any(|kind| kind.is_of_nodes()) {
-            options.topology = options.topology.with_spares();
-        }
+        fit_topology(seed, &swarm, &mut options);
         let clusters = options.topology.clusters.len() as u64;
         swarm.gap_ns = (swarm.gap_ns / clusters.max(1)).max(1);
         // On a map the jitter is at most half a percent, so that delays match the map.
@@ -322,6 +320,15 @@ impl Plan {
             segment_bytes,
             asked: options,
         }
+    }
+}
+
+fn fit_topology(seed: u64, swarm: &Swarm, options: &mut Asked) {
+    if swarm.kinds.iter().any(|kind| kind.is_of_nodes()) {
+        options.topology = options.topology.clone().with_spares();
+    }
+    if splits::are_made_with(seed, options) {
+        options.topology.clusters[0].groups = splits::GROUPS;
     }
 }
 

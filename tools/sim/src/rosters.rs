@@ -169,6 +169,7 @@ impl World {
     /// Submits each unfinished target to its group's leader again, and shuts down the nodes that
     /// have left all groups.
     pub(crate) fn tend_rosters(&mut self) {
+        self.count_groups();
         let open: Vec<Scope> = self.rosters.open.keys().copied().collect();
         for scope in open {
             self.tend_roster(scope);
@@ -181,6 +182,28 @@ impl World {
                     self.end(node, Ending::PowerLoss, "was removed");
                 }
             }
+        }
+    }
+
+    /// Requests for a new group what was last requested for its parent.
+    pub(crate) fn inherit_roster(&mut self, scope: Scope) {
+        let (parent, rosters) = (
+            self.plan.lineage(scope).nth(1).unwrap_or(scope),
+            &mut self.rosters,
+        );
+        if let Some(Assignment { voters, .. }) = rosters.assignments.get_mut(&scope.cluster) {
+            voters.push(voters[parent.group as usize].clone());
+        }
+        self.granted
+            .extend(self.granted.get(&parent).cloned().map(|all| (scope, all)));
+        rosters
+            .left
+            .extend(rosters.left.get(&parent).cloned().map(|all| (scope, all)));
+        rosters
+            .open
+            .extend(rosters.open.get(&parent).cloned().map(|all| (scope, all)));
+        if let Some(target) = rosters.targets.get(&parent).cloned() {
+            self.open_change(scope, target);
         }
     }
 

@@ -160,7 +160,8 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
     let dials_ns = u64::from(!world.nodes.iter().all(|node| node.is_up())) * DIAL_TIMEOUT_NS;
     world.calm()?;
     let healed_at = world.now();
-    *recovered_ns = recover(world, healed_at)?;
+    world.finish_splits(2 * bound_ns(world))?;
+    *recovered_ns = recover(world, world.now())?;
     world.run_until(world.now().max(healed_at + CALM_NS))?;
     world.judge_stack()?;
     world.stop_services();

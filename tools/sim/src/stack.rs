@@ -50,6 +50,7 @@ mod restore;
 mod restore_points;
 mod restored_reads;
 mod services;
+pub(crate) mod splits;
 pub(crate) mod stores;
 mod successor;
 mod wires;

@@ -279,7 +279,8 @@ impl World {
                     id: raft::ids::NodeId(at as u32 + 1),
                     members: members.clone(),
                     founders: cluster.founders(),
-                    groups: cluster.groups,
+                    groups: plan.founding_groups(number),
+                    founding_groups: plan.founding_groups(number),
                     clock,
                     clock_wrong_at: u64::MAX,
                     disks: (0..plan.cores).map(&mut disk).collect(),
@@ -620,6 +621,7 @@ impl World {
         // Each fault has its own random stream, so that leaving one out changes no other.
         let number = self.struck;
         self.struck += 1;
+        self.count_groups();
         self.random = Chance::named(self.plan.seed.wrapping_add(number << 32), "faults");
         let kinds: &[Kind] = &self.plan.swarm.kinds;
         let kind = self.random.pick(kinds);

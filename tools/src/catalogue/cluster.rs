@@ -122,6 +122,14 @@ entries! {
         explanation: "The time given with --timeout has passed. Groups that have already received the change continue with \
             it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
             node that is being removed before the command has succeeded." }
+    REASSIGNMENT_REFUSED { code: "E4043", title: "the ledgers cannot be given to that group", exit: Failed,
+        fix: ["show which group has each ledger:  quorate cluster assign"],
+        explanation: "A split gives some ledgers of one group to a new group, and an assignment gives ledgers without \
+            accounts to a group that exists. The cause says why this one is impossible. Nothing was changed." }
+    REASSIGNMENT_UNFINISHED { code: "E4044", title: "the split or the assignment is not complete yet", exit: Failed,
+        fix: ["start the nodes that  quorate status  misses, and run the same command again"],
+        explanation: "The time given with --timeout has passed. The nodes complete an accepted split or assignment by \
+            themselves, as soon as group 0 and both groups concerned have a majority. Running the command again only waits." }
     MAP_NOT_EVERYWHERE { code: "E4060", title: "not every node is known to have this map of regions", exit: Failed,
         fix: ["copy the map to the node that the cause names, wait for `quorate status --bank --until same-map`, then run the same command again",
             "if that node is permanently lost, remove it from its cluster:  quorate cluster members --remove NODE"],

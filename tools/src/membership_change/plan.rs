@@ -109,7 +109,7 @@ impl Survey<'_> {
     }
 
     /// Returns the voters of each group's current target, with its preferred leader first.
-    fn wanted_voters(&self) -> Result<Vec<Vec<NodeId>>, String> {
+    pub(crate) fn wanted_voters(&self) -> Result<Vec<Vec<NodeId>>, String> {
         let groups = self.groups();
         if groups > GROUPS_MAX as u64 {
             return Err(format!(

@@ -5,6 +5,7 @@ mod clients;
 mod drill;
 mod exchanges;
 mod flags;
+mod grow;
 mod reads;
 mod reports;
 mod roll;
@@ -142,6 +143,8 @@ enum Task {
     World(world::World),
     /// Replace or upgrade the nodes one at a time under load, while leaders are killed
     Roll(roll::Roll),
+    /// Grow a cluster to six nodes and eight groups under a bank's load, and shrink it again
+    Grow(grow::Grow),
     /// Compare the latency of payments with and without the worst reads beside them
     Reads(reads::Reads),
     /// Erase all nodes under load, restore the cluster, and prove what has survived
@@ -159,6 +162,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         None => load(arguments, &options(arguments)?, output),
         Some(Task::World(world)) => world::run(world, output),
         Some(Task::Roll(roll)) => roll::run(roll, output),
+        Some(Task::Grow(grow)) => grow::run(grow, output),
         Some(Task::Reads(reads)) => reads::run(reads, output),
         Some(Task::Drill(drill)) => drill::run(drill, output),
         Some(Task::Exchanges(exchanges)) => exchanges::run(exchanges, output),

@@ -11,11 +11,12 @@
 mod all;
 
 use std::io::{self, Write};
+use std::ops::Deref;
 use std::time::Duration;
 
 use clap::Args;
 use engine::changes::{Cursor, Position};
-use engine::gateway::route::group_of;
+
 use engine::{Client, ClientError, GroupId};
 use ledger::change::{Change, ChangedAccount, ChangesFilter};
 use ledger::instruction::operation;
@@ -146,16 +147,10 @@ fn print_group(
     client: Client,
     mut cursor: Option<Cursor>,
 ) -> Result<(), Failure> {
-    let groups = client.layout().groups;
-    if groups > 1 && arguments.ledger.is_none() {
-        log::warn!(
-            "these are only the changes of group 0 of {groups}; --all prints those of all groups"
-        );
-    }
-    let group = GroupId(group_of(arguments.ledger.unwrap_or(0), groups));
     let mut feed = Feed {
         client,
-        group,
+        group: GroupId(0),
+        version: None,
         arguments,
     };
     let mut left = arguments.count.unwrap_or(u64::MAX);
@@ -200,6 +195,8 @@ fn print_group(
 struct Feed<'a> {
     client: Client,
     group: GroupId,
+    /// The last version of the directory that has changed the group's ledgers, once it is known.
+    version: Option<u32>,
     arguments: &'a Arguments,
 }
 
@@ -213,11 +210,7 @@ impl Feed<'_> {
             reserved: [0; 44],
         };
         let reply = loop {
-            match (self.client).request(
-                self.group,
-                operation::GET_CHANGES,
-                filter.as_bytes().to_vec(),
-            ) {
+            match self.request(filter) {
                 Err(error) if waits_out(self.arguments, &error) => {}
                 reply => break reply,
             }
@@ -241,6 +234,22 @@ impl Feed<'_> {
             )
         })?;
         Ok(changes.to_vec())
+    }
+
+    /// Sends a read to the group that has the ledger now. A new group continues its parent's numbers.
+    fn request(
+        &mut self,
+        mut filter: ChangesFilter,
+    ) -> Result<impl Deref<Target = [u8]> + use<>, ClientError> {
+        let (ledger, group, known) = (self.arguments.ledger, &mut self.group, &mut self.version);
+        self.client.with_directory(|client, directory| {
+*group = GroupId(directory.group_of(ledger.unwrap_or(0)));
+let (groups, version) = (directory.groups(), directory.version_of(group.0));
+let is_new = known.replace(version).map_or(groups > 1 && ledger.is_none(), |known| known != version);
+if is_new { log::warn!("these are only the changes of group {group} of {groups}; --all prints those of all groups"); }
+filter.reserved[0] = u8::from(version > 0) * ChangesFilter::WITH_INHERITED_ROWS;
+client.request(*group, operation::GET_CHANGES, filter.as_bytes().to_vec())
+})?
     }
 
     /// Checks that `last` is the change that the cursor was made for, and returns its anchor, which

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{limits, members, rebalance, upgrade};
+use super::{limits, members, reassign, rebalance, upgrade};
 use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -25,7 +25,11 @@ pub(crate) struct Arguments {
 enum Action {
     /// Show, add, remove and replace the nodes of a running cluster
     Members(members::Arguments),
-    /// Move leaders and copies of groups from busy cores to idle ones
+    /// Give some ledgers of a group to a new group, with their accounts and history
+    Split(reassign::SplitArguments),
+    /// Show which group has each ledger, or choose the group of a new ledger
+    Assign(reassign::AssignArguments),
+    /// Split busy groups, and move leaders and copies from busy cores to idle ones
     Rebalance(rebalance::Arguments),
     /// Enable new features after all nodes run the newer version
     Upgrade(upgrade::Arguments),
@@ -37,7 +41,11 @@ impl Arguments {
     pub(crate) const fn logs_progress(&self) -> bool {
         matches!(
             self.action,
-            Action::Members(_) | Action::Rebalance(_) | Action::Upgrade(_)
+            Action::Members(_)
+                | Action::Split(_)
+                | Action::Assign(_)
+                | Action::Rebalance(_)
+                | Action::Upgrade(_)
         )
     }
 }
@@ -47,6 +55,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Action::Members(arguments) => members::run(arguments, output),
         Action::Rebalance(arguments) => rebalance::run(arguments, output),
         Action::Upgrade(arguments) => upgrade::run(arguments, output),
+        Action::Split(arguments) => reassign::split(arguments, output),
+        Action::Assign(arguments) => reassign::assign(arguments, output),
         Action::Limits(arguments) => limits::run(arguments, output),
     }
 }

@@ -132,10 +132,14 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let report = match &arguments.store {
         None => {
             let mut client = arguments.nodes.client(arguments.timeout)?;
-            let groups = client.layout().groups;
+
             start()?.repeat(|run| {
                 run.check_residency(&mut client)?;
-                (0..groups).try_for_each(|group| run.update(&mut client, group))
+                client
+                    .with_directory(|client, directory| {
+                        (0..directory.groups()).try_for_each(|group| run.update(client, group))
+                    })
+                    .map_err(|error| unanswered(&error, arguments.nodes.addresses_text()))?
             })?
         }
         Some(address) => {

@@ -60,7 +60,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) cores: u16,
 
-    /// Number of Raft groups, which are spread over the cores. It cannot be changed later
+    /// Number of Raft groups, which are spread over the cores. Except in a region, `quorate cluster split` adds more later
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(crate) groups: u64,
 
@@ -163,7 +163,7 @@ fn advice(cores: u16, groups: u64, processors: usize) -> Option<String> {
     let (busy, fitting) = (groups.min(cores.into()), (processors as u64 / 2).min(256));
     (2 * busy < fitting).then(|| {
         format!(
-            "--cores {cores} --groups {groups} will keep only about {} of this machine's {processors} processors busy, and the groups cannot be changed later; \
+            "--cores {cores} --groups {groups} will keep only about {} of this machine's {processors} processors busy; \
              for more throughput, format empty folders with  --cores {fitting} --groups {}  and spread the accounts over that many ledgers",
             2 * busy,
             groups.max(fitting)

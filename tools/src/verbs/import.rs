@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::Args;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
-use engine::gateway::route::group_of;
+
 use net::tigerbeetle::client::{Client, ClientError, Options};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
@@ -130,7 +130,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     import.read(&mut history)?;
     let mut report = ImportReport {
         schema_version: SCHEMA_VERSION,
-        notes: report::notes(&history, import.target.groups, arguments.ahead),
+        notes: report::notes(&history, import.target.directory.groups(), arguments.ahead),
         ..ImportReport::default()
     };
     if let Some(refusal) = import.rules.first_refusal().filter(|_| arguments.dry_run) {
@@ -236,7 +236,7 @@ fn take_over(
 impl Import<'_> {
     /// Returns the group of the new cluster that holds a ledger.
     fn group_of(&self, ledger: u32) -> u64 {
-        group_of(ledger, self.target.groups)
+        self.target.directory.group_of(ledger)
     }
 
     /// Returns the addresses of the TigerBeetle replicas as text for error messages.

@@ -73,7 +73,7 @@ struct Group {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut client = arguments.nodes.client(arguments.timeout)?;
-    let all = 0..client.layout().groups;
+    let all = 0..arguments.nodes.directory(&mut client)?.groups();
     let wanted = TableRows {
         accounts: arguments.accounts_max.unwrap_or(0).into(),
         transfers: arguments.transfers_max.unwrap_or(0).into(),

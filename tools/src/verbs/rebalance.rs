@@ -1,10 +1,12 @@
-//! `quorate cluster rebalance` measures the load, and moves leaders and copies from busy cores to idle ones.
+//! `quorate cluster rebalance` measures the load, splits busy groups, and moves leaders and copies from busy
+//! cores to idle ones.
 //!
 //! Each move is a membership change of its own. So an interrupted command leaves
 //! at most one move unfinished.
 
 mod measurement;
 mod planner;
+mod splits;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use serde::Serialize;
 
 use self::measurement::Measurement;
 use self::planner::{CoreChange, MOVES_MAX, Move, MoveKind};
+use self::splits::Split;
+use super::reassign;
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
@@ -31,8 +35,8 @@ Examples:
   quorate cluster rebalance --addresses 10.0.0.1:4000
   quorate cluster rebalance --addresses 10.0.0.1:4000 --duration 10m --apply
 
-Run it under the usual load, in a cluster that uses `quorate cluster members --copies`. The \
-command makes one move at a time, and can safely be interrupted and run again.";
+Run it under the usual load. Groups move only in a cluster that uses `quorate cluster members --copies`. The \
+command makes one change at a time, and can safely be interrupted and run again.";
 
 /// Flags of `quorate cluster rebalance`.
 #[derive(Clone, Debug, Args)]
@@ -45,11 +49,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
     duration: Duration,
 
-    /// Make the moves, instead of only proposing them
+    /// Make the splits and the moves, instead of only proposing them
     #[arg(long)]
     apply: bool,
 
-    /// How long to wait for each move [default: until it is complete]
+    /// How long to wait for each change [default: until it is complete]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     timeout: Option<Duration>,
 }
@@ -58,16 +62,88 @@ pub(crate) struct Arguments {
 struct RebalanceReport {
     schema_version: u32,
     applied: bool,
+    splits: Vec<Split>,
     moves: Vec<Move>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut survey = Survey::take(&arguments.nodes)?;
-    let mut assignment = settled_assignment(&mut survey, arguments)?;
-    let measured = Measurement::take(&arguments.nodes, &survey, &assignment, arguments.duration)?;
-    let moves = planner::plan(&measured.nodes, measured.groups.into_values().collect());
-    for (number, next) in (1..).zip(&moves).filter(|_| arguments.apply) {
-        survey = Survey::take(&arguments.nodes)?;
+    let (mut assignment, mut splits, mut moves) = measure(&mut survey, arguments)?;
+    if arguments.apply && !splits.is_empty() {
+        splits = make_splits(arguments, splits)?;
+        if assignment.is_some() {
+            measurement::poll(&arguments.nodes, &survey)?;
+            (assignment, _, moves) = measure(&mut Survey::take(&arguments.nodes)?, arguments)?;
+        }
+    }
+    if let Some(assignment) = assignment.filter(|_| arguments.apply) {
+        make_moves(arguments, assignment, &moves)?;
+    }
+    let report = RebalanceReport {
+        schema_version: SCHEMA_VERSION,
+        applied: arguments.apply,
+        splits,
+        moves,
+    };
+    Ok(Answer::done(formatted(
+        output,
+        &report,
+        ToString::to_string,
+    )))
+}
+
+/// The present voters of all groups, unless every node has every group, and the changes that are proposed.
+type Proposal = (Option<Assignment>, Vec<Split>, Vec<Move>);
+
+fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, Failure> {
+    check_all_answer(survey).map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
+    let assignment = settled_assignment(survey, arguments)?;
+    let voters = assignment
+        .as_ref()
+        .map_or_else(|| survey.wanted_voters(), |it| Ok(it.voters.clone()));
+    let voters = voters.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
+    let measured = Measurement::take(&arguments.nodes, survey, &voters, arguments.duration)?;
+    let groups = Vec::from_iter(measured.groups.into_values());
+    let splits = reassign::check_cluster(survey)
+        .map(|()| splits::plan(&measured.nodes, &groups, &measured.ledgers));
+    let moves = assignment
+        .as_ref()
+        .map(|_| planner::plan(&measured.nodes, groups));
+    Ok((
+        assignment,
+        splits.unwrap_or_default(),
+        moves.unwrap_or_default(),
+    ))
+}
+
+/// Returns the splits that were made. The rules may forbid some, which must not prevent the moves.
+fn make_splits(arguments: &Arguments, splits: Vec<Split>) -> Result<Vec<Split>, Failure> {
+    let (mut made, count) = (Vec::new(), splits.len());
+    for (number, split) in (1..).zip(splits) {
+        log::info!("split {number} of {count}: {split}");
+        match reassign::reassign(
+            &arguments.nodes,
+            &split.ledgers,
+            None,
+            arguments.timeout.unwrap_or(reassign::TIMEOUT),
+        ) {
+            Ok(_) => made.push(split),
+            Err(failure) if failure.is(&cluster::REASSIGNMENT_REFUSED) => {
+                log::warn!("it is left out: {}", failure.evidence())
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(made)
+}
+
+fn make_moves(
+    arguments: &Arguments,
+    mut assignment: Assignment,
+    moves: &[Move],
+) -> Result<(), Failure> {
+    for (number, next) in (1..).zip(moves) {
+        let mut survey = Survey::take(&arguments.nodes)?;
         if survey.target() != assignment.pool.cluster {
             let cause = "another command has changed the cluster meanwhile, so the remaining moves are not made";
             return Err(survey.failure(&cluster::ORDER_REFUSED, cause));
@@ -80,33 +156,26 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             measurement::poll(&arguments.nodes, &survey)?;
         }
     }
-    let report = RebalanceReport {
-        schema_version: SCHEMA_VERSION,
-        applied: arguments.apply,
-        moves,
-    };
-    Ok(Answer::done(formatted(
-        output,
-        &report,
-        ToString::to_string,
-    )))
+    Ok(())
 }
 
 /// Returns the present voters of all groups. With `--apply`, it first completes an interrupted change.
 fn settled_assignment(
     survey: &mut Survey<'_>,
     arguments: &Arguments,
-) -> Result<Assignment, Failure> {
+) -> Result<Option<Assignment>, Failure> {
     let refused = |cause: String| survey.failure(&cluster::ORDER_REFUSED, cause);
     let present = survey.target();
     let plan = survey
         .plan(present.clone(), survey.copies(), false)
         .map_err(refused)?;
     let Plan::Assigned(assignment) = &plan else {
-        let cause = "every node has every group, so none can move; run `quorate cluster members --copies N` first";
-        return Err(refused(cause.to_owned()));
+        reassign::check_cluster(survey)?;
+        log::info!(
+            "every node has every group, so none can move; `quorate cluster members --copies N` changes that"
+        );
+        return Ok(None);
     };
-    check_all_answer(survey).map_err(refused)?;
     let open = survey.open(&present).join("; ");
     // Completing a change here keeps the groups that have not received it where they are. That is
     // impossible after a removal or a new number of copies, for which the plan has a new target.
@@ -119,7 +188,7 @@ fn settled_assignment(
         log::info!("completing the previous change: {open}");
         survey.carry_out(&plan, arguments.timeout)?;
     }
-    Ok(assignment.clone())
+    Ok(Some(assignment.clone()))
 }
 
 fn check_all_answer(survey: &Survey<'_>) -> Result<(), String> {
@@ -129,6 +198,17 @@ fn check_all_answer(survey: &Survey<'_>) -> Result<(), String> {
             "node {node} does not answer, and must be started or removed first"
         )),
         None => Ok(()),
+    }
+}
+
+impl fmt::Display for Split {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the ledgers {} off group {}",
+            reassign::ledgers_text(&self.ledgers),
+            self.group
+        )
     }
 }
 
@@ -159,13 +239,20 @@ impl fmt::Display for CoreChange {
 
 impl fmt::Display for RebalanceReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.moves.is_empty() {
+        if self.moves.is_empty() && self.splits.is_empty() {
             return writeln!(
                 f,
-                "No move would relieve a busy core throughout the measurement; `quorate status --watch` shows the load."
+                "No move or split would relieve a busy core throughout the measurement; `quorate status --watch` shows the load."
             );
         }
-        for (number, one) in (1..).zip(&self.moves) {
+        for (number, one) in (1..).zip(&self.splits) {
+            let [load, share] = [one.load_ratio, one.transfers_ratio].map(core_share);
+            writeln!(
+                f,
+                "{number:>2}. split {one}\n      the group needs {load} of a core, and these ledgers have {share} of its transfers"
+            )?;
+        }
+        for (number, one) in (self.splits.len() + 1..).zip(&self.moves) {
             writeln!(
                 f,
                 "{number:>2}. move {one}\n      {}\n      {}",
@@ -174,12 +261,12 @@ impl fmt::Display for RebalanceReport {
         }
         let outcome = match self.applied {
             false => {
-                "Nothing was changed. With --apply, the command measures again and makes the moves."
+                "Nothing was changed. With --apply, the command measures again and makes the changes."
             }
             true if self.moves.len() == MOVES_MAX => {
                 "These moves were made. Run the command again for further ones."
             }
-            true => "All moves were made.",
+            true => "All changes were made.",
         };
         writeln!(f, "\n{outcome}")
     }

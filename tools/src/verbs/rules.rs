@@ -114,8 +114,8 @@ struct Connection {
 impl Connection {
     /// Returns a client of the cluster, and the number of its groups.
     fn open(&self) -> Result<(Client, u64), Failure> {
-        let client = self.nodes.client(self.timeout)?;
-        let groups = client.layout().groups;
+        let mut client = self.nodes.client(self.timeout)?;
+        let groups = self.nodes.directory(&mut client)?.groups();
         Ok((client, groups))
     }
 

@@ -171,7 +171,13 @@ fn query_groups(
 ) -> Vec<(String, u64, PaymentTrace)> {
     let mut found = Vec::new();
     regions.retain_mut(|Region { name, client }| {
-        let (cluster, groups) = (client.layout().cluster as u32, client.layout().groups);
+        let (cluster, groups) = match client.directory() {
+            Ok(directory) => (client.layout().cluster as u32, directory.groups()),
+            Err(error) => {
+                unanswered.push(format!("{name}, group 0: {error}"));
+                return false;
+            }
+        };
         let queried = (0..groups).try_for_each(|group| {
             let reply = client.request(GroupId(group), TRACE_PAYMENT, id.to_le_bytes().to_vec());
             let reply = reply.map_err(|error| format!("{name}, group {group}: {error}"))?;

@@ -87,7 +87,10 @@ struct Missing {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut client = arguments.nodes.client(arguments.timeout)?;
-    let (local_cluster, groups) = (client.layout().cluster as u32, client.layout().groups);
+    let (local_cluster, groups) = (
+        client.layout().cluster as u32,
+        arguments.nodes.directory(&mut client)?.groups(),
+    );
     let mut report = TransactionsReport {
         schema_version: SCHEMA_VERSION,
         dismissed: arguments.dismiss.map(|_| 0),

@@ -67,7 +67,7 @@ fn two_busy_groups_on_one_node_are_parted_under_load_and_then_stay() {
 
         let apply = format!("{REBALANCE} --apply");
         until("a move is made", || {
-            shell.run(&apply).1.contains("All moves were made")
+            shell.run(&apply).1.contains("All changes were made")
         });
         let after = holders(&change(&cluster, ""));
         assert!(after[busy[0]].is_disjoint(&after[busy[1]]));
@@ -114,7 +114,7 @@ fn the_status_shows_the_load_of_the_nodes_that_have_the_busy_ledgers() {
 fn a_cluster_without_copies_or_with_a_stopped_node_is_not_rebalanced() {
     let mut cluster = founded(3);
     let apply = format!("{REBALANCE} --apply --output json");
-    operator(&cluster).ends(&apply, 1, &["every node has every group"]);
+    operator(&cluster).ends(&apply, 0, &["every node has every group"]);
     change(&cluster, "--copies 3");
     cluster.kill(0);
     operator(&cluster).ends(&apply, 1, &["node 1 does not answer"]);

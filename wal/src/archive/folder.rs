@@ -20,7 +20,11 @@
 //! - The threads end when the last archive and the last handle are dropped.
 
 mod idle;
+mod inheriting;
 mod making;
+
+#[doc(hidden)]
+pub use inheriting::OFFERED;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -41,8 +45,8 @@ use crate::archive::leaving::Departures;
 use crate::archive::retired;
 use crate::archive::unchanged::Unchanged;
 use crate::archive::{
-    Archive, ArchiveError, Completion, Contents, FileKind, Maker, Name, PIECE_BYTES_MAX, Place,
-    QUEUE_BYTES_MAX, READS_MAX,
+    Archive, ArchiveError, Completion, Contents, FileKind, Inheritance, Maker, Name,
+    PIECE_BYTES_MAX, Place, QUEUE_BYTES_MAX, READS_MAX,
 };
 use crate::cipher::DataKeys;
 use crate::cipher::file::{Decryptor, EncryptedFile, Encryptor, clear_bytes};
@@ -281,6 +285,8 @@ enum Command {
     Retire(Name),
     Evict(Name),
     RemoveGroup(u64),
+    /// Offers files in the archive at this path.
+    HandDown(PathBuf, Name, Option<Inheritance>),
     /// Records whether a chapter passed its verification.
     Judge(Name, bool),
 }
@@ -298,6 +304,9 @@ pub struct FolderArchive {
     reads: usize,
     watch: Watch,
     trusts_unchanged: bool,
+    /// The archives of all cores of the node, in their order.
+    all_cores: Vec<PathBuf>,
+    offers_seen: Option<u64>,
 }
 
 impl std::fmt::Debug for FolderArchive {
@@ -356,6 +365,8 @@ impl FolderArchive {
             reads: 0,
             watch,
             trusts_unchanged: false,
+            all_cores: vec![path.to_owned()],
+            offers_seen: None,
         })
     }
 
@@ -364,6 +375,14 @@ impl FolderArchive {
     #[must_use]
     pub const fn trusting_unchanged(mut self, trusts: bool) -> Self {
         self.trusts_unchanged = trusts;
+        self
+    }
+
+    /// Sets the archives of all cores of the node, of which there is at least one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn among(mut self, all_cores: Vec<PathBuf>) -> Self {
+        self.all_cores = all_cores;
         self
     }
 
@@ -559,6 +578,20 @@ impl Archive for FolderArchive {
         self.command(Command::Evict(name));
     }
 
+    fn hand_down(&mut self, _now_ns: u64, manifest: Name, files: Option<Inheritance>) -> bool {
+        let to = self.all_cores[manifest.group as usize % self.all_cores.len()].clone();
+        self.command(Command::HandDown(to, manifest, files));
+        true
+    }
+
+    fn heirs_now(&mut self) -> Vec<u64> {
+        inheriting::heirs(&self.state.path, &mut self.offers_seen)
+    }
+
+    fn inherit_now(&mut self, group: u64, accepts: bool) -> Result<(), ArchiveError> {
+        inheriting::inherit(&self.state.path, group, accepts).map_err(|error| fault(&error))
+    }
+
     fn has_lost(&mut self) -> bool {
         let has_lost = self.watch.has_lost();
         if has_lost {
@@ -711,10 +744,10 @@ fn perform(
             }
             None
         }
-        Command::Cool(name) => {
-            // This is only a hint. If it fails, the kernel evicts the pages later.
-            let _ = cool(state, name);
-            None
+        // This is only a hint. If it fails, the kernel evicts the pages later.
+        Command::Cool(name) => cool(state, name).ok().and(None),
+        Command::HandDown(to, manifest, files) => {
+            Some(inheriting::hand_down(state, &to, manifest, files.as_ref()))
         }
         Command::Remove(name) => Some(Completion::Removed(name, remove(state, leaving, name))),
         Command::Judge(name, is_sound) => {

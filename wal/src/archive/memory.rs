@@ -12,8 +12,8 @@ use bytes::Bytes;
 use foundation::split_mix::SplitMix64;
 
 use crate::archive::{
-    Archive, ArchiveError, Completion, Contents, Maker, Name, PIECE_BYTES_MAX, Place,
-    QUEUE_BYTES_MAX, READS_MAX,
+    Archive, ArchiveError, Completion, Contents, FileKind, Inheritance, Maker, Name,
+    PIECE_BYTES_MAX, Place, QUEUE_BYTES_MAX, READS_MAX,
 };
 use crate::device::Errno;
 use crate::shortage::Shortage;
@@ -30,6 +30,8 @@ enum Pending {
     Retire(Name),
     Evict(Name),
     RemoveGroup(u64),
+    /// The first field is the store of the new group's core, unless that is this one.
+    HandDown(Option<MemoryStore>, Name, Option<Inheritance>),
 }
 
 impl Pending {
@@ -43,9 +45,14 @@ impl Pending {
             Self::Retire(name) => Self::Retire(*name),
             Self::Evict(name) => Self::Evict(*name),
             Self::RemoveGroup(group) => Self::RemoveGroup(*group),
+            // A copy of one disk must not write to another.
+            Self::HandDown(_, manifest, files) => Self::HandDown(None, *manifest, files.clone()),
         }
     }
 }
+
+/// The files that are offered to a group, each with whether it is retired, or `None` if none may ever be.
+type Offer = Option<Vec<(Name, Arc<Vec<u8>>, bool)>>;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -53,6 +60,7 @@ struct Inner {
     files: BTreeMap<Name, Arc<Vec<u8>>>,
     /// The names of those files that are retired.
     retired: BTreeSet<Name>,
+    offers: BTreeMap<u64, Offer>,
     /// The unfinished files, each as a list of its pieces.
     partials: BTreeMap<Name, Vec<Vec<u8>>>,
     pending: VecDeque<(u64, Pending)>,
@@ -79,6 +87,8 @@ pub struct MemoryStore(Arc<Mutex<Inner>>);
 pub struct MemoryArchive {
     store: MemoryStore,
     life: u64,
+    /// The stores of all cores of the node, or none if it has only this core.
+    all_cores: Vec<MemoryStore>,
 }
 
 impl MemoryStore {
@@ -104,6 +114,7 @@ impl MemoryStore {
         MemoryArchive {
             store: self.clone(),
             life,
+            all_cores: Vec::new(),
         }
     }
 
@@ -202,6 +213,7 @@ impl MemoryStore {
         let mut inner = copy.lock();
         (inner.files, inner.partials) = (files, partials);
         inner.retired.clone_from(&self.lock().retired);
+        inner.offers.clone_from(&self.lock().offers);
         for pending in pending.into_iter().take(happened) {
             inner.happen(pending);
         }
@@ -216,6 +228,7 @@ impl MemoryStore {
         inner.life += 1;
         inner.files.clear();
         inner.retired.clear();
+        inner.offers.clear();
         inner.partials.clear();
         inner.pending.clear();
     }
@@ -260,8 +273,9 @@ impl MemoryStore {
     pub fn exchange(&self, other: &Self) {
         let files = other.lock().files.clone();
         let retired = other.lock().retired.clone();
+        let offers = other.lock().offers.clone();
         let mut inner = self.lock();
-        (inner.files, inner.retired) = (files, retired);
+        (inner.files, inner.retired, inner.offers) = (files, retired, offers);
         inner.partials.clear();
     }
 
@@ -276,6 +290,16 @@ impl MemoryStore {
         inner
             .retired
             .extend(other.retired.iter().filter(|name| is_wanted(**name)));
+        let is_heir = |(group, _): &(u64, Offer)| {
+            is_wanted(Name {
+                group: *group,
+                kind: FileKind::Manifest,
+                number: 0,
+            })
+        };
+        inner
+            .offers
+            .extend(other.offers.clone().into_iter().filter(is_heir));
     }
 
     /// Returns a new store with the same finished files, like a copy of the disk.
@@ -284,6 +308,7 @@ impl MemoryStore {
         let copy = Self::new(0);
         copy.lock().files = self.lock().files.clone();
         copy.lock().retired = self.lock().retired.clone();
+        copy.lock().offers = self.lock().offers.clone();
         copy
     }
 }
@@ -379,6 +404,10 @@ impl Inner {
                 self.files.retain(|name, _| name.group != group);
                 None
             }
+            Pending::HandDown(to, manifest, files) => Some(match failed {
+                Some(error) => Completion::Failed(manifest, error),
+                None => self.hand_down(to, manifest, files),
+            }),
             Pending::Evict(name) => {
                 if self.retired.remove(&name) {
                     self.files.remove(&name);
@@ -386,18 +415,47 @@ impl Inner {
                 None
             }
             Pending::Read(name, offset, bytes, token, may_end) => {
-                let length = self
-                    .files
-                    .get(&name)
-                    .filter(|_| may_end)
-                    .map(|file| file.len() as u64);
-                let offset = length.map_or(offset, |length| offset.min(length));
-                let bytes = length.map_or(bytes, |length| bytes.min((length - offset) as usize));
+                let (offset, bytes) = self.within(name, offset, bytes, may_end);
                 let found = self.open().and_then(|()| self.read(name, offset, bytes));
                 self.read_bytes += found.as_ref().map_or(0, |found| found.len() as u64);
                 Some(Completion::Read(token, failed.map_or(found, Err)))
             }
         }
+    }
+
+    /// Returns the offset and the length of a read, which is shortened to the file if it `may_end` earlier.
+    fn within(&self, name: Name, offset: u64, bytes: usize, may_end: bool) -> (u64, usize) {
+        let file = self.files.get(&name).filter(|_| may_end);
+        let length = file.map_or(u64::MAX, |file| file.len() as u64);
+        (
+            offset.min(length),
+            length.saturating_sub(offset).min(bytes as u64) as usize,
+        )
+    }
+
+    fn hand_down(
+        &mut self,
+        to: Option<MemoryStore>,
+        manifest: Name,
+        files: Option<Inheritance>,
+    ) -> Completion {
+        let offer = files.map(|files| {
+            let inherited = self.files.iter().filter_map(|(name, bytes)| {
+                let (name, is_retired) = files.name_of(*name, manifest)?;
+                Some((name, Arc::clone(bytes), is_retired))
+            });
+            inherited
+                .chain([(manifest, Arc::new(files.manifest.clone()), false)])
+                .collect()
+        });
+        let mut other = to.as_ref().map(MemoryStore::lock);
+        other
+            .as_deref_mut()
+            .unwrap_or(self)
+            .offers
+            .entry(manifest.group)
+            .or_insert(offer);
+        Completion::Finished(manifest, Arc::new([]))
     }
 
     fn read(&self, name: Name, offset: u64, bytes: usize) -> Result<Bytes, ArchiveError> {
@@ -421,6 +479,13 @@ fn whole(mut pieces: Vec<Vec<u8>>) -> Vec<u8> {
 }
 
 impl MemoryArchive {
+    /// Sets the stores of all cores of the node, in their order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn among(self, all_cores: Vec<MemoryStore>) -> Self {
+        Self { all_cores, ..self }
+    }
+
     fn begin_read(&self, now_ns: u64, bytes: usize, read: Pending) -> bool {
         let has_room = |inner: &MutexGuard<'_, Inner>| {
             inner.waiting().1 < READS_MAX && bytes <= PIECE_BYTES_MAX
@@ -558,6 +623,41 @@ impl Archive for MemoryArchive {
         if let Some(mut inner) = self.alive() {
             inner.queue(now_ns, Pending::Evict(name));
         }
+    }
+
+    fn hand_down(&mut self, now_ns: u64, manifest: Name, files: Option<Inheritance>) -> bool {
+        let to = self
+            .all_cores
+            .get(manifest.group as usize % self.all_cores.len().max(1));
+        let to = to.filter(|to| !Arc::ptr_eq(&to.0, &self.store.0)).cloned();
+        if let Some(mut inner) = self.alive() {
+            inner.queue(now_ns, Pending::HandDown(to, manifest, files));
+        }
+        true
+    }
+
+    fn heirs_now(&mut self) -> Vec<u64> {
+        let inner = self.store.lock();
+        inner
+            .offers
+            .iter()
+            .filter_map(|(group, offer)| offer.as_ref().and(Some(*group)))
+            .collect()
+    }
+
+    fn inherit_now(&mut self, group: u64, accepts: bool) -> Result<(), ArchiveError> {
+        let mut inner = self.store.lock();
+        for (name, bytes, is_retired) in inner
+            .offers
+            .remove(&group)
+            .flatten()
+            .filter(|_| accepts)
+            .unwrap_or_default()
+        {
+            inner.files.insert(name, bytes);
+            inner.retired.extend(is_retired.then_some(name));
+        }
+        Ok(())
     }
 
     fn poll(&mut self, now_ns: u64, completions: &mut Vec<Completion>) {

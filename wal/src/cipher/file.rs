@@ -19,7 +19,7 @@ use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::archive::Name;
+use crate::archive::{FileKind, Name};
 use crate::cipher::{DataKeys, Derivation, TAG_BYTES, derive, random};
 
 /// The plaintext size of a chunk in bytes. It is a multiple of every page size.
@@ -186,7 +186,20 @@ impl EncryptedFile {
         let bytes = clear_bytes(file.metadata()?.len()).ok_or_else(damaged)?;
         let mut header = Header::new_zeroed();
         file.read_exact_at(header.as_mut_bytes(), 0)?;
-        let is_of = |name| Header::new(header.derivation, name).as_bytes() == header.as_bytes();
+        // A group that was split off an earlier one shares its chapters, and has its snapshot as the first.
+        let is_inherited = |name: Name| {
+            header.group < name.group
+                && header.kind == name.kind as u32
+                && match name.kind {
+                    FileKind::Chapter => header.number == name.number,
+                    FileKind::Snapshot => name.number == 1,
+                    FileKind::Manifest | FileKind::Sealed => false,
+                }
+        };
+        let is_of = |name| {
+            Header::new(header.derivation, name).as_bytes() == header.as_bytes()
+                || is_inherited(name)
+        };
         if header.magic != MAGIC || header.crc != header.checksum() || !name.is_none_or(is_of) {
             return Err(damaged());
         }

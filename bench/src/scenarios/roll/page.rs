@@ -11,11 +11,11 @@ const FAILOVER_NS: u64 = 2_000_000_000;
 
 /// One step of the change, such as starting or killing a node.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Event {
-    pub(super) at_ns: u64,
-    pub(super) what: String,
+pub(crate) struct Event {
+    pub(crate) at_ns: u64,
+    pub(crate) what: String,
     /// True if the step ended a leader that did not hand over its leadership.
-    pub(super) ends_leader: bool,
+    pub(crate) ends_leader: bool,
 }
 
 /// The result of a run.
@@ -36,13 +36,13 @@ pub struct RollReport {
     p99_during_ms: f64,
     p99_without_failovers_ms: f64,
     /// For each second of the run, the highest latency of the requests that were scheduled in it.
-    worst_by_second_ms: Vec<u64>,
+    pub(crate) worst_by_second_ms: Vec<u64>,
     events: Vec<Event>,
     faults: Vec<String>,
 }
 
 impl RollReport {
-    pub(super) fn new(
+    pub(crate) fn new(
         capacity: Option<f64>,
         rate: f64,
         transfers: u64,
@@ -132,11 +132,13 @@ impl fmt::Display for RollReport {
             "p99          {:.1} ms before, {:.1} ms during the changes",
             self.p99_before_ms, self.p99_during_ms
         )?;
-        writeln!(
-            f,
-            "             {:.1} ms without the 2 s after each killed leader",
-            self.p99_without_failovers_ms
-        )?;
+        if self.events.iter().any(|event| event.ends_leader) {
+            writeln!(
+                f,
+                "             {:.1} ms without the 2 s after each killed leader",
+                self.p99_without_failovers_ms
+            )?;
+        }
         match self.faults.is_empty() {
             true => writeln!(
                 f,

@@ -14,10 +14,10 @@ use crate::generator::choice::Choice;
 use crate::generator::workload::mix;
 
 /// The `user_data_64` by which the benchmark knows its own accounts.
-pub(super) const ACCOUNT_TAG: u64 = u64::from_be_bytes(*b"q-bench!");
+pub(crate) const ACCOUNT_TAG: u64 = u64::from_be_bytes(*b"q-bench!");
 /// The numbers of transfers per balance read, and per statement read, in the workload `bank`.
-pub(super) const TRANSFERS_PER_BALANCE: u64 = 4;
-pub(super) const TRANSFERS_PER_STATEMENT: u64 = 1_000;
+pub(crate) const TRANSFERS_PER_BALANCE: u64 = 4;
+pub(crate) const TRANSFERS_PER_STATEMENT: u64 = 1_000;
 /// The skew of a bank's accounts, unless `--zipf` gives another.
 const ZIPF: f64 = 0.99;
 /// The opening balance of a bank's accounts, which no run uses up.
@@ -42,15 +42,15 @@ enum Own {
 }
 
 /// The workload of one run.
-pub(super) struct Mix {
+pub(crate) struct Mix {
     /// The upper half of the run's ids, which begins with its start time.
-    pub(super) run: u64,
-    pub(super) is_bank: bool,
+    pub(crate) run: u64,
+    pub(crate) is_bank: bool,
     has_random_ids: bool,
     /// The number of requests in 100 that have a refused payment.
     refusing: u64,
     seed: u64,
-    pub(super) ledgers: std::ops::Range<u32>,
+    pub(crate) ledgers: std::ops::Range<u32>,
     customers: u32,
     choice: Choice,
     batch: u64,
@@ -58,7 +58,7 @@ pub(super) struct Mix {
 
 impl Mix {
     /// Creates the workload for a cluster with this many groups. Consecutive ledgers lie in different groups.
-    pub(super) fn new(
+    pub(crate) fn new(
         load: &ClientLoad,
         options: &Options,
         groups: u32,
@@ -90,12 +90,12 @@ impl Mix {
         })
     }
 
-    pub(super) fn accounts_per_ledger(options: &Options) -> u64 {
+    pub(crate) fn accounts_per_ledger(options: &Options) -> u64 {
         u64::from(options.accounts) + 3
     }
 
     /// Returns the number of accounts in all ledgers.
-    pub(super) fn account_count(&self) -> usize {
+    pub(crate) fn account_count(&self) -> usize {
         self.ledgers.len() * (self.customers as usize + 3)
     }
 
@@ -108,7 +108,7 @@ impl Mix {
         self.account_id(ledger, self.customers + role as u32)
     }
 
-    pub(super) fn accounts(&self) -> impl Iterator<Item = Account> {
+    pub(crate) fn accounts(&self) -> impl Iterator<Item = Account> {
         self.ledgers.clone().flat_map(move |ledger| {
             (0..self.customers + 3).map(move |number| {
                 let mut account = Account::new(self.account_id(ledger, number), ledger, 1);
@@ -122,7 +122,7 @@ impl Mix {
     }
 
     /// Returns the transfers that pay the opening balances of the accounts with a limit.
-    pub(super) fn deposits(&self) -> impl Iterator<Item = Transfer> {
+    pub(crate) fn deposits(&self) -> impl Iterator<Item = Transfer> {
         self.accounts()
             .filter(|account| account.flags.get() != 0)
             .map(|account| {
@@ -145,25 +145,25 @@ impl Mix {
 }
 
 /// Returns whether this is a payment that the ledger must refuse for lack of funds.
-pub(super) fn is_overdraft(transfer: &Transfer) -> bool {
+pub(crate) fn is_overdraft(transfer: &Transfer) -> bool {
     transfer.amount == TOO_MUCH
 }
 
 /// The requests of one session.
-pub(super) struct Stream<'a> {
-    pub(super) mix: &'a Mix,
+pub(crate) struct Stream<'a> {
+    pub(crate) mix: &'a Mix,
     ledger: u32,
     /// The state of the random numbers for writes, and that for reads.
     random: [u64; 2],
     /// The number of transfers so far, and the number that full batches would have had.
-    pub(super) made: u64,
+    pub(crate) made: u64,
     due: u64,
     /// The pending transfers of earlier requests that have not been posted yet.
     holds: VecDeque<Transfer>,
 }
 
 impl<'a> Stream<'a> {
-    pub(super) fn new(of: &'a Mix, session: usize) -> Self {
+    pub(crate) fn new(of: &'a Mix, session: usize) -> Self {
         Self {
             mix: of,
             ledger: of.ledgers.start + (session % of.ledgers.len()) as u32,
@@ -180,14 +180,14 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns a random customer account for the next read.
-    pub(super) fn reader(&mut self) -> u128 {
+    pub(crate) fn reader(&mut self) -> u128 {
         let number = self.mix.choice.draw(self.draw(1));
         self.mix.account_id(self.ledger, number)
     }
 
     /// Replaces `transfers` with those of the request with this number. A request that ends with a chain
     /// has one transfer too many, and the next then has one less, which may leave it empty.
-    pub(super) fn fill(&mut self, request: u64, transfers: &mut Vec<Transfer>) {
+    pub(crate) fn fill(&mut self, request: u64, transfers: &mut Vec<Transfer>) {
         transfers.clear();
         self.due += self.mix.batch;
         while self.made + (transfers.len() as u64) < self.due {

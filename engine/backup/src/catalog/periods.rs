@@ -139,7 +139,16 @@ impl Survey<'_> {
                 .filter(|span| barrier.index <= span.last);
             (begun, span.map(|span| span.since))
         });
-        let positions = Some(positions.collect());
+        let mut positions = Vec::from_iter(positions);
+        // A group whose backup goes back to its split is needed for no earlier time.
+        for split in restore_point.splits() {
+            if let (_, Some(since)) = &mut positions[split.child as usize]
+                && *since <= split.time
+            {
+                *since = 0;
+            }
+        }
+        let positions = Some(positions);
         Ok(Some(Probe { time, positions }))
     }
 }

@@ -7,13 +7,16 @@
 //! that change was applied earlier, so these reads find it.
 
 use std::cell::Cell;
-use std::convert::Infallible;
+
 use std::rc::Rc;
 
+use bytes::Bytes;
 use futures_lite::future::or;
-use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
+use ledger::directory::Listing;
+use ledger::instruction::operation::{CLOSE_TIME, GET_DIRECTORY, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
 use raft::levels::Features;
+use raft::ownership::Split;
 use transaction::Ask;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
@@ -75,6 +78,8 @@ pub(super) struct BarrierWriter<'a> {
     /// The time of the first draft that has every change up to the current barriers.
     whole_from: Option<u64>,
     pace: Pace,
+    /// All splits, once there are more than the maker has begun with.
+    new_splits: Option<Vec<Split>>,
 }
 
 impl<'a> BarrierWriter<'a> {
@@ -86,6 +91,7 @@ impl<'a> BarrierWriter<'a> {
             last_time: 0,
             drafted_at: 0,
             whole_from: None,
+            new_splits: None,
             pace: Pace::new(shared.settings.light_every),
         }
     }
@@ -99,13 +105,17 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Infallible {
+    /// Writes barriers until a group has been split, and then returns all splits.
+    pub(super) async fn run(mut self) -> Vec<Split> {
         let MakerState {
             store, settings, ..
         } = self.shared;
         loop {
             let began = store.now();
             let obstacle = self.round(began).await.err();
+            if let Some(splits) = self.new_splits {
+                return splits;
+            }
             self.shared.report(|report| report.of_barriers = obstacle);
             let rest = settings.every.saturating_sub(store.now() - began);
             or(store.pause(rest), self.listen()).await;
@@ -185,8 +195,33 @@ impl<'a> BarrierWriter<'a> {
         if time <= self.last_time {
             return Err(Obstacle::Time(group as u64));
         }
+        self.check_groups().await?;
         self.draft(time, began);
         Ok(())
+    }
+
+    /// Fails unless no group was split before its barrier without the maker knowing the new group.
+    async fn check_groups(&mut self) -> Result<(), Obstacle> {
+        if !Features::of(self.groups[0].barrier_status.level).directory {
+            return Ok(());
+        }
+        let reply = self.request(0, GET_DIRECTORY, Vec::new()).await;
+        let Listing {
+            published,
+            proposed,
+        } = reply
+            .as_deref()
+            .and_then(Listing::decode)
+            .ok_or(Obstacle::Silent(0))?;
+        let (known, newest) = (
+            self.shared.splits.len(),
+            proposed.as_ref().unwrap_or(&published),
+        );
+        self.new_splits = Some(Vec::from_iter(published.splits())).filter(|all| all.len() > known);
+        newest
+            .splits()
+            .nth(known)
+            .map_or(Ok(()), |split| Err(Obstacle::Silent(split.child)))
     }
 
     /// Returns whether a cluster without changes can do without a new draft.
@@ -327,11 +362,17 @@ impl<'a> BarrierWriter<'a> {
     ) -> Result<A, Obstacle> {
         let group = group as u64;
         let body = Vec::from_iter(body.into_iter().flat_map(u64::to_le_bytes));
+        let reply = self.request(group, operation, body).await;
+        let answer = reply.and_then(|reply| A::read_from_bytes(&reply).ok());
+        answer.ok_or(Obstacle::Silent(group))
+    }
+
+    async fn request(&self, group: u64, operation: u8, body: Vec<u8>) -> Option<Bytes> {
         let timeout = async {
             self.shared.store.pause(REQUEST_TIMEOUT_NS).await;
             None
         };
-        let reply = or(
+        or(
             self.port.ask(Ask {
                 group,
                 operation,
@@ -339,8 +380,6 @@ impl<'a> BarrierWriter<'a> {
             }),
             timeout,
         )
-        .await;
-        let answer = reply.and_then(|reply| A::read_from_bytes(&reply).ok());
-        answer.ok_or(Obstacle::Silent(group))
+        .await
     }
 }

@@ -27,7 +27,7 @@ const USUAL_NS_MAX: u64 = SECOND / 2;
 
 pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infallible {
     let store = &shared.store;
-    let mut groups = Vec::from_iter((0..shared.settings.groups).map(Holdings::new));
+    let mut groups = Vec::from_iter((0..shared.summaries.len() as u64).map(Holdings::new));
     // The time that the leaders took for their last uploads, before which a poll would find nothing.
     let mut usual = 0;
     // True from the time when the newest restore point has vanished until there is another.
@@ -119,7 +119,7 @@ async fn publish(
         )));
     }
     leaps.pass(store, time, draft.marked_at).await?;
-    draft.restore_point.put(store).await?;
+    draft.restore_point.put_with(store, &shared.splits).await?;
     if let Policy::Lock(seconds) = shared.settings.policy {
         store.lock_for(&name::moment(time), seconds).await?;
     }

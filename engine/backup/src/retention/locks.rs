@@ -96,7 +96,12 @@ pub(crate) async fn extend_longest(store: &Store, period_seconds: u64) -> Result
 
 /// Returns whether an object could be locked, and is not locked beyond this Unix time in seconds.
 async fn ends_by(store: &Store, name: String, second: u64) -> Result<bool, ObjectError> {
-    match store.perform(Task::LockOf { name: name.clone() }).await {
+    match store
+        .perform(Task::LockOf {
+            name: store.stored_name(&name),
+        })
+        .await
+    {
         Ok(outcome) => Ok(matches!(outcome, Outcome::LockedUntil(end) if end <= second)),
         Err(StoreError::Unsupported | StoreError::NotFound) => Ok(false),
         Err(error) => Err(ObjectError::of_task(&name, error)),

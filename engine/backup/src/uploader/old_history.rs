@@ -59,6 +59,12 @@ impl<S: ObjectStore> Uploader<S> {
                     Done::OldRead(token, reader.read((group, file), offset, bytes).await)
                 });
             }
+            Order::LearnSplits(splits) => {
+                self.store.learn_splits(&splits);
+                self.previous
+                    .iter()
+                    .for_each(|previous| previous.runner.store().learn_splits(&splits));
+            }
             Order::ListOld { token, file } => {
                 let store = self.store.with_attempts(OLD_READ_ATTEMPTS);
                 self.old_reads.push(group, async move {

@@ -23,7 +23,7 @@ use crate::records::account::Account;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record};
 use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
-use crate::records::transaction::{Answer, Context, Reserve, Resolve, State};
+use crate::records::transaction::{Answer, Context, MOVED, Reserve, Resolve, State};
 use crate::records::transaction::{CONCEALED, DELEGATE, RESTARTED, TELL, WITHDRAW, hash_of};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::RuleDecision;
@@ -119,6 +119,28 @@ impl Transacting<'_> {
         waiters.keep_chain(chain_id(context.fingerprint.get()), now);
         self.books.make_room_for_record(&context);
         self.books.open_intent(head, events, rule_decision);
+        self.at = self.at.after(1);
+        head.answer(now)
+    }
+
+    /// Makes an intent that fails because the group has given away a ledger of its events. The deciding
+    /// group records that cause, so that all coordinators of the chain route its next attempt alike.
+    pub(super) fn intend_moved(&mut self, request: &Reserve, own: &[Transfer]) -> Answer {
+        let (context, number, now) = (request.context(), request.number.get(), self.at.first);
+        if !self.books.has_rows_for(&context, OBJECTION_ROWS)
+            || self.books.transactions.has_promised(number)
+        {
+            return Answer::new(State::Busy, now);
+        }
+        let head = IntentHead {
+            objection: [0, MOVED].map(U32::new),
+            ..IntentHead::new(request, own, now)
+        };
+        if context.has(Context::GATE) {
+            self.books.transactions.undelegated.insert(number);
+        }
+        self.books.make_room_for_record(&context);
+        self.books.open_intent(head, Vec::new(), None);
         self.at = self.at.after(1);
         head.answer(now)
     }
@@ -557,7 +579,7 @@ impl Books {
         self.transactions.add_intent(intent);
     }
 
-    fn close_intent(&mut self, number: u128) -> Intent {
+    pub(super) fn close_intent(&mut self, number: u128) -> Intent {
         let intent = self.transactions.remove_intent(number);
         for sum in intent
             .rule_decision

@@ -42,13 +42,25 @@ impl Transacting<'_> {
         let has_intent = makes_intent(self.books, head);
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
         let record = self.books.find_record(head.number.get(), self.sifted);
-        if record.is_none() && has_intent && !self.is_queued && self.is_last_agent(head, all) {
+        let has_moved = match head.context().has(Context::ACCOUNTS) {
+            true => self.books.lacks_any(own.iter().map(|one| one.ledger.get())),
+            false => self.books.has_moved(own),
+        };
+        if record.is_none()
+            && has_intent
+            && !self.is_queued
+            && !has_moved
+            && self.is_last_agent(head, all)
+        {
             return self.decide_at_once(head, own);
         }
         let answer = self.with_sites(head.number.get(), |this| match record {
             Some(record) => this.reserve_again(head, own, &record),
             None if this.is_queued => Answer::new(State::Busy, this.at.first).because(0, QUEUED),
+            None if has_intent && has_moved => this.intend_moved(head, own),
             None if has_intent => this.intend(head, all),
+            None if has_moved => Answer::new(State::Refused, this.at.first)
+                .because(0, CreateTransferStatus::DebitAccountNotFound.number()),
             None => this.store_reservations(head, own),
         });
         self.is_queued |= answer.state == State::Busy as u32;

@@ -23,7 +23,9 @@ impl Ledger {
         let (caller, operation, payload) = raft::caller::split(operation, payload);
         match Request::parse(operation, payload) {
             _ if caller.is_none() && self.must_name(operation) => 0,
-            Ok(Request::Write(request)) => self.first_timestamp_of(&request, time),
+            Ok(Request::Write(request)) if !self.has_moved(&request) => {
+                self.first_timestamp_of(&request, time)
+            }
             _ => 0,
         }
     }
@@ -40,6 +42,7 @@ impl Ledger {
             Write::SetCreditLimits(events) => !events.is_empty(),
             Write::AmendAccounts(events) => !events.is_empty(),
             Write::PutRules(_) | Write::AdoptRules(_) => true,
+            Write::ProposeReassignment(_) | Write::Reassign(_) => true,
             Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) | Write::MarkMoment(_) => {
                 true
             }

@@ -10,10 +10,11 @@ use rules::version::Version;
 use crate::instruction::{Read, Request, Write, operation};
 use crate::ledger::Ledger;
 use crate::operations::Operation;
+use crate::records::directory::Step;
 use crate::tables::active_rules::Permit;
 
 /// The operations that neither show nor change any ledger's rows on behalf of a client.
-const IMPERSONAL: [u8; 9] = [
+const IMPERSONAL: [u8; 12] = [
     operation::PULSE,
     operation::CLOSE_TIME,
     operation::MARK_MOMENT,
@@ -23,6 +24,9 @@ const IMPERSONAL: [u8; 9] = [
     operation::GET_LIMITS,
     operation::GET_RULES,
     operation::GET_RESIDENCY,
+    operation::GET_DIRECTORY,
+    operation::PROPOSE_REASSIGNMENT,
+    operation::REASSIGN,
 ];
 
 /// Returns whether a caller may send a read. The reads that cannot leave out the rows of some ledgers
@@ -48,6 +52,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::GetMarks(())
         | Read::GetLimits(())
         | Read::GetResidency(())
+        | Read::GetDirectory(())
         | Read::GetRules(_) => true,
         Read::Audit(())
         | Read::GetLostRows(())
@@ -99,6 +104,12 @@ impl Ledger {
                 let is_valid = self.group == 0 && Version::decode(encoded).is_some_and(is_ours);
                 is_valid.then_some(()).ok_or(Refusal::MalformedBody)
             }
+            Request::Write(Write::ProposeReassignment((step, _))) if *step != Step::Propose => {
+                Err(Refusal::MalformedBody)
+            }
+            Request::Write(
+                Write::ProposeReassignment((step, next)) | Write::Reassign((step, next)),
+            ) if !self.is_for_this_group(*step, next) => Err(Refusal::MalformedBody),
             Request::Write(Write::AdoptRules(_)) if self.group == 0 => Err(Refusal::MalformedBody),
             _ => Ok(()),
         }

@@ -25,6 +25,7 @@ use crate::query::{
 use crate::records::customers::{MARKED_PAGE_ROWS, Marked, TotalUsage};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::regime::RulesState;
+use crate::tables::active_rules::Permit;
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
 use crate::volumes::loader::Missed;
 
@@ -70,7 +71,13 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
         (Read::FindUsedIds(ids) | Read::CheckAccountIds(ids), _) => ids.len(),
-        (Read::GetPartnerPayments(()) | Read::GetLostRows(()) | Read::GetResidency(()), _)
+        (
+            Read::GetPartnerPayments(())
+            | Read::GetLostRows(())
+            | Read::GetResidency(())
+            | Read::GetDirectory(()),
+            _,
+        )
         | (_, Body::Framed) => usize::MAX,
         (_, Body::Elements { bytes, .. }) => (body.len() / bytes).max(1),
         (_, Body::Filter { selection, .. }) => selection(body).map_or(0, |one| one.limit as usize),
@@ -100,17 +107,27 @@ fn account_of(read: &Read<'_>) -> Option<U128> {
 }
 
 impl Ledger {
-    fn begin_read(&self, read: &Read<'_>, caller: Option<Caller>) -> Box<dyn Cursor> {
-        let (books, permit) = (&self.books, self.books.rules.permit(caller));
+    /// Returns which ledgers a read may show, or `None` if it shows nothing.
+    fn permit_for(&self, read: &Read<'_>, caller: Option<Caller>) -> Option<Permit> {
+        let books = &self.books;
+        // A change stays in the stream of the group that has made it, so that cursors stay valid.
+        let is_of_stream = matches!(read, Read::GetChangeEvents(_) | Read::GetChanges(_));
+        let own = books.ownership.own.clone().filter(|_| !is_of_stream);
+        let (has_all, permit) = (own.is_none(), books.rules.permit(caller).within(own));
         let is_shown = |account: U128| {
             let row = books.accounts.find(account.get());
             row.is_some_and(|row| permit.shows(books.accounts.row(row).ledger))
         };
-        if permit.is_restricted()
-            && !(may_read(&permit, read) && account_of(read).is_none_or(is_shown))
-        {
+        let is_allowed = has_all && !permit.is_restricted()
+            || may_read(&permit, read) && account_of(read).is_none_or(is_shown);
+        is_allowed.then_some(permit)
+    }
+
+    fn begin_read(&self, read: &Read<'_>, caller: Option<Caller>) -> Box<dyn Cursor> {
+        let books = &self.books;
+        let Some(permit) = self.permit_for(read, caller) else {
             return known(Vec::new());
-        }
+        };
         match read {
             Read::GetRules(number) => trail::version(books, number.get()),
             Read::GetResidency(()) => {
@@ -145,6 +162,7 @@ impl Ledger {
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),
             Read::GetMarks(()) => known(self.barrier_status().as_bytes().to_vec()),
+            Read::GetDirectory(()) => known(self.listing()),
             Read::GetLostRows(()) => known(self.lost_rows()),
             Read::GetLimits(()) => known(books.capacity().as_bytes().to_vec()),
             Read::GetPartnerPayments(()) => {

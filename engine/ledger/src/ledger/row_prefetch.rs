@@ -106,6 +106,8 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::MarkMoment(_)
         | Write::RaiseLimits(_)
         | Write::AcceptLoss(_)
+        | Write::ProposeReassignment(_)
+        | Write::Reassign(_)
         | Write::PutRules(_)
         | Write::AdoptRules(_)
         | Write::MarkPartnerPayments(_) => {}

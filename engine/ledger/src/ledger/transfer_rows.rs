@@ -7,15 +7,25 @@ use raft::state_machine::TransferRows;
 use crate::chapter::event_row::RowKind;
 use crate::ledger::Ledger;
 use crate::records::row::TransferRow;
+use crate::records::transfer::TransferFlags;
 
 impl TransferRows for Ledger {
     fn transfer_count(&self) -> u64 {
-        self.books.transfers.counts().transfers
+        self.books
+            .transfers
+            .counts()
+            .transfers
+            .saturating_sub(self.books.ownership.inherited.transfers)
     }
 
     fn rows_in_memory(&self) -> Range<u64> {
         let rows = self.books.transfers.rows();
         rows.attached() as u64..rows.len() as u64
+    }
+
+    fn is_linked(&self, row: u64) -> bool {
+        let row = self.books.transfers.event(TransferRow::new(row as usize));
+        row.fields().flags().has(TransferFlags::LINKED)
     }
 
     fn ledger_at(&self, row: u64) -> Option<u32> {

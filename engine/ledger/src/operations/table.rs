@@ -65,6 +65,10 @@ macro_rules! operation_table {
                     by [Client];
                 /// Accepts the loss of old rows that no node and no store has.
                 235 ACCEPT_LOSS AcceptLoss [LostRows; LOSSES_MAX] => () {} by [Operator];
+                /// Gives group 0 the next version of the directory.
+                222 PROPOSE_REASSIGNMENT ProposeReassignment {NextVersion} => (u8) {} by [Operator];
+                /// Takes one of the further steps to the next version of the directory.
+                244 REASSIGN Reassign {NextVersion} => (u8) {} by [];
             }
             reads {
                 /// Returns the changes within a time range, in TigerBeetle's format.
@@ -155,6 +159,8 @@ macro_rules! operation_table {
                 242 GET_TOTALS GetTotals {Customer} => (u8) {} by [Client Auditor];
                 /// Returns what the rules demand of a copy of the data; see `rules::residency`.
                 243 GET_RESIDENCY GetResidency () => (u8) {} by [Client Auditor Operator];
+                /// Returns the directory, which says which group has each ledger. Only group 0 has all of it.
+                223 GET_DIRECTORY GetDirectory () => (u8) {} by [Client Auditor Operator];
             }
         }
     };

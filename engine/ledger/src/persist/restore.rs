@@ -25,6 +25,7 @@ use crate::persist::snapshot::{
     ORIGINS_VERSION, SNAPSHOT_VERSION, Section,
 };
 use crate::records::account::Account;
+use crate::records::directory::ENCODED_BYTES_MAX;
 use crate::records::limits::EVENT_ROWS_MAX;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
@@ -33,6 +34,7 @@ use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::horizon::{Origin, PrefetchedRow};
 use crate::tables::intents::IntentHead;
+use crate::tables::ownership::OwnershipTable;
 use crate::tables::partners::PartnerPayment;
 use crate::tables::waiters::Waiter;
 use crate::volumes::names::CHILD_BITS;
@@ -53,6 +55,7 @@ pub(crate) struct Restore {
     chapters: BTreeMap<u64, Chapter>,
     /// The section of the intents, which can be checked only when all other tables are complete.
     intents: Vec<u8>,
+    ownership: Vec<u8>,
     /// The bytes of the rules section received so far, and their decoded form once it is complete.
     rules_archive: Vec<u8>,
     rules: Option<SavedRules>,
@@ -74,6 +77,7 @@ impl Restore {
             has_begun_rows: false,
             chapters: BTreeMap::new(),
             intents: Vec::new(),
+            ownership: Vec::new(),
             rules_archive: Vec::new(),
             rules: None,
             next_sum: (0, 0),
@@ -168,7 +172,7 @@ impl Restore {
         elements: &[u8],
     ) -> Result<(), RestoreError> {
         let malformed = self.malformed();
-        let each = elements.chunks_exact(section.element());
+        let mut each = elements.chunks_exact(section.element());
         let rows = self.head.map_or(0, |head| head.rows.get());
         match section {
             Section::Head => return self.take_head(books, elements),
@@ -194,9 +198,7 @@ impl Restore {
                 }
             }
             Section::CreditLimits => {
-                for limit in each {
-                    books.restore_limit(limit, rows, malformed)?;
-                }
+                each.try_for_each(|one| books.restore_limit(one, rows, malformed))?
             }
             Section::ReservationOutcomes | Section::NumberedOutcomes | Section::DatedOutcomes => {
                 for element in each {
@@ -204,9 +206,7 @@ impl Restore {
                 }
             }
             Section::Reservations => {
-                for slot in each {
-                    books.pendings.restore_slot(slot, malformed)?;
-                }
+                each.try_for_each(|one| books.pendings.restore_slot(one, malformed))?
             }
             Section::PartnerPayments => {
                 let payments = <[PartnerPayment]>::ref_from_bytes(elements).unwrap_or_default();
@@ -217,6 +217,10 @@ impl Restore {
                 (books.transactions.undelegated).extend(numbers.iter().map(|one| one.get()));
             }
             Section::Intents => self.intents.extend_from_slice(elements),
+            Section::Ownership if self.ownership.len() > 3 * ENCODED_BYTES_MAX => {
+                return Err(malformed);
+            }
+            Section::Ownership => self.ownership.extend_from_slice(elements),
             Section::Rows => {
                 for row in each {
                     let (row, both) = parse_row(row).ok_or(malformed)?;
@@ -378,6 +382,7 @@ impl Restore {
             return Err(malformed);
         }
         restore_intents(books, &self.intents).ok_or(malformed)?;
+        books.ownership = OwnershipTable::decode(&self.ownership).ok_or(malformed)?;
         if books.features.sparse_indexes {
             books.transfers.thin_out_from(end.sparse_from.get());
         }

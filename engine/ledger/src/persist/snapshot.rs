@@ -19,6 +19,7 @@
 //! prefetched      144 bytes for each old row that the leader has prefetched last
 //! origin          16 bytes, if the history has one; from version 7 on
 //! lost rows       136 bytes for each accepted loss; from version 7 on
+//! ownership       an archive of the group's ledgers, if some were reassigned; from version 7 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -120,11 +121,12 @@ pub(crate) enum Section {
     LostRows = 21,
     Waiters = 22,
     OwnerMarks = 23,
+    Ownership = 24,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -146,6 +148,7 @@ impl Section {
         Self::Prefetched,
         Self::Origin,
         Self::LostRows,
+        Self::Ownership,
         Self::Rows,
         Self::End,
     ];
@@ -165,7 +168,7 @@ impl Section {
             Self::NumberedOutcomes => 72,
             Self::DatedOutcomes => 80,
             Self::Horizon => size_of::<HorizonFrame>(),
-            Self::PackedAccounts | Self::Rules => 1,
+            Self::PackedAccounts | Self::Rules | Self::Ownership => 1,
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::Prefetched => size_of::<PrefetchedRow>(),
@@ -305,6 +308,7 @@ pub(crate) struct Snapshot {
     losses: IntoIter<LostRows>,
     waiters: IntoIter<Waiter>,
     rules: IntoIter<u8>,
+    ownership: IntoIter<u8>,
     /// The ledger's digest when the snapshot began.
     digest: u128,
     /// The checksum of the last chapter that was attached when the snapshot began.
@@ -366,6 +370,7 @@ impl Snapshot {
             intents: intents(books).into_iter(),
             waiters: Vec::from(books.transactions.waiters.all()).into_iter(),
             rules: SavedRules::encode(books).into_iter(),
+            ownership: books.ownership.encode().into_iter(),
             digest,
             chain,
             section: Some(Section::Head),
@@ -437,6 +442,7 @@ impl Snapshot {
             Section::Origin => take(&mut self.origin, count, out),
             Section::LostRows => take(&mut self.losses, count, out),
             Section::Rules => take(&mut self.rules, count, out),
+            Section::Ownership => take(&mut self.ownership, count, out),
             Section::Sums => books.rules.totals.take_frozen_sums(count, out),
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::OwnerMarks => books.rules.owner_marks.take_frozen(count, out),

@@ -87,15 +87,24 @@ impl Cursor for Lookup {
 
 /// Begins `query_accounts`. Ledger and code are indexed, but a search by user data scans the
 /// accounts.
-pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
+pub(crate) fn query(books: &Books, filter: &QueryFilter, mut permit: Permit) -> Box<dyn Cursor> {
+    let (mut filter, mut first) = (*filter, 0);
+    if filter.flags & QueryFilter::CREATED_HERE != 0 && books.ownership.own.is_some() {
+        filter.flags &= !QueryFilter::CREATED_HERE;
+        (permit, first) = (
+            permit.within(None),
+            books.ownership.inherited.accounts as usize,
+        );
+    }
     let Some(period) = filter.period() else {
         return known(Vec::new());
     };
+    let rows = books.accounts.range_within(period);
     Box::new(Query {
-        filter: *filter,
+        filter,
         permit,
         walk: Walk {
-            rows: books.accounts.range_within(period),
+            rows: rows.start.max(first)..rows.end,
             reversed: filter.reversed(),
         },
         left: RESULTS_MAX.min(filter.limit.get() as usize),

@@ -2,10 +2,13 @@
 //! credits.
 //!
 //! - The sums are computed from every account. They are 192 bits wide, so they never wrap.
+//! - After a split, an account counts in the group that has it, and a transfer in the group that has
+//!   created it. The sums over all groups thus count everything once.
 //! - Money is conserved if, in every ledger, posted debits equal posted credits and pending debits
 //!   equal pending credits.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -14,6 +17,7 @@ use crate::memory::account_state::AccountState;
 use crate::query::walk::{STEP_ROWS, Walk};
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice, Table, View};
+use crate::tables::ownership::OwnLedgers;
 
 /// A sum of 128-bit amounts that does not wrap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +76,9 @@ impl Totals {
     pub(crate) fn of(books: &Books) -> Self {
         let mut totals = Self::default();
         books.accounts.rows().for_each(|one| totals.add(one));
+        if let Some(own) = &books.ownership.own {
+            totals.ledgers.retain(|ledger, _| own.contains(*ledger));
+        }
         totals
     }
 
@@ -167,16 +174,19 @@ impl Audit {
 
 /// Begins `audit` in a ledger with this last timestamp and this digest.
 pub(crate) fn begin(books: &Books, timestamp: u64, digest: u128) -> Box<dyn Cursor> {
-    let counts = books.transfers.counts();
+    let (counts, ownership) = (books.transfers.counts(), &books.ownership);
+    let inherited = ownership.inherited;
     Box::new(Auditing {
         audit: Audit {
             accounts: (books.accounts.len() as u64).into(),
-            transfers: counts.transfers.into(),
-            pendings_open: (books.pendings.open_count() as u64).into(),
-            ids_spent: counts.spent.into(),
+            transfers: counts.transfers.saturating_sub(inherited.transfers).into(),
+            pendings_open: (books.pendings.open_count() as u64)
+                .saturating_sub(ownership.foreign_pendings)
+                .into(),
+            ids_spent: counts.spent.saturating_sub(inherited.spent).into(),
             timestamp: timestamp.into(),
             conservation_holds: 1.into(),
-            transfer_id_sum: counts.id_sum.into(),
+            transfer_id_sum: counts.id_sum.wrapping_sub(inherited.id_sum).into(),
             digest: digest.into(),
             ..Audit::new_zeroed()
         },
@@ -186,6 +196,7 @@ pub(crate) fn begin(books: &Books, timestamp: u64, digest: u128) -> Box<dyn Curs
         },
         totals: Totals::default(),
         counted: Vec::new(),
+        own: ownership.own.clone(),
     })
 }
 
@@ -197,6 +208,20 @@ struct Auditing {
     totals: Totals,
     /// A bit for each account that was counted ahead of the scan. It is empty until there is one.
     counted: Vec<u64>,
+    own: Option<Arc<OwnLedgers>>,
+}
+
+impl Auditing {
+    fn count(&mut self, account: &AccountState) {
+        match self
+            .own
+            .as_ref()
+            .is_none_or(|own| own.contains(account.ledger))
+        {
+            true => self.totals.add(account),
+            false => self.audit.accounts -= 1,
+        }
+    }
 }
 
 impl Cursor for Auditing {
@@ -206,7 +231,7 @@ impl Cursor for Auditing {
                 for (row, account) in slice.books.accounts.candidates(self.walk.step(), 0, 0) {
                     let bits = self.counted.get(row / 64);
                     if bits.is_none_or(|bits| bits >> (row % 64) & 1 == 0) {
-                        self.totals.add(account);
+                        self.count(account);
                     }
                 }
                 STEP_ROWS
@@ -237,7 +262,7 @@ impl Cursor for Auditing {
         let (bits, bit) = (&mut self.counted[row / 64], 1 << (row % 64));
         if *bits & bit == 0 {
             *bits |= bit;
-            self.totals.add(account);
+            self.count(account);
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! - Every row of the transfer table is one change. Its sequence number is the row number, so it is the
 //!   same on every replica. The record that ends an intent and the audit trail appear as placeholders.
+//! - The stream of a group that was split off another begins after the rows that it has inherited.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
 use zerocopy::{FromZeros, IntoBytes};
@@ -33,7 +34,11 @@ pub(crate) fn of_period(
         return known(Vec::new());
     };
     let mut left = CHANGE_EVENTS_MAX.min(filter.limit.get() as usize);
-    let mut rows = books.transfers.range_within(period).map(TransferRow::new);
+    let (rows, first) = (
+        books.transfers.range_within(period),
+        books.ownership.inherited.rows as usize,
+    );
+    let mut rows = (rows.start.max(first)..rows.end).map(TransferRow::new);
     cursor(move |slice| {
         while left > 0
             && let Some(row) = rows.next()
@@ -68,7 +73,12 @@ pub(crate) fn from_number(
         last: TIMESTAMP_MAX,
     };
     let by_time = books.transfers.range_within(since).start;
-    let by_number = usize::try_from(filter.number_min.get()).unwrap_or(usize::MAX);
+    let first = if filter.has_inherited_rows() {
+        0
+    } else {
+        books.ownership.inherited.rows
+    };
+    let by_number = usize::try_from(filter.number_min.get().max(first)).unwrap_or(usize::MAX);
     let mut left = CHANGES_MAX.min(filter.limit.get() as usize);
     let mut rows = by_time.max(by_number)..books.transfers.len();
     let skips_lost_rows = filter.skips_lost_rows();

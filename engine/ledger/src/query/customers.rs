@@ -42,7 +42,8 @@ pub(crate) fn marked(books: &Books, filter: &MarkedFilter, permit: &Permit) -> V
             let row = books.credit_limits.rows.get(row);
             let account =
                 has_mark(row.marks).then(|| books.accounts.row(AccountRow(row.account)))?;
-            (permit.allows(Right::Mark, account.ledger)).then_some((account.id, account.ledger))?
+            (permit.allows(Right::Mark, account.ledger) && permit.is_own(account.ledger))
+                .then_some((account.id, account.ledger))?
         };
         let (id, ledger) = (id.into(), ledger.into());
         Some(Marked { id, ledger })

@@ -28,10 +28,13 @@ pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     crate::query::each_id(move |books, id| {
         // Showing these ids leaks nothing. Any client can detect a spent id (ledger 0) by sending
         // it, and a client that may pay in a ledger can detect a transfer's id in the same way.
-        let is_shown =
-            |ledger| ledger == 0 || permit.shows(ledger) || permit.allows(Right::Pay, ledger);
+        let is_shown = |ledger| {
+            ledger == 0
+                || permit.shows(ledger)
+                || permit.allows(Right::Pay, ledger) && permit.is_own(ledger)
+        };
         let is_used = books.transfers.has_before(id, end)
-            && (permit.shows_all()
+            && (permit.shows_all() && books.ownership.own.is_none()
                 || books
                     .transfers
                     .event_of(id)

@@ -226,6 +226,14 @@ impl ChangesFilter {
     #[doc(hidden)]
     pub const WITHOUT_LOST_ROWS: u8 = 1;
 
+    /// Set the first reserved byte to this value to include the changes that a group has inherited at its split.
+    #[doc(hidden)]
+    pub const WITH_INHERITED_ROWS: u8 = 2;
+
+    pub(crate) const fn has_inherited_rows(&self) -> bool {
+        self.reserved[0] == Self::WITH_INHERITED_ROWS
+    }
+
     pub(crate) const fn skips_lost_rows(&self) -> bool {
         self.reserved[0] == Self::WITHOUT_LOST_ROWS
     }
@@ -233,7 +241,7 @@ impl ChangesFilter {
     pub(crate) fn is_sound(&self) -> bool {
         let (none, reserved) = (
             0.into(),
-            &self.reserved[usize::from(self.skips_lost_rows())..],
+            &self.reserved[usize::from(self.skips_lost_rows() || self.has_inherited_rows())..],
         );
         Period::of_filter(self.timestamp_min, none, self.limit, reserved).is_some()
     }

@@ -105,6 +105,10 @@ pub enum Mutant {
     RingCutShort,
     /// A deciding group executes its events at once, although they take what an intent needs.
     LastAgentIgnoresIntents,
+    /// A group still executes writes in the ledgers that it has given away.
+    MovedLedgerServed,
+    /// After a split, pending transfers expire in both groups.
+    ExpiresInBothGroups,
 }
 
 foundation::mutant_switch!(pub(crate));

@@ -532,6 +532,11 @@ pub const QUEUED: u32 = 1104;
 /// must not learn. The group whose event has failed recognises that event by its fingerprint.
 pub const CONCEALED: u32 = 1106;
 
+/// The failure of an intent whose events need a ledger that the group has given away. The chain's next
+/// attempt is routed by a later version of the directory.
+#[doc(hidden)]
+pub const MOVED: u32 = 1108;
+
 /// Parses the body of a `reserve` request into headers with the group's own events. Returns `None` if
 /// the body is invalid.
 #[must_use]

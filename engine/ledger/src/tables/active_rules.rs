@@ -18,6 +18,7 @@ use crate::memory::id_index::IdHasher;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::regime::RulesState;
 use crate::tables::owner_marks::OwnerMarks;
+use crate::tables::ownership::OwnLedgers;
 use crate::tables::totals::{Counted, Totals};
 use crate::tables::trail::TrailEnd;
 
@@ -56,6 +57,8 @@ pub(crate) struct Permit {
     restricted: Option<(Arc<Edition>, Caller)>,
     /// The right and the ledger of the last check that passed, as a cache.
     granted: Cell<Option<(Right, u32)>>,
+    /// The ledgers to which a read is limited because the group has only those.
+    own: Option<Arc<OwnLedgers>>,
 }
 
 impl Permit {
@@ -73,7 +76,17 @@ impl Permit {
 
     #[inline]
     pub(crate) fn shows(&self, ledger: u32) -> bool {
-        self.allows(Right::Read, ledger)
+        self.allows(Right::Read, ledger) && self.is_own(ledger)
+    }
+
+    /// Hides the ledgers that the group does not have.
+    pub(crate) fn within(self, own: Option<Arc<OwnLedgers>>) -> Self {
+        Self { own, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn is_own(&self, ledger: u32) -> bool {
+        self.own.as_ref().is_none_or(|own| own.contains(ledger))
     }
 
     pub(crate) fn shows_all(&self) -> bool {
@@ -273,6 +286,7 @@ impl ActiveRules {
         Permit {
             restricted: restricted.map(|(edition, caller)| (Arc::clone(edition), caller)),
             granted: Cell::new(None),
+            own: None,
         }
     }
 

@@ -26,6 +26,7 @@ use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
 use crate::tables::open_transactions::OpenTransactions;
 use crate::tables::outcomes::Ended;
+use crate::tables::ownership::OwnershipTable;
 use crate::tables::partners::Partners;
 use crate::tables::pending::{Pendings, Reservation, Slot};
 use crate::tables::transfer_table::{Counts, TransferTable};
@@ -42,6 +43,7 @@ pub(crate) struct Books {
     pub(crate) transactions: OpenTransactions,
     pub(crate) partners: Partners,
     pub(crate) rules: ActiveRules,
+    pub(crate) ownership: OwnershipTable,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
     /// The features of the group's level.
@@ -59,6 +61,7 @@ impl Books {
             transactions: OpenTransactions::new(hasher),
             partners: Partners::default(),
             rules: ActiveRules::new(hasher),
+            ownership: OwnershipTable::default(),
             blocks: FindBlocks::default(),
             features: Features::default(),
         }

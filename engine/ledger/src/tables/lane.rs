@@ -5,6 +5,7 @@
 //! - If there are more than [`LANES_MAX`] groups, some share a lane. With a larger step, a busy
 //!   group's timestamps would run ahead of the clock.
 
+use crate::records::directory::Directory;
 use crate::records::limits::{EVENTS_MAX, LANES_MAX};
 use crate::records::mutants::{Mutant, is_planted};
 
@@ -39,6 +40,26 @@ impl Lane {
         let step = groups.clamp(1, LANES_MAX);
         let remainder = group % step;
         Self { remainder, step }
+    }
+
+    /// Returns a group's lane in a directory. At its first split, a founding group divides its lane as finely
+    /// as it can, and its descendants take those parts in turn. No other group has to learn of that.
+    pub(crate) fn in_directory(group: u64, directory: &Directory) -> Self {
+        let root = directory.ancestor_at(group, 0);
+        let whole = Self::of(root, directory.founding_groups());
+        let family = (directory.founding_groups()..directory.groups())
+            .filter(|one| directory.ancestor_at(*one, 0) == root);
+        let family = Vec::from_iter(family);
+        let parts = if family.is_empty() {
+            1
+        } else {
+            LANES_MAX / whole.step
+        };
+        let part = family.partition_point(|one| *one <= group) as u64 % parts;
+        Self {
+            remainder: whole.remainder + whole.step * part,
+            step: whole.step * parts,
+        }
     }
 
     /// Returns the lane's timestamps from `earliest` on.

@@ -370,6 +370,18 @@ impl Pendings {
         }
     }
 
+    /// Stops the expiry of the open pending transfers that `is_frozen` selects, and returns their number.
+    pub(crate) fn unschedule_all(&mut self, is_frozen: impl Fn(&Transfer) -> bool) -> u64 {
+        let mut count = 0;
+        for slot in 0..self.slot_rows.len() {
+            if self.slot_rows.get(slot).is_taken() && is_frozen(&self.reserved.get(slot).0) {
+                self.unschedule(Slot(slot as u32));
+                count += 1;
+            }
+        }
+        count
+    }
+
     /// Sifts a heap entry up to its correct position.
     fn rise(&mut self, mut position: usize) {
         let entry = self.heap[position];

@@ -162,8 +162,14 @@ impl Position {
     /// Returns the volume whose head has this number, or `None` for any other file.
     #[must_use]
     pub fn of_head(file: u64) -> Option<Self> {
+        Self::of_file(file).filter(|position| position.head_file() == file)
+    }
+
+    /// Returns the volume whose head or table has this number.
+    #[must_use]
+    pub fn of_file(file: u64) -> Option<Self> {
         let Volume { height, ordinal } = Volume::of_index_file(file)?;
-        Some(Self::new(height, ordinal)).filter(|position| position.head_file() == file)
+        Some(Self::new(height, ordinal))
     }
 
     /// Returns the number of the head's file.

@@ -97,6 +97,8 @@ pub struct Features {
     pub own_cores: bool,
     /// A group may have its voters on only some of the nodes.
     pub pools: bool,
+    /// Ledgers can be reassigned to other groups, and groups can be split.
+    pub directory: bool,
     /// Rules have all kinds of totals, and no operation gets around them.
     pub strict_rules: bool,
     /// Events that wait for a transaction are served first come, first served.
@@ -136,6 +138,7 @@ impl Features {
             origins: level >= ORIGINS_LEVEL,
             own_cores: level >= ORIGINS_LEVEL,
             pools: level >= ORIGINS_LEVEL,
+            directory: level >= ORIGINS_LEVEL,
             strict_rules: level >= ORIGINS_LEVEL,
             fair_waiting: level >= ORIGINS_LEVEL,
             sessionless_chains: level >= ORIGINS_LEVEL,

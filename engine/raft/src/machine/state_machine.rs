@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::ids::Index;
 use crate::machine::caller::Caller;
 use crate::machine::old_history::{OldHistory, Recall};
+use crate::machine::ownership::Ownership;
 use crate::machine::residency::Residency;
 use crate::machine::sender::Sender;
 
@@ -484,6 +485,12 @@ pub trait StateMachine {
         self.fullest_table().into_iter().for_each(each);
     }
 
+    /// Returns what the group has received or given away, unless it still has exactly its first keys.
+    #[doc(hidden)]
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        None
+    }
+
     /// Returns the interface through which the load of ledgers is measured, if there is one.
     #[doc(hidden)]
     fn transfer_rows(&self) -> Option<&dyn TransferRows> {
@@ -546,6 +553,11 @@ pub trait TransferRows {
 
     /// Returns the ledger of the transfer in one of those rows, or `None` if the row holds something else.
     fn ledger_at(&self, row: u64) -> Option<u32>;
+
+    /// Returns whether the transfer in one of those rows is in one chain with the next.
+    fn is_linked(&self, _row: u64) -> bool {
+        false
+    }
 }
 
 /// Implements the deprecated methods of `StateMachine` by calling their replacements, for callers

@@ -18,6 +18,7 @@
 //! - A payload is packed only if that makes it at least a quarter smaller.
 
 use bytes::Bytes;
+use raft::state_machine::Command;
 use rows::{BLOCK_ROWS, Block, ROW_BYTES};
 
 use crate::group::entry::Entry;
@@ -130,6 +131,17 @@ impl<'a> Packed<'a> {
 }
 
 impl Entry {
+    /// Returns the entry as a command for the state machine. `room` is a buffer for the unpacked payload.
+    #[inline]
+    pub(crate) fn command<'a>(&'a self, room: &'a mut Vec<u8>) -> Command<'a> {
+        Command {
+            index: self.index,
+            time: self.head.time.get(),
+            operation: self.head.operation,
+            payload: self.plain(room),
+        }
+    }
+
     /// Returns a view of the payload if it is packed.
     #[must_use]
     pub fn packed(&self) -> Option<Packed<'_>> {

@@ -119,6 +119,10 @@ pub struct Replica<M> {
     pub is_void: bool,
     /// The number of times that a snapshot began to replace the state machine's state.
     pub(crate) restores: u64,
+    /// The index of the last split whose state this replica has handed down to the new group.
+    pub(crate) handed_down_at: Index,
+    /// The version of the directory whose splits the store client knows.
+    pub(crate) version_at_store: u32,
     /// The total time that the core has spent on applying this replica's entries.
     pub(crate) apply_ns: u64,
     /// The total time that the core has spent on proposing its writes and executing its reads.
@@ -302,6 +306,8 @@ impl<M> Replica<M> {
             writes: 0,
             is_void: false,
             restores: 0,
+            handed_down_at: Index(0),
+            version_at_store: 0,
             apply_ns: 0,
             request_ns: 0,
             files: GroupFiles::default(),

@@ -28,6 +28,18 @@ impl Offloading {
         }
     }
 
+    /// Tells the store client of a group's splits. Call it before any command that concerns chapters.
+    pub(crate) fn report_splits<M: StateMachine>(&mut self, replica: &mut Replica<M>) {
+        if let Some(own) = replica
+            .machine
+            .ownership()
+            .filter(|_| self.takes_commands())
+            && std::mem::replace(&mut replica.version_at_store, own.version()) != own.version()
+        {
+            self.send_command(replica.group.0, Order::LearnSplits(own.splits()));
+        }
+    }
+
     /// Returns whether this replica can expect its leader to upload the log within seconds.
     pub(crate) fn expects_receipts<M: StateMachine>(&self, replica: &Replica<M>) -> bool {
         self.has_store()
@@ -44,6 +56,7 @@ impl ArchivedLogs {
         slot: u32,
     ) {
         let (replica, offloading) = (&mut context.groups[slot], &mut self.offloading);
+        offloading.report_splits(replica);
         let (Some(options), Some(led)) = (self.sealing.options, offloading.led.get_mut(&slot))
         else {
             return;
@@ -54,7 +67,14 @@ impl ArchivedLogs {
             return;
         };
         let wanted = barrier.index.0.max(led.waiting_state);
-        let snapshot_at = barrier.snapshot_at.filter(|at| at.0 > led.newest_state);
+        // Only the inherited snapshot lets the times directly after a split be restored.
+        let inherited = replica
+            .inherited_at()
+            .map(|_| replica.files.snapshot_index());
+        let snapshot_at = inherited
+            .into_iter()
+            .chain(barrier.snapshot_at)
+            .find(|at| at.0 > led.newest_state);
         if let Some(at) = snapshot_at.filter(|_| offloading.takes_commands()) {
             offloading.states_due.entry(slot).or_insert(at);
         }

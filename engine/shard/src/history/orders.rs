@@ -144,6 +144,9 @@ pub enum Order {
         /// The file's content, in consecutive pieces.
         pieces: Vec<Vec<u8>>,
     },
+    /// Tells the client under which other groups' names the store has this group's oldest files.
+    #[doc(hidden)]
+    LearnSplits(Vec<raft::ownership::Split>),
     /// Lists chapters, as [`raft::old_history::FileOrder::List`] describes.
     #[doc(hidden)]
     ListOld {

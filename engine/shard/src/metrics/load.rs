@@ -36,6 +36,8 @@ pub struct CoreLoad {
     pub unlisted_ratio: f64,
     /// The busiest ledgers of the groups that the core leads, in descending order.
     pub ledgers: Vec<LedgerLoad>,
+    /// The pairs of those groups' ledgers that share the most chains, each with its chains per second.
+    pub chains: Vec<([u32; 2], f64)>,
 }
 
 /// The load of one replica.
@@ -98,6 +100,8 @@ pub(crate) struct LoadMeter {
     replicas: Vec<ReplicaMeter>,
     /// The estimated number of transfers, by group and ledger.
     ledgers: BTreeMap<(u64, u32), f64>,
+    /// The estimated number of chains, by pair of ledgers.
+    chains: BTreeMap<[u32; 2], f64>,
 }
 
 impl LoadMeter {
@@ -133,6 +137,14 @@ impl LoadMeter {
             if let Some(ledger) = rows.ledger_at(row) {
                 let represented = (in_memory.end - first_new) as f64 / samples as f64;
                 *self.ledgers.entry((replica.group, ledger)).or_default() += represented;
+                let next = (row + 1 < in_memory.end && rows.is_linked(row))
+                    .then(|| rows.ledger_at(row + 1));
+                if let Some(next) = next.flatten().filter(|next| *next != ledger) {
+                    *self
+                        .chains
+                        .entry([ledger.min(next), ledger.max(next)])
+                        .or_default() += represented;
+                }
             }
         }
     }
@@ -169,7 +181,12 @@ impl LoadMeter {
         let listed = (LISTED_MAX / usize::from(cores)).max(LISTED_MIN);
         let unlisted = replicas.split_off(listed.min(replicas.len()));
         ledgers.truncate(listed);
+        let chains = std::mem::take(&mut self.chains).into_iter();
+        let mut chains = Vec::from_iter(chains.map(|(pair, count)| (pair, count * 1e9 / nanos)));
+        chains.sort_by(|one, other| other.1.total_cmp(&one.1));
+        chains.truncate(listed);
         Some(CoreLoad {
+            chains,
             busy_ratio: busy_ratio.min(1.0),
             transfers_per_second,
             replicas,

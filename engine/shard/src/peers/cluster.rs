@@ -35,6 +35,8 @@ pub(crate) struct Cluster {
     pub(crate) copies: Option<u8>,
     /// The configuration with which every group began.
     pub(crate) founding: Membership,
+    /// The number of groups with which the cluster was formatted.
+    pub(crate) founding_groups: u64,
 }
 
 impl Cluster {

@@ -55,6 +55,10 @@ pub(crate) const ANNOUNCEMENTS: u8 = 36;
 /// The request kind that asks whether the receiver has a complete copy of the group in the field `number`.
 pub(crate) const COMPLETE_COPY: u8 = 37;
 
+/// The request kind that reports how many groups the sender knows, in the field `group`, and how many of them
+/// have committed an entry, in the field `number`. It gets no reply.
+pub(crate) const GROUPS: u8 = 38;
+
 /// The request kind that asks which object store the receiver has, or answers that question.
 pub(crate) const STORE: u8 = 35;
 

@@ -124,7 +124,8 @@ impl CoreChange {
                 let watermark = old.marked((group / u64::from(self.from)) as usize, group);
                 watermark.filter(|_| !is_planted(Mutant::CoreChangeForgetsVotes))
             };
-            let groups = placement::groups_of(core, self.to, self.groups).map(marked);
+            let groups =
+                placement::groups_of(core, self.to, self.groups.max(examiner.groups)).map(marked);
             log.mark(&Vec::from_iter(groups), &self.positions(&found, core));
             log.finish().map_err(unwritable)?;
         }
@@ -187,11 +188,14 @@ fn read<D: Device>(
 struct Examiner {
     /// The highest level of any entry, or `None` if the logs have no entries.
     level: Option<u8>,
+    /// One more than the highest group in the logs, which splits may have added.
+    groups: u64,
     has_loss: bool,
 }
 
 impl Visit for Examiner {
     fn shown(&mut self, recovered: &Recovered<'_>) {
+        self.groups = self.groups.max(recovered.record.group + 1);
         if recovered.record.kind == Kind::Entry {
             let head = EntryHead::parse(recovered.record.head);
             self.level = self.level.max(head.ok().map(|head| head.level));

@@ -3,6 +3,7 @@
 mod adoption;
 mod answering;
 mod groups;
+pub(crate) mod later_groups;
 
 use net::transport::Transport;
 use raft::config::{ConfigError, Damage};
@@ -51,6 +52,7 @@ use crate::shard::membership::Members;
 use crate::shard::replication::Replication;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
+use crate::shard::splits::Splits;
 use crate::snapshot::Snapshots;
 use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;
@@ -185,7 +187,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             has_read,
         )?;
         let events = answering.into_kept();
-        let Accepting { setup, accepted } = setup;
+        let Accepting {
+            mut setup,
+            accepted,
+        } = setup;
+        let founding_groups = setup.groups;
+        replicas
+            .iter()
+            .for_each(|replica| setup.include(replica.group));
         let retention = setup.retention;
         wal.reserve_marks(replicas.len());
         let peer_positions = PeerPositions::new(
@@ -218,6 +227,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             shutdown: Shutdown::default(),
             members: Members::new(&setup),
             copies: Copies::default(),
+            splits: Splits::default(),
             background: Background {
                 snapshots: Snapshots {
                     maintenance: Maintenance::default(),
@@ -255,6 +265,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     groups_held: None,
                     copies: None,
                     founding: setup.membership()?,
+                    founding_groups,
                     time: ClusterTime::new(others),
                 },
                 turn: Turn::new(

@@ -92,7 +92,7 @@ pub struct Recovering<M> {
     pub(crate) is_vacant: bool,
     /// True if the watermarks had a newer term or vote than the log, which must therefore be
     /// written to the log again.
-    is_restated: bool,
+    pub(crate) is_restated: bool,
     /// The index up to which the log's entries may differ from the committed ones and must be
     /// discarded. Either a snapshot from a peer replaced them, or the entries that superseded them
     /// are lost.
@@ -165,6 +165,13 @@ impl<M: StateMachine> Recovery<M> {
         if let Some(recovering) = self.groups.get_mut(&group) {
             recovering.is_void = true;
         }
+    }
+
+    /// Adds a group that has no snapshot, unless it is known.
+    pub(crate) fn add_group(&mut self, group: GroupId, machine: impl FnOnce() -> M) {
+        self.groups
+            .entry(group)
+            .or_insert_with(|| Recovering::begin(machine(), None));
     }
 
     pub(crate) fn machine_mut(&mut self, group: GroupId) -> Option<&mut M> {

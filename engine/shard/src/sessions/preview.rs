@@ -27,6 +27,7 @@ impl<M: StateMachine> Sessions<M> {
         if self.table.is_new(&request_id)
             && (caller.is_some() || !self.inner.needs_caller(once.inner))
             && !self.is_anothers(caller, requester)
+            && !self.has_moved(once, payload)
             && !self.has_to_wait(once, origin, requester, payload)
             && self.held_events(once, requester, payload).is_none()
             && let Ok(batches) = Batches::parse(payload, once.event_bytes)

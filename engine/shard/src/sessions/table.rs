@@ -325,7 +325,7 @@ impl Table {
 
     fn insert(&mut self, client: u128, session: u32, origin: u32, index: u64) {
         if self.entries.len() == self.entries_max {
-            let quiet = self.dispensable();
+            let quiet = self.dispensable(index);
             let Entry {
                 session, origin, ..
             } = self.entries[quiet];
@@ -372,12 +372,19 @@ impl Table {
 
     /// Returns the index of the session to evict, which is the least recently used one of the
     /// client identities with the most sessions.
-    fn dispensable(&self) -> usize {
+    fn dispensable(&self, index: u64) -> usize {
         let mut counts: FxHashMap<u32, usize> = FxHashMap::default();
         for entry in &self.entries {
             *counts.entry(entry.origin).or_default() += 1;
         }
-        let rank = |entry: &Entry| (Reverse(counts[&entry.origin]), entry.used_at);
+        // An index beyond the present one is from the log of the group that this one was split off.
+        let rank = |entry: &Entry| {
+            (
+                Reverse(counts[&entry.origin]),
+                entry.used_at <= index,
+                entry.used_at,
+            )
+        };
         let position =
             (0..self.entries.len()).min_by_key(|&position| rank(&self.entries[position]));
         position.expect("a full table has entries")

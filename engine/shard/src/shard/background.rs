@@ -121,13 +121,19 @@ impl Background {
         let is_short_of_space = context.io.is_short_of_space(context.setup);
         let maintenance = &self.snapshots.maintenance;
         let is_late = maintenance.is_late(&context.groups.replicas, snapshot_bytes);
-        let is_awaited = !self.archived_log.offloading.states_due.is_empty()
+        let stops_a_group = maintenance.stops_a_group(&context.groups.replicas);
+        let is_awaited = stops_a_group
+            || !self.archived_log.offloading.states_due.is_empty()
             || !self.snapshots.old.late.is_empty();
         (context.io.archive).hurry(hurries || is_short_of_space || is_late || is_awaited);
         let has_waited = now.since(context.turn.activity.unhurried_at);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
-        } else if is_short_of_space || quarters >= 4 || self.archived_log.is_backup_late() {
+        } else if is_short_of_space
+            || stops_a_group
+            || quarters >= 4
+            || self.archived_log.is_backup_late()
+        {
             spent.max(limits::MAINTENANCE_NS_URGENT)
         } else if !hurries && has_waited < limits::MAINTENANCE_DEFERRAL_NS {
             limits::MAINTENANCE_NS_MIN

@@ -7,6 +7,7 @@ use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 
 use crate::group::era;
+use crate::group::splitting;
 use crate::io::DynWal;
 use crate::peers::packet::{self, PacketError};
 use crate::peers::relay::Label;
@@ -105,6 +106,7 @@ fn step(
         && replica.is_overrun()
         && replica.raft.follows(from, message.term);
     if !is_dropped && !must_compare && !replica.is_outside() {
+        splitting::expect_splits(&mut replica.raft, &shared.turn.stash);
         replica.raft.step(
             from,
             message,

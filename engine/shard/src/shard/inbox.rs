@@ -13,8 +13,8 @@ use crate::metrics::notice::Notice;
 use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::request_kinds::{
-    ANNOUNCEMENTS, CLOCK, COMPLETE_COPY, DISTANCES, ENCRYPTION, LOG_END, ORIGIN, POSITION, SITE,
-    STANDINGS, STORE,
+    ANNOUNCEMENTS, CLOCK, COMPLETE_COPY, DISTANCES, ENCRYPTION, GROUPS, LOG_END, ORIGIN, POSITION,
+    SITE, STANDINGS, STORE,
 };
 use crate::shard::copies::{announcements, vacating};
 use crate::shard::membership::orders::{self, CORE};
@@ -97,6 +97,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     peer.closed();
                     peer.closed_at = Some(now);
                     self.copies.announcer.forget(connection);
+                    self.splits.forget(connection);
                     turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
                     let (node, core) = (peer.node, peer.core);
@@ -151,6 +152,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             },
             COMPLETE_COPY => {
                 vacating::confirm_copy(shared, &self.background.archived_log, io, connection, &head)
+            }
+            GROUPS => {
+                self.copies.announcer.forget(connection);
+                self.splits
+                    .receive(shared, (node, connection), &head, clock.now());
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {
@@ -221,6 +227,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if let Some(older) = peer.connection.filter(|older| *older != connection) {
             io.transport.close(older);
             self.copies.announcer.forget(older);
+            self.splits.forget(older);
             peer.failed(now);
         }
         peer.opened(connection, incarnation);

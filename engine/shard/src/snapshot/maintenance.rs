@@ -11,13 +11,14 @@
 //!   during a long snapshot.
 //! - A file that could not be written is started again from its first piece after a pause.
 
+mod handing_down;
 mod in_progress;
 mod states;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
-use raft::ids::{EntryId, Time};
+use raft::ids::{EntryId, Index, Time};
 use raft::membership::Membership;
 use raft::state_machine::{ChapterWork, Handover, StateMachine};
 use wal::archive::{Archive, Name, Place};
@@ -35,6 +36,8 @@ use crate::snapshot::shortages::Shortages;
 /// The kind and the metadata of a file that is being written.
 enum Content {
     Chapter(u64),
+    /// The offer to the group that was split off at this index, with the manifest of the offered snapshot.
+    Inheritance(Index, Option<Manifest>),
     Snapshot {
         last: EntryId,
         membership: Membership,
@@ -236,7 +239,9 @@ impl Maintenance {
                 replica.machine.abandon_snapshot();
                 self.want_snapshot(making.slot, replica);
             }
-            Content::Manifest { .. } => self.want_snapshot(making.slot, replica),
+            Content::Inheritance(..) | Content::Manifest { .. } => {
+                self.want_snapshot(making.slot, replica)
+            }
         }
     }
 
@@ -321,6 +326,7 @@ impl Maintenance {
                 let later = self.has_more().then_some(self.retry_at);
                 return NextRun::Wait(later);
             };
+            making.hand_down(archive, began);
             if making.is_whole {
                 return NextRun::Wait(None);
             }
@@ -344,10 +350,9 @@ impl Maintenance {
                     }
                 }
             }
-            let (piece, is_last) = match making.refused.take() {
-                Some(refused) => refused,
-                None => making.next_piece(&mut replica.machine),
-            };
+            let refused = making.refused.take();
+            let (piece, is_last) =
+                refused.unwrap_or_else(|| making.next_piece(&mut replica.machine));
             let position = Place {
                 is_first: !making.has_begun,
                 is_last,

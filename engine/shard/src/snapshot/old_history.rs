@@ -150,6 +150,7 @@ impl OldHistories {
             while let Some(slot) = self.due.pop_first() {
                 let conditions = self.conditions(context, offloading, slot, now);
                 let replica = &mut context.groups[slot];
+                offloading.report_splits(replica);
                 let old = replica.machine.old_history_mut();
                 let Some(old) = old.filter(|_| !replica.is_void) else {
                     continue;

@@ -134,7 +134,7 @@ fn report(fault: Fault, faults: &mut Vec<Fault>) -> Result<(), Fault> {
     Ok(())
 }
 
-fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Manifest, Fault> {
+pub(crate) fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Manifest, Fault> {
     let fault = |why| Fault { name, why };
     let contents = archive
         .open_now(name)

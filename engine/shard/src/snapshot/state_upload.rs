@@ -186,7 +186,9 @@ impl Snapshots {
             let upload = StateUpload {
                 term: led.term,
                 manifest: manifest.clone(),
-                time: replica.machine.time(),
+                time: replica
+                    .inherited_at()
+                    .unwrap_or_else(|| replica.machine.time()),
                 due: Some(Time(0)),
             };
             self.state_uploads.by_slot.insert(slot, upload);

@@ -9,7 +9,8 @@
 use net::demand::Demand;
 use raft::caller;
 use raft::ids::{Index, Time};
-use raft::state_machine::{Command, StateMachine};
+use raft::ownership::Ownership;
+use raft::state_machine::StateMachine;
 
 use crate::clock::Clock;
 use crate::group::entry::EntryKind;
@@ -102,7 +103,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
     } else {
         replica.commit
     };
-    while replica.applied < upto {
+    while replica.applied < upto && replica.heir().is_none() {
         let index = replica.applied.next();
         let Some(entry) = replica.window.get(index) else {
             break;
@@ -116,16 +117,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
         let is_command = entry.head.kind() == EntryKind::Command;
         let is_unnamed = is_command && caller::is_missing(&replica.machine, entry.head.operation);
         if is_command {
-            replica.machine.apply_for(
-                entry.head.asker(),
-                Command {
-                    index,
-                    time: entry.head.time.get(),
-                    operation: entry.head.operation,
-                    payload: entry.plain(room),
-                },
-                scratch,
-            );
+            (replica.machine).apply_for(entry.head.asker(), entry.command(room), scratch);
         }
         if entry.head.kind() == EntryKind::Receipt
             && let Some(receipt) = Receipt::parse(&entry.payload)
@@ -133,13 +125,17 @@ pub(crate) fn apply_entries<M: StateMachine>(
             replica.files.received(&receipt);
         }
         replica.applied = index;
+        let has_moved = |own: &dyn Ownership| own.refuses(entry.head.operation, entry.plain(room));
+        let has_moved =
+            is_command && scratch.is_empty() && replica.machine.ownership().is_some_and(has_moved);
         let sites = replica.machine.take_sites();
         match replica.take_asked(index) {
-            Some(request) if is_unnamed => {
+            Some(request) if is_unnamed || has_moved => {
+                let status = [Status::Busy, Status::UnknownGroup][usize::from(has_moved)];
                 replies.refuse(
                     request.connection,
                     &request.head,
-                    Status::Busy,
+                    status,
                     replica.raft.leader(),
                 );
             }
@@ -152,7 +148,9 @@ pub(crate) fn apply_entries<M: StateMachine>(
     }
     replica.reach(replica.level);
     replica.raft.applied(replica.applied);
-    replica.applied < replica.commit && replica.window.get(replica.applied.next()).is_some()
+    replica.applied < replica.commit
+        && replica.heir().is_none()
+        && replica.window.get(replica.applied.next()).is_some()
 }
 
 /// Returns whether a replica has a large backlog of committed entries to apply. Such a follower

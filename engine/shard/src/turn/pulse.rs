@@ -39,6 +39,10 @@ impl Pulses {
         }
     }
 
+    pub(crate) fn add_slot(&mut self) {
+        self.at.push(None);
+    }
+
     /// Replaces the slot's deadline, or removes it if `at` is `None`.
     pub(crate) fn set(&mut self, slot: u32, at: Option<u64>) {
         let known = &mut self.at[slot as usize];

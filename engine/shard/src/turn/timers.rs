@@ -26,6 +26,10 @@ impl Timers {
         }
     }
 
+    pub(crate) fn add_slot(&mut self) {
+        self.wanted.push(None);
+    }
+
     /// Replaces the slot's deadline, or removes it if `at` is `None`.
     pub fn set(&mut self, slot: u32, at: Option<Time>) {
         let wanted = &mut self.wanted[slot as usize];

@@ -50,7 +50,7 @@ impl GroupCopy {
         let thread = thread.map_err(|source| EngineError::Start { core: 0, source })?;
         let archive = FolderArchive::open_with_keys(dir, thread, None, keys);
         Ok(Self {
-            replay: Replay::new(group, route.groups.len() as u64),
+            replay: Replay::new(group, route.moment.groups_at(0)),
             archive: archive.map_err(ReplayError::Disk)?.trusting_unchanged(true),
         })
     }
@@ -71,6 +71,7 @@ impl GroupCopy {
         route: &Route,
         progress: &dyn Fn(u64),
     ) -> Result<(), RestoreFailure> {
+        store.learn_splits(&route.moment.splits());
         let source = route.moment.source();
         let limits = Limits {
             accounts_max: source.accounts_max,

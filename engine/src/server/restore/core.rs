@@ -90,6 +90,15 @@ impl Core {
         })
     }
 
+    /// Gives the core a replay for exactly those of its groups that existed at the time of `route`.
+    pub(super) fn follow_splits(&mut self, route: &Route, cores: u16) {
+        let groups = route.groups.len() as u64;
+        self.replays.retain(|replay| replay.group() < groups);
+        let added = net::placement::groups_of(self.number, cores, groups).skip(self.replays.len());
+        self.replays
+            .extend(added.map(|group| Replay::new(group, route.moment.groups_at(0))));
+    }
+
     /// Returns the bytes that [`Self::advance`] will report at most.
     pub(super) async fn bytes_ahead(
         &self,
@@ -114,6 +123,7 @@ impl Core {
         let route = goal.route;
         let source = self.source.as_mut().expect("the core was given a source");
         source.run(async |store| {
+            store.learn_splits(&route.moment.splits());
             let files = Files::new(store, &mut self.archive, progress);
             let mut files = goal.old_history.set(files);
             for replay in &mut self.replays {

@@ -46,7 +46,7 @@ impl Backup {
         Self {
             cluster: source.cluster,
             cores: u16::try_from(source.cores).unwrap_or(u16::MAX),
-            groups: route.groups.len() as u64,
+            groups: route.moment.groups_at(0),
             accounts_max: source.accounts_max,
             transfers_max: source.transfers_max,
         }
@@ -174,7 +174,7 @@ impl Record {
             (manifest.group == group).then_some(manifest)
         };
         let manifests: Vec<_> = (0..).zip(encoded).map(parse).collect::<Option<_>>()?;
-        (manifests.len() as u64 == self.backup.groups).then_some((*time, manifests))
+        (manifests.len() as u64 >= self.backup.groups).then_some((*time, manifests))
     }
 }
 

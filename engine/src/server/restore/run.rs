@@ -86,14 +86,19 @@ impl<'a> RestoreRun<'a> {
         let keys = options.keys.clone().map(open_keys).transpose()?;
         record.write(dir)?;
         let saved = record.manifests();
-        let replay = |GroupId(group)| match &saved {
+        let groups = saved
+            .as_ref()
+            .map_or(backup.groups, |(_, all)| all.len() as u64);
+        let replay = |group: u64| match &saved {
             Some((time, all)) => Replay::resume(all[group as usize].clone(), backup.groups, *time),
             None => Replay::new(group, backup.groups),
         };
         let thread = ArchiveThread::start(|| {});
         let thread = thread.map_err(|source| EngineError::Start { core: 0, source })?;
         let cores = (0..layout.cores).map(|core| {
-            let replays = layout.groups_of(core).map(replay).collect();
+            let replays = net::placement::groups_of(core, layout.cores, groups)
+                .map(replay)
+                .collect();
             Core::open(dir, core, thread.clone(), keys.as_ref(), replays)
         });
         let cores = cores.collect::<Result<_, _>>()?;
@@ -267,6 +272,7 @@ impl<'a> RestoreRun<'a> {
     ) -> Result<Result<(), ReplayError>, RestoreFailure> {
         let mut total = 0;
         for core in &mut self.cores {
+            core.follow_splits(route, self.format.layout.cores);
             if core.source.is_none() {
                 core.source = Some(source.another()?);
             }

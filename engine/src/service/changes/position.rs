@@ -6,7 +6,7 @@
 //!
 //! Dots separate the groups from which the reader has seen events. Each has its number, the
 //! [`Cursor`] of its last change, and the timestamp and a hash of its last account. The position
-//! before everything is written `start`.
+//! before everything is written `start`. An `s` precedes the number of a group that was split off another.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,6 +29,7 @@ pub struct Position(pub(super) BTreeMap<u64, InGroup>);
 pub(super) struct InGroup {
     pub(super) change: Option<Cursor>,
     pub(super) account: Option<AccountCursor>,
+    pub(super) is_split_off: bool,
 }
 
 /// The identity of an account, with which a reader notices that a restore has removed it.
@@ -61,7 +62,12 @@ impl fmt::Display for Position {
             return f.write_str(START);
         }
         for (at, (group, seen)) in self.0.iter().enumerate() {
-            write!(f, "{}{group}_", if at > 0 { "." } else { "" })?;
+            write!(
+                f,
+                "{}{}{group}_",
+                if at > 0 { "." } else { "" },
+                if seen.is_split_off { "s" } else { "" }
+            )?;
             seen.change.iter().try_for_each(|cursor| cursor.fmt(f))?;
             f.write_str("_")?;
             if let Some(AccountCursor { timestamp, hash }) = seen.account {
@@ -87,7 +93,18 @@ impl FromStr for Position {
             let (change, account) = rest.split_once('_')?;
             let change = optional(change, |text| text.parse().ok())?;
             let account = optional(account, AccountCursor::parse)?;
-            Some((group.parse().ok()?, InGroup { change, account }))
+            let (number, is_split_off) = (
+                group.strip_prefix('s').unwrap_or(group),
+                group.starts_with('s'),
+            );
+            Some((
+                number.parse().ok()?,
+                InGroup {
+                    change,
+                    account,
+                    is_split_off,
+                },
+            ))
         };
         match text {
             START => Ok(Self::default()),
@@ -99,7 +116,7 @@ impl FromStr for Position {
 
 #[test]
 fn a_position_is_read_as_it_is_printed_and_other_text_is_refused() {
-    let both = "0_12-3-00000000000000ff_17-0000000a.3__18-0000000b.4_1-0-00000000000000ff_";
+    let both = "0_12-3-00000000000000ff_17-0000000a.3__18-0000000b.s4_1-0-00000000000000ff_";
     for text in [START, both] {
         let printed = text.parse::<Position>().map(|one| one.to_string());
         assert_eq!(printed.as_deref(), Ok(text));

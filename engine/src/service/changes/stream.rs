@@ -4,6 +4,7 @@
 //!   every change that names it.
 //! - Among the groups, the oldest event that has been read comes first. An idle group is not waited
 //!   for, so the timestamps of different groups can go back.
+//! - An event stays in the stream of the group that has made it, even if its ledger is split off.
 //! - Every read of a group starts at the last event that was returned, and fails if that is gone.
 
 use std::cmp::Reverse;
@@ -11,12 +12,15 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use ledger::account::{Account, AccountFlags};
 use ledger::change::{Change, ChangeEvent};
+use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::QUERY_ACCOUNTS;
 use ledger::limits::CHANGES_MAX;
+use net::request::Status;
 use raft::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
+use crate::client::ClientError;
 use crate::service::changes::cursor::Cursor;
 use crate::service::changes::position::{AccountCursor, InGroup, Position};
 use crate::service::changes::{ChangesError, Source};
@@ -86,7 +90,9 @@ struct Page {
 pub struct Stream {
     position: Position,
     pages: Vec<Page>,
-    page_rows: usize,
+    ahead: usize,
+    /// The version of the directory under which all pages were read.
+    directory: Directory,
     /// The groups that have events in their page, by the timestamp of the first.
     ready: BinaryHeap<Reverse<(u64, usize)>>,
     /// The groups that are read before the next event is chosen.
@@ -104,19 +110,24 @@ impl Stream {
     /// # Errors
     /// Returns `UnknownPosition` if the position names a group that the cluster does not have.
     pub fn new(groups: u64, after: Position, ahead: usize) -> Result<Self, ChangesError> {
-        if let Some((group, _)) = after.0.range(groups..).next() {
+        if let Some((group, _)) = after.0.range(groups..).find(|(_, seen)| !seen.is_split_off) {
             return Err(ChangesError::UnknownPosition(GroupId(*group)));
         }
-        let groups = groups as usize;
-        Ok(Self {
+        Ok(Self::under(Directory::new(groups), after, ahead))
+    }
+
+    fn under(directory: Directory, after: Position, ahead: usize) -> Self {
+        let groups = directory.groups() as usize;
+        Self {
             position: after,
             pages: Vec::from_iter((0..groups).map(|_| Page::default())),
-            page_rows: (ahead / groups.max(1)).clamp(PAGE_MIN, CHANGES_MAX - 1),
+            ahead,
+            directory,
             ready: BinaryHeap::new(),
             due: (0..groups).collect(),
             idle: Vec::new(),
             full_pages: 0,
-        })
+        }
     }
 
     /// Returns the position after the last event that was returned.
@@ -135,16 +146,17 @@ impl Stream {
         &mut self,
         source: &mut impl Source,
     ) -> Result<Option<(GroupId, Event)>, ChangesError> {
-        while let Some(&group) = self.due.last() {
-            let seen = self
-                .position
-                .0
-                .get(&(group as u64))
-                .copied()
-                .unwrap_or_default();
-            self.pages[group] = read_page(source, GroupId(group as u64), seen, self.page_rows)?;
-            self.due.pop();
-            self.schedule(group);
+        if !self.due.is_empty() {
+            self.follow_directory(source)?;
+            while let Err(error) = self.read_due(source) {
+                let is_outdated = matches!(
+                    error,
+                    ChangesError::Client(ClientError::Refused(Status::UnknownGroup))
+                );
+                if !is_outdated || !self.follow_directory(source)? {
+                    return Err(error);
+                }
+            }
         }
         let Some(Reverse((_, group))) = self.ready.pop() else {
             self.due.append(&mut self.idle);
@@ -153,12 +165,46 @@ impl Stream {
         let event = self.pages[group].events.pop_front();
         let event = event.expect("a group is ready while its page has events");
         let seen = self.position.0.entry(group as u64).or_default();
+        seen.is_split_off = group as u64 >= self.directory.founding_groups();
         match &event.0 {
             Happened::Account(account) => seen.account = Some(AccountCursor::of(account)),
             Happened::Change(_, cursor) => seen.change = Some(*cursor),
         }
         self.schedule(group);
         Ok(Some((GroupId(group as u64), event)))
+    }
+
+    /// Returns whether the directory has changed. All pages are then dropped, so that no event of a new group
+    /// comes before the earlier ones of its parent.
+    fn follow_directory(&mut self, source: &mut impl Source) -> Result<bool, ClientError> {
+        let newer = source
+            .reassignments(GroupId(0))?
+            .filter(|it| it.version() != self.directory.version());
+        let Some(directory) = newer else {
+            return Ok(false);
+        };
+        *self = Self::under(directory, std::mem::take(&mut self.position), self.ahead);
+        Ok(true)
+    }
+
+    fn read_due(&mut self, source: &mut impl Source) -> Result<(), ChangesError> {
+        let rows = (self.ahead / self.pages.len()).clamp(PAGE_MIN, CHANGES_MAX - 1);
+        while let Some(&group) = self.due.last() {
+            let (id, seen) = (GroupId(group as u64), self.position.0.get(&(group as u64)));
+            let flags = if self.directory.version_of(id.0) > 0 {
+                QueryFilter::CREATED_HERE
+            } else {
+                0
+            };
+            self.pages[group] =
+                read_page(source, id, seen.copied().unwrap_or_default(), rows, flags)?;
+            self.due.pop();
+            self.schedule(group);
+        }
+        let unknown = self.position.0.range(self.directory.groups()..).next();
+        unknown.map_or(Ok(()), |(group, _)| {
+            Err(ChangesError::UnknownPosition(GroupId(*group)))
+        })
     }
 
     /// Puts a group into `ready`, `due` or `idle`, depending on what is left of its page.
@@ -186,6 +232,7 @@ fn read_page(
     group: GroupId,
     seen: InGroup,
     rows: usize,
+    account_flags: u32,
 ) -> Result<Page, ChangesError> {
     let unknown = ChangesError::UnknownPosition(group);
     let changes = match source.changes_after(group, seen.change, rows) {
@@ -197,6 +244,7 @@ fn read_page(
         QueryFilter::new_zeroed(),
         seen.account.map(|account_cursor| account_cursor.timestamp),
     );
+    filter.flags = account_flags.into();
     filter.timestamp_min = first.unwrap_or(0).into();
     filter.limit = (rows as u32 + u32::from(first.is_some())).into();
     if changes.len() == rows {

@@ -11,6 +11,7 @@
 //! client_sessions   the cache of sessions, client affinity and keep-alives
 //! reads             the memory and the windows of reads; `read_leases` decides which gateway executes each
 //! sub_requests      retries and timeouts; its `routing` chooses the nodes
+//! rerouting         the versions of the directory, and ledgers that have moved
 //! replies, notes    the messages to clients, and the lines for the log
 //! ```
 //!
@@ -44,6 +45,7 @@ mod read_leases;
 mod reads;
 mod replies;
 mod requests;
+pub(crate) mod rerouting;
 pub(crate) mod roster;
 mod routing;
 mod stale_reads;
@@ -418,7 +420,12 @@ impl Coordinator {
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        let (client, release) = (request.client, envelope.release);
+        let (version, parent) = rerouting::take_version(request.parent);
+        let (client, release, request) = (
+            request.client,
+            envelope.release,
+            Request { parent, ..request },
+        );
         let (sessions, routing) = (&mut self.sessions, &self.sub_requests.routing);
         let (is_gateway, has_session) = (routing.own.is_some(), request.parent != WITHOUT_SESSION);
         if is_gateway && has_session {
@@ -438,11 +445,8 @@ impl Coordinator {
             operation,
             ..request
         };
-        let body = match older {
-            Some(older) => older.request(body),
-            None => body,
-        };
-        if let Some(reason) = objection(&envelope, &request, &body, routing.layout.groups) {
+        let body = older.iter().fold(body, |body, older| older.request(body));
+        if let Some(reason) = objection(&envelope, &request, &body, routing.directory.groups()) {
             return self.evict(connection, client, release, reason, out);
         }
         if let Some(id) = self.requests.of_client(client) {
@@ -473,7 +477,7 @@ impl Coordinator {
         }
         let id = self.sub_requests.next_id();
         let new = ClientRequest::new(connection, release, older, request, body, now);
-        let new = new.by(self.requests.next_caller, may_be_stale);
+        let new = new.by(self.requests.next_caller, may_be_stale, version);
         self.requests.insert(id, new, &self.counters);
         if registers && is_gateway {
             self.sessions.registrations.count();

@@ -1,6 +1,6 @@
 //! Splits a request by group, and joins the groups' answers.
 //!
-//! - An event goes to group `ledger % groups`, unless its ledger belongs to a remote region.
+//! - An event goes to the group that the directory names, unless its ledger belongs to a remote region.
 //! - Each group gets its events in the order of the request, and the joined results are in that
 //!   order too.
 //! - Chains that span groups are set aside as transactions by [`crossing`], which run after the
@@ -17,6 +17,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
 use ledger::credit_limit::CreditLimit;
+use ledger::directory::Directory;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
@@ -26,7 +27,7 @@ use transaction::mutants::{Mutant, is_planted};
 use transaction::request_chains::ChainSpan;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::service::gateway::coordinator::withdrawal::NOT_BEGUN;
+use crate::service::gateway::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::gateway::route::crossing::Refusal;
 pub use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
@@ -42,7 +43,7 @@ pub const CHAIN_ACROSS_GROUPS: u32 = 2;
 const OURS: u32 = 1000;
 const RESULT_BYTES: usize = size_of::<CreateResult>();
 
-/// Returns the group that stores a ledger.
+/// Returns the group that stores a ledger, unless it was assigned to another one or split off.
 #[must_use]
 pub fn group_of(ledger: u32, groups: u64) -> u64 {
     u64::from(ledger) % groups
@@ -61,6 +62,9 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
     /// The status of an event whose chain lies entirely in remote regions. Clients may create and
     /// debit accounts only in the local region.
     const ALL_REMOTE: u32;
+
+    /// True if these events can run as transactions.
+    const CAN_CROSS: bool = true;
 
     fn seen(&self) -> Seen;
 
@@ -92,6 +96,7 @@ impl Event for Account {
 
 impl Event for CreditLimit {
     const ALL_REMOTE: u32 = CreditLimitStatus::AccountNotFound.number();
+    const CAN_CROSS: bool = false;
 
     fn seen(&self) -> Seen {
         Seen {
@@ -136,6 +141,8 @@ pub struct Spread {
     /// The request's body, and the group of each of its events.
     body: Bytes,
     pub(crate) groups: Vec<u64>,
+    /// The groups of the events in each later version of the directory in which they differ.
+    pub(crate) later_groups: Vec<Vec<u64>>,
 }
 
 /// A group's part of a request.
@@ -205,7 +212,7 @@ pub(crate) fn unmapped_events(
 
 /// Returns whether a request for accounts or transfers may have a chain that spans groups.
 pub(crate) fn may_cross(body: &[u8], ledgers: Ledgers<'_>) -> bool {
-    let (has_groups, has_regions) = (ledgers.groups > 1, ledgers.remote.is_some());
+    let (has_groups, has_regions) = (ledgers.directory.groups() > 1, ledgers.remote.is_some());
     let spans = |pair: &[Transfer]| {
         let (this, next) = (pair[0].ledger.get(), pair[1].ledger.get());
         pair[0].seen().linked
@@ -229,12 +236,14 @@ pub(crate) fn names_no_ledger(transfer: &Transfer) -> bool {
 /// Splits accounts over groups.
 #[must_use]
 pub fn accounts(body: &Bytes, batches: &Batches<'_>, groups: u64) -> Spread {
-    by_ledger::<Account>(body, batches, Ledgers::local(groups))
+    by_ledger::<Account>(body, batches, Ledgers::local(&Directory::new(groups)))
 }
 
 /// Splits events by the ledgers that they name.
 fn by_ledger<T: Event>(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>) -> Spread {
-    spread::<T>(body, batches, ledgers, &[], |event| event.seen().ledger)
+    ledgers.in_all_versions(|ledgers| {
+        spread::<T>(body, batches, ledgers, &[], |event| event.seen().ledger)
+    })
 }
 
 macro_rules! split_write {
@@ -272,7 +281,13 @@ pub fn transfers(
     groups: u64,
     known: impl Fn(u128) -> Option<u32>,
 ) -> Spread {
-    transfers_among(body, batches, Ledgers::local(groups), &[], known)
+    transfers_among(
+        body,
+        batches,
+        Ledgers::local(&Directory::new(groups)),
+        &[],
+        known,
+    )
 }
 
 /// Splits transfers over groups and regions. `assigned` has the indexes and groups of the events
@@ -320,19 +335,12 @@ fn spread<T: Event>(
     assigned.iter().for_each(|(at, group)| of[*at] = *group);
     let only = of.first().copied().unwrap_or(0);
     let has_parts = ledgers.chains != Chains::AllTransactions && !ledgers.checks_ids;
-    if has_parts && !is_remote(only) && of.iter().all(|&group| group == only) {
-        let part = Part {
-            group: only,
-            body: body.clone(),
-        };
-        return Spread {
-            parts: vec![part],
-            sources: vec![Source::In(0); events.len()],
-            counts,
-            crossings: Vec::new(),
-            body: body.clone(),
-            groups: of,
-        };
+    if has_parts
+        && !is_remote(only)
+        && ledgers.moved.is_empty()
+        && of.iter().all(|&group| group == only)
+    {
+        return Spread::in_one_part(only, body, counts, of);
     }
     let mut spreading = Spreading::default();
     spreading.sources.reserve(events.len());
@@ -351,6 +359,7 @@ fn spread<T: Event>(
             let (own, groups) = (&events[chain.clone()], &of[chain.clone()]);
             let only = groups[0];
             let must_wait = !has_parts
+                || ledgers.moved.contains(&only)
                 || ledgers.has_intents
                     && (is_mixed || spreading.crossed.binary_search(&only).is_ok());
             if hands_back && is_mixed {
@@ -361,6 +370,8 @@ fn spread<T: Event>(
                 spreading.take(only, batch, counts.len(), own);
             } else if groups.iter().all(|group| is_remote(*group)) {
                 spreading.refuse(crossing::refused(own.len(), Some(0), T::ALL_REMOTE));
+            } else if !T::CAN_CROSS {
+                spreading.refuse(repeat_n(WITHDRAWN, own.len()));
             } else if let Some(statuses) = T::refusal(own, groups, ledgers.has_intents) {
                 spreading.refuse(statuses);
             } else if hands_back {
@@ -456,6 +467,7 @@ impl Spreading {
             sources: self.sources,
             counts,
             crossings: self.crossings,
+            later_groups: Vec::new(),
             body,
             groups,
         }
@@ -463,6 +475,21 @@ impl Spreading {
 }
 
 impl Spread {
+    fn in_one_part(group: u64, body: &Bytes, counts: Vec<u16>, groups: Vec<u64>) -> Self {
+        Self {
+            parts: vec![Part {
+                group,
+                body: body.clone(),
+            }],
+            sources: vec![Source::In(0); groups.len()],
+            counts,
+            crossings: Vec::new(),
+            body: body.clone(),
+            groups,
+            later_groups: Vec::new(),
+        }
+    }
+
     /// Makes one answer of the parts' answers; `None` if they are not answers to these parts.
     #[must_use]
     pub fn join(&self, answers: &[Bytes]) -> Option<Bytes> {

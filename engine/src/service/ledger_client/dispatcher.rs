@@ -20,7 +20,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use ledger::operations::selection;
 use net::tigerbeetle::batches::{self, Batches};
@@ -29,6 +29,7 @@ use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
 use raft::caller::Caller;
 use raft::ids::Time;
 
+use crate::service::gateway::coordinator::rerouting::{naming, take_version};
 use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
@@ -98,6 +99,8 @@ pub struct Dispatcher {
     identity: u128,
     /// The number of calls that have got their results since [`Self::take_answered`].
     answered: usize,
+    /// The newest version of the directory that a reply has named.
+    pub(super) version: Arc<AtomicU32>,
 }
 
 impl Dispatcher {
@@ -115,6 +118,7 @@ impl Dispatcher {
             reads_need_session: false,
             identity,
             answered: 0,
+            version: Arc::default(),
         };
         dispatcher.sessions = (0..SESSIONS).map(|_| dispatcher.new_session()).collect();
         dispatcher
@@ -235,7 +239,9 @@ impl Dispatcher {
     pub fn next_request(&mut self, now: Time) -> Option<Outgoing> {
         if self.sessionless.may_send(now) {
             let client = self.new_client();
-            return Some(self.sessionless.send(client, now));
+            let mut outgoing = self.sessionless.send(client, now);
+            outgoing.request.parent |= naming(self.version.load(Ordering::Relaxed));
+            return Some(outgoing);
         }
         let at = self
             .sessions
@@ -262,7 +268,11 @@ impl Dispatcher {
         session.sent_at = Some(now);
         session.last_request += u32::from(has_session);
         let request = Request {
-            parent: if has_session { OF_LEDGER_CLIENT } else { 0 },
+            parent: if has_session {
+                OF_LEDGER_CLIENT | naming(self.version.load(Ordering::Relaxed))
+            } else {
+                0
+            },
             client: session.client,
             session: session.number,
             timestamp: 0,
@@ -314,8 +324,16 @@ impl Dispatcher {
     /// not to have been executed.
     pub fn told(&mut self, message: Message, body: &[u8], is_untouched: bool, now: Time) {
         let client = match message {
-            Message::Reply(reply) => reply.client,
-            Message::Eviction(eviction) => eviction.client,
+            Message::Reply(reply) => {
+                self.version
+                    .fetch_max(take_version(reply.context).0, Ordering::Relaxed);
+                reply.client
+            }
+            Message::Eviction(eviction) => {
+                // The cluster may have been put back to a time before that version.
+                self.version.store(0, Ordering::Relaxed);
+                eviction.client
+            }
             Message::Ping(_) | Message::Pong(_) | Message::Request(_) => return,
         };
         let session = self

@@ -24,6 +24,7 @@ use raft::ids::Time;
 use crate::network::addresses::host_name::HostName;
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
+use crate::service::gateway::coordinator::rerouting::take_version;
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::coordinator::{IS_READING, READING};
 use crate::service::gateway::delegates::Delegation;
@@ -172,8 +173,10 @@ impl Gateways {
                 return Err(ErrorKind::TimedOut.into());
             }
             if now.since(connection.pinged_at) > PING_NS {
-                let (request, has_session) =
-                    (oldest.request, oldest.request.parent != WITHOUT_SESSION);
+                let (request, has_session) = (
+                    oldest.request,
+                    take_version(oldest.request.parent).1 != WITHOUT_SESSION,
+                );
                 let ping = Message::Ping(Ping {
                     client: request.client,
                     session: if has_session { request.session } else { 0 },

@@ -5,7 +5,7 @@
 //! - A read that nobody waits for is dropped, and the cores stop working on it.
 
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -71,6 +71,7 @@ struct WorkerState {
     /// The bytes of the calls that wait, here or in the dispatcher.
     queued: Arc<AtomicUsize>,
     stop: AtomicBool,
+    directory_version: Arc<AtomicU32>,
 }
 
 impl WorkerState {
@@ -101,6 +102,7 @@ impl Worker {
         let dispatcher = Dispatcher::new(identity()?, way);
         let shared = Arc::new(WorkerState {
             queued: dispatcher.queued(),
+            directory_version: Arc::clone(&dispatcher.version),
             ..WorkerState::default()
         });
         let work = Work::new(poll, discovery, route, dispatcher, Arc::clone(&shared));
@@ -110,6 +112,10 @@ impl Worker {
             waker,
             thread: Some(thread.spawn(move || work.run())?),
         })
+    }
+
+    pub(super) fn directory_version(&self) -> u32 {
+        self.shared.directory_version.load(Ordering::Relaxed)
     }
 
     pub(super) fn room(&self) -> usize {

@@ -8,8 +8,14 @@ use crate::service::background::Calls;
 const EVERY_NS: u64 = 500_000_000;
 
 pub(super) async fn carry_versions(calls: Calls) {
-    let mut carrier = VersionCarrier::new(calls.layout().groups);
+    let (mut groups, mut carrier) = (1, VersionCarrier::new(1));
     loop {
+        while calls.groups() == 1 {
+            calls.pause(EVERY_NS).await;
+        }
+        if groups != calls.groups() {
+            (groups, carrier) = (calls.groups(), VersionCarrier::new(calls.groups()));
+        }
         let first = carrier.begin();
         let mut answer = calls.read_local(0, first.operation, first.body).await;
         while let Some(request) = answer

@@ -186,16 +186,17 @@ impl RemoteRegions {
         Some(self.map.keeper_of(ledger)? == self.own)
     }
 
-    /// Returns the group that stores a ledger. For a remote ledger, the result is a global group
-    /// address that includes the cluster.
-    pub(crate) fn group_of(&self, ledger: u32, groups: u64) -> u64 {
-        match self.map.keeper_of(ledger) {
-            Some(index) if index != self.own => {
-                let region = &self.map.all[index];
-                address::of(region.cluster, u64::from(ledger) % region.groups)
-            }
-            _ => u64::from(ledger) % groups,
-        }
+    /// Returns the global address of the group that stores a ledger, if another region has it.
+    pub(crate) fn group_of(&self, ledger: u32) -> Option<u64> {
+        let index = self
+            .map
+            .keeper_of(ledger)
+            .filter(|index| *index != self.own)?;
+        let region = &self.map.all[index];
+        Some(address::of(
+            region.cluster,
+            u64::from(ledger) % region.groups,
+        ))
     }
 
     /// Converts a global group address to a plain group number if the group is local, and leaves

@@ -110,7 +110,10 @@ impl RestorePoints {
     fn await_last(&self) {
         let mut client = self.client();
         client.set_patience(REQUEST_TIMEOUT);
-        let (mut needs, mut runner) = (vec![None; self.layout.groups as usize], None);
+        let groups = client
+            .directory()
+            .map_or(self.layout.groups, |directory| directory.groups());
+        let (mut needs, mut runner) = (vec![None; groups as usize], None);
         let (mut restore_point, mut queried_at, mut pause) = (None, 0, Duration::ZERO);
         while let Some(until) = self.age.awaited_until(SystemClock.now()) {
             self.find_needs(&mut client, &mut needs);

@@ -72,7 +72,8 @@ impl CommitAttempt {
         let is_own = answers
             .get(self.parts[self.home_part].group as usize)
             .is_some_and(exists);
-        self.abort_reason = (!is_own && answers.iter().any(exists)).then_some((0, TAKEN));
+        self.abort_reason =
+            (!is_own && !self.is_outdated() && answers.iter().any(exists)).then_some((0, TAKEN));
         self.step = self
             .abort_reason
             .map_or(CommitStep::Reserve, |_| CommitStep::Done);

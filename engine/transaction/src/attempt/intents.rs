@@ -4,7 +4,7 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
 
-use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, RESTARTED, Reason, SPLIT};
+use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, MOVED, RESTARTED, Reason, SPLIT};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::{address, numbers};
@@ -60,6 +60,12 @@ pub(crate) struct IntentState {
     pub(crate) contended: Option<usize>,
     /// The local time at which a group first held the chain because of another request.
     pub(crate) waits_since: Option<u64>,
+    /// The routing from which the attempt has its groups; see [`crate::RequestEvents::later_groups`].
+    pub(crate) routing: usize,
+    /// True if the last attempt has ended because a ledger has moved, and its new group is not known yet.
+    pub(crate) is_unrouted: bool,
+    /// True if the newest known version of the directory gives the events other groups.
+    pub(crate) is_outdated: bool,
 }
 
 impl CommitAttempt {
@@ -79,7 +85,7 @@ impl CommitAttempt {
 
     /// Gives the chain's first local group the events for other regions, to check against its
     /// rules.
-    fn with_outgoing(mut self) -> Self {
+    pub(super) fn with_outgoing(mut self) -> Self {
         let remote = self
             .parts
             .iter()
@@ -116,6 +122,7 @@ impl CommitAttempt {
         Some(Self {
             intents: Some(IntentState {
                 is_blocked: false,
+                is_unrouted: status == MOVED,
                 restarts: intents.restarts.saturating_add(1),
                 trips,
                 is_last: intents.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
@@ -254,7 +261,7 @@ impl CommitAttempt {
     /// it may repeat a chain that was already posted.
     fn restarts_at(&self, status: u32) -> bool {
         let persists = self.persists() || self.parts[self.home_part].was_abandoned();
-        status == RESTARTED || status == GIVEN_UP && persists
+        status == MOVED || status == RESTARTED || status == GIVEN_UP && persists
     }
 
     fn is_restarting(&self) -> bool {
@@ -295,7 +302,8 @@ impl CommitAttempt {
         if self.step >= CommitStep::Follow || !holds {
             return self.step == CommitStep::Follow && self.is_restarting();
         }
-        self.abort_reason = self.reason().or(Some((0, RESTARTED)));
+        let moved = self.failure().filter(|(_, status)| *status == MOVED);
+        self.abort_reason = self.reason().or(moved).or(Some((0, RESTARTED)));
         if self.step < CommitStep::HomeGroup {
             let step = self.after_reserving();
             self.enter(step);

@@ -68,7 +68,7 @@ impl World {
         };
         let change = CoreChange {
             node: node.id,
-            groups: node.groups,
+            groups: plan.founding_groups(node.cluster),
             founding: plan.cores,
             from,
             to,

@@ -103,7 +103,11 @@ impl Chronicle {
             operation: CLOSE_TIME,
             payload: &time.to_le_bytes(),
         };
-        self.0.borrow_mut().books.remove(&scope);
+        // The later groups are either restored next, or were split off after that time.
+        self.0
+            .borrow_mut()
+            .books
+            .retain(|other, _| other.cluster != scope.cluster || other.group < scope.group);
         let digest = machine.digest();
         let hashes = super::Hashes { reply: 0, digest };
         self.note(scope, usize::MAX, 0, machine.level(), command, hashes);

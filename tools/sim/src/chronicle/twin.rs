@@ -43,6 +43,8 @@ pub(super) struct TwinSetup {
 pub(super) struct Twin {
     origin: TwinSetup,
     machine: Machine,
+    /// The parent's snapshot with which the group has begun, if it was split off another.
+    base: Option<Vec<u8>>,
     /// The entries that the group has inherited from earlier clusters through restores.
     inherited: Vec<TwinEntry>,
     steps: Vec<TwinEntry>,
@@ -57,18 +59,40 @@ impl fmt::Debug for Twin {
 }
 
 impl Twin {
-    fn new(origin: TwinSetup) -> Self {
+    fn new(origin: TwinSetup, base: Option<Vec<u8>>) -> Self {
         let mut machine = Machine::new(origin.model, origin.group);
         if let Some((kept, groups)) = machine.kept_mut().zip(origin.groups) {
             kept.assign_group(origin.group, groups);
+            if let Some(base) = &base {
+                kept.begin_restore();
+                kept.restore_piece(base)
+                    .and_then(|()| kept.end_restore())
+                    .expect("the parent has written it");
+            }
         }
         Self {
             origin,
             machine,
+            base,
             inherited: Vec::new(),
             steps: Vec::new(),
             has_ended: false,
         }
+    }
+
+    /// Returns the twin of the group that the entry at this index has split off.
+    fn child_at(&mut self, index: Index) -> Option<Self> {
+        let (kept, mut base) = (self.machine.kept_mut()?, Vec::new());
+        let group = kept.ownership()?.child_at(index)?;
+        kept.begin_snapshot();
+        while !kept.next_snapshot_piece(1 << 20, &mut base) {}
+        Some(Self::new(
+            TwinSetup {
+                group,
+                ..self.origin
+            },
+            Some(base),
+        ))
     }
 
     fn last(&self) -> Index {
@@ -97,7 +121,7 @@ impl Twin {
     /// Returns the reference ledger of a group that is restored to `time`, which includes the
     /// entries up to `cut`.
     fn restored(&self, cut: u64, time: u64) -> Self {
-        let mut twin = Self::new(self.origin);
+        let mut twin = Self::new(self.origin, self.base.clone());
         let kept = self.steps.iter().take_while(|step| step.index.0 <= cut);
         for step in self.inherited.iter().chain(kept) {
             twin.apply(step.clone());
@@ -119,8 +143,11 @@ impl Chronicle {
     /// Creates a group's reference ledger, unless it has one that has already applied entries.
     pub(super) fn add_twin(&self, scope: Scope, origin: TwinSetup) {
         let twins = &mut self.0.borrow_mut().twins;
-        if twins.get(&scope).is_none_or(|twin| twin.steps.is_empty()) {
-            twins.insert(scope, Twin::new(origin));
+        if twins
+            .get(&scope)
+            .is_none_or(|twin| twin.steps.is_empty() && twin.base.is_none())
+        {
+            twins.insert(scope, Twin::new(origin, None));
         }
     }
 
@@ -156,6 +183,11 @@ impl Chronicle {
         if (xxh3_64(&own), twin.machine.digest()) != (hashes.reply, hashes.digest) {
             let index = command.index.0;
             (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
+        }
+        if let Some(child) = twin.child_at(command.index) {
+            inner
+                .twins
+                .insert(Scope::new(scope.cluster, child.origin.group), child);
         }
     }
 

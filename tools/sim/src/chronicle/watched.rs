@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raft::caller::{Caller, NAMED};
 use raft::ids::Index;
 use raft::old_history::{OldHistory, Recall};
+use raft::ownership::Ownership;
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
@@ -243,6 +244,10 @@ impl StateMachine for Watched {
         self.machine.kept()?.fullest_table()
     }
 
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        self.machine.kept()?.ownership()
+    }
+
     fn transfer_rows(&self) -> Option<&dyn TransferRows> {
         self.machine.kept()?.transfer_rows()
     }
@@ -413,7 +418,13 @@ impl StateMachine for Watched {
         self.machine
             .kept_mut()
             .ok_or(RestoreError::Unsupported)?
-            .end_restore()
+            .end_restore()?;
+        let is_inherited =
+            self.notes_books && self.ownership().is_some_and(|own| own.born_at().is_some());
+        if let Some(ledger) = self.machine.ledger().filter(|_| is_inherited) {
+            self.chronicle.note_books(self.scope, Index(1), ledger);
+        }
+        Ok(())
     }
 
     fn due_chapter(&self) -> Option<u64> {

@@ -109,7 +109,10 @@ impl World {
         };
         let candidates = Vec::from_iter(pool.cluster.voters.iter().map(candidate));
         let founded = || {
-            vec![Vec::from_iter((1..=layout.founders() as u32).map(NodeId)); layout.groups as usize]
+            vec![
+                Vec::from_iter((1..=layout.founders() as u32).map(NodeId));
+                nodes[0].groups as usize
+            ]
         };
         let present =
             (self.rosters.assignments.get(&cluster)).map_or_else(founded, |one| one.voters.clone());

@@ -573,6 +573,7 @@ impl World {
         if stack.payments.restored.is_empty() && !self.plan.has_backup() {
             self.judge_timestamps()?;
         }
+        self.judge_splits()?;
         stack.payments.judge_readers(self)?;
         if !self.plan.has_reservations() {
             stack.payments.judge_isolation(self, &stack.bank)?;
@@ -676,6 +677,7 @@ impl World {
     /// Calls `look` with the ledger of the running replica that has applied the most, or with the
     /// group's reference ledger.
     pub(super) fn newest<T>(&self, scope: Scope, look: impl FnOnce(&Ledger) -> T) -> Option<T> {
+        let scope = self.holder(scope);
         let newest = self.replicas_of(scope).max_by_key(|one| one.applied)?;
         Some((self.chronicle).whole(scope, newest.machine.machine().ledger()?, look))
     }

@@ -346,8 +346,11 @@ impl World {
     /// Checks that no two groups of a cluster have an account for which the callers have raced.
     pub(super) fn judge_contested_accounts(&self) -> Result<(), Broken> {
         for id in CONTESTED {
-            let has_it =
-                |scope: &Scope| self.newest(*scope, |it| it.account(id)).flatten().is_some();
+            let has_it = |scope: &Scope| {
+                self.newest(*scope, |it| it.account(id))
+                    .flatten()
+                    .is_some_and(|one| self.is_ledger_of(*scope, one.ledger.get()))
+            };
             let holders = Vec::from_iter(self.scopes().filter(has_it).map(|scope| scope.cluster));
             if let Some(same) = holders.windows(2).find(|pair| pair[0] == pair[1]) {
                 let text = format!(

@@ -149,6 +149,9 @@ impl Stack {
             self.judge_backups(world)?;
             self.recover(world)?;
         }
+        if world.plan.has_splits() {
+            self.split_sometimes(world);
+        }
         if world.plan.has_rules() {
             self.payments.watch_rules(world, &self.bank)?;
             self.officiate(world);
@@ -307,7 +310,7 @@ impl World {
     /// Lets an idle direct client write to one group, so that the health check has writes to track.
     fn probe_health(&mut self, chance: &mut Chance) {
         let number = chance.place(self.clients.len());
-        let groups = self.plan.asked.topology.clusters[number / self.plan.clients].groups;
+        let groups = self.plan.founding_groups(number / self.plan.clients);
         let client = &mut self.clients[number];
         if client.waits_for().is_none() && client.requests.is_empty() {
             client
@@ -344,6 +347,9 @@ impl World {
     pub(super) fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
         self.chronicle.forget_since(cluster, since);
         self.cancel_repair(cluster);
+        nodes
+            .iter()
+            .for_each(|node| self.nodes[*node].groups = self.plan.founding_groups(cluster));
         self.judges.forget_cluster(cluster, nodes);
         self.sealed_judges.forget_cluster(cluster, nodes);
         for damaged in [&mut self.suspects, &mut self.scarred, &mut self.remembering] {

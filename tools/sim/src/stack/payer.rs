@@ -38,6 +38,8 @@ pub(super) struct Payer {
     session: u64,
     requests: u32,
     view: u32,
+    /// The context of the last reply, which the next request returns.
+    context: u128,
     pub(super) has_accounts: bool,
     sent: Option<(Request, Bytes)>,
     /// The payments of the request that was sent, or that is to be sent next.
@@ -58,6 +60,7 @@ impl Payer {
             session: 0,
             requests: 0,
             view: 0,
+            context: 0,
             has_accounts: false,
             sent: None,
             payments: Vec::new(),
@@ -99,10 +102,10 @@ impl Payer {
         if operation == REGISTER {
             self.connection += 1;
             self.client = u128::from(self.chance.roll()) << 64 | u128::from(self.chance.roll());
-            self.requests = 0;
+            (self.requests, self.context) = (0, 0);
         }
         let request = Request {
-            parent: 0,
+            parent: self.context,
             client: self.client,
             session: self.session,
             timestamp: 0,
@@ -267,7 +270,7 @@ impl Stack {
                 payer.start_over(world.now, &mut self.mail);
             }
             (Message::Reply(reply), Some((sent, _))) if reply.request_checksum == sent.checksum => {
-                (payer.sent, payer.view) = (None, view);
+                (payer.sent, payer.view, payer.context) = (None, view, reply.context);
                 match reply.operation {
                     REGISTER => payer.session = reply.commit,
                     CREATE_ACCOUNTS => payer.has_accounts = true,

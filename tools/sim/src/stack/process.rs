@@ -57,7 +57,12 @@ impl Process {
         });
         let cluster = node.cluster_number;
         let cores = node.disks.len() as u16;
-        let layout = Layout::new(cluster, addresses.collect(), cores, node.groups);
+        let layout = Layout::new(
+            cluster,
+            addresses.collect(),
+            cores,
+            world.plan.founding_groups(node.cluster),
+        );
         let index = node.id.0 as usize - 1;
         let services = Services::new(&layout, index, map.as_ref());
         let mut coordinator = Coordinator::new(layout, index, Arc::default());

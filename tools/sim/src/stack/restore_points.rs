@@ -67,7 +67,7 @@ impl Maker {
         (source.cluster, source.cores) = (node.cluster_number, world.plan.cores.into());
         // The periods are short enough for several stored snapshots and removals within a run.
         let mut chance = Chance::named(world.plan.seed, "moments");
-        let mut settings = Settings::new(source, node.groups);
+        let mut settings = Settings::new(source, world.plan.founding_groups(node.cluster));
         settings.every = chance.pick(&[300, 600, 1_000]) * MILLISECOND;
         settings.state_every = chance.pick(&[1, 1, 3]) * SECOND;
         (settings.policy, settings.thin_every) = (object_store.policy(), 2 * SECOND);

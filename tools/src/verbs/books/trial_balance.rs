@@ -102,7 +102,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
 fn report_duplicates(ledger: &Ledger, page: &[Account]) -> Result<(), Failure> {
     for part in page
         .chunks(page.len().div_ceil(2))
-        .filter(|_| ledger.groups > 1)
+        .filter(|_| ledger.directory.groups() > 1)
     {
         let ids = Vec::from_iter(BTreeSet::from_iter(part.iter().map(|one| one.id.get())));
         let own = BTreeSet::from_iter(part.iter().map(|one| (one.id, one.ledger)));

@@ -94,8 +94,10 @@ struct Loss {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut client = arguments.nodes.client(arguments.timeout)?;
-    let groups =
-        (arguments.group).map_or(0..client.layout().groups, |one| one..one.saturating_add(1));
+    let groups = match arguments.group {
+        Some(one) => one..one.saturating_add(1),
+        None => 0..arguments.nodes.directory(&mut client)?.groups(),
+    };
     let mut losses = Vec::new();
     for group in groups.clone() {
         losses.extend(arguments.search(&mut client, group)?);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::clock::SystemClock;
-use engine::gateway::route::group_of;
+
 use ledger::account::{Account, AccountFlags};
 use ledger::change::ChangeEvent;
 use ledger::imported::witness_id;
@@ -127,7 +127,7 @@ fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
     let there = BTreeSet::from_iter(there.iter().map(|one| one.id.get()));
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for event in events.iter().filter(|one| !there.contains(&one.id.get())) {
-        let group = group_of(event.ledger.get(), import.target.groups);
+        let group = import.group_of(event.ledger.get());
         groups.entry(group).or_default().push(*event);
     }
     for new in groups.values() {

@@ -7,8 +7,8 @@ use admin::cluster::Cluster;
 use admin::load::ClusterLoad;
 use engine::monitor::load::INTERVAL_NS;
 use raft::ids::NodeId;
-use raft::pool::Assignment;
 
+use super::splits::MeasuredLedgers;
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 use crate::membership_change::Survey;
@@ -29,6 +29,7 @@ pub(super) struct Measurement {
     pub(super) nodes: Vec<MeasuredNode>,
     /// The groups that were not idle.
     pub(super) groups: BTreeMap<u64, MeasuredGroup>,
+    pub(super) ledgers: MeasuredLedgers,
 }
 
 impl Measurement {
@@ -36,7 +37,7 @@ impl Measurement {
     pub(super) fn take(
         given: &Nodes,
         survey: &Survey<'_>,
-        assignment: &Assignment,
+        voters: &[Vec<NodeId>],
         duration: Duration,
     ) -> Result<Self, Failure> {
         let polls = duration
@@ -51,7 +52,8 @@ impl Measurement {
             for _ in 0..polls {
                 let health = poll(given, survey)?;
                 measurement.add_nodes(health.load(), survey, period, polls as f64);
-                measurement.add_groups(health.load(), assignment, period, polls as f64);
+                measurement.add_groups(health.load(), voters, period, polls as f64);
+                measurement.ledgers.add(health.load(), period, polls as f64);
             }
         }
         Ok(measurement)
@@ -87,13 +89,13 @@ impl Measurement {
     fn add_groups(
         &mut self,
         load: &ClusterLoad,
-        assignment: &Assignment,
+        voters: &[Vec<NodeId>],
         period: usize,
         polls: f64,
     ) {
         let position = |node: &NodeId| self.nodes.iter().position(|one| one.id == *node);
         for measured in &load.groups {
-            let Some(wanted) = assignment.voters.get(measured.group as usize) else {
+            let Some(wanted) = voters.get(measured.group as usize) else {
                 continue;
             };
             let group = self.groups.entry(measured.group).or_insert(MeasuredGroup {

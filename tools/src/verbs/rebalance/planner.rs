@@ -94,17 +94,17 @@ pub(super) fn plan(nodes: &[MeasuredNode], groups: Vec<MeasuredGroup>) -> Vec<Mo
     planner.moves
 }
 
-fn mean(load: Load) -> f64 {
+pub(super) fn mean(load: Load) -> f64 {
     load.iter().sum::<f64>() / PERIODS as f64
 }
 
-fn sum(one: Load, other: Load) -> Load {
+pub(super) fn sum(one: Load, other: Load) -> Load {
     std::array::from_fn(|period| one[period] + other[period])
 }
 
 impl MeasuredGroup {
     /// Returns the load of the voter with this rank.
-    fn load_on(&self, rank: usize) -> Load {
+    pub(super) fn load_on(&self, rank: usize) -> Load {
         match rank {
             0 => sum(self.applying, self.requests),
             _ => self.applying,

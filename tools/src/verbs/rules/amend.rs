@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use engine::gateway::route::group_of;
+
 use engine::{Client, ClientError};
 use ledger::amendment::Amendment;
 use ledger::customers::{MarkedFilter, Name};
@@ -143,10 +143,10 @@ impl Customers {
     /// Returns each customer that has the mark. The flag is false for an owner that lacks the mark
     /// in some group.
     fn marked(&self, client: &mut Client) -> Result<BTreeMap<u128, bool>, Failure> {
-        let (connection, groups) = (&self.connection, client.layout().groups);
+        let (connection, directory) = (&self.connection, self.connection.nodes.directory(client)?);
         let (page, marked) = if let Some(ledger) = self.ledger {
             let found =
-                rulebook::customers::marked(client, group_of(ledger, groups), self.name, false);
+                rulebook::customers::marked(client, directory.group_of(ledger), self.name, false);
             let (page, mut accounts) = found.map_err(|error| connection.failure(error))?;
             accounts.retain(|account| account.ledger == ledger);
             (
@@ -157,7 +157,11 @@ impl Customers {
             let (owners, page) = marked_owners(connection, client, self.name)?;
             (
                 page,
-                BTreeMap::from_iter(owners.iter().map(|(id, count)| (*id, *count == groups))),
+                BTreeMap::from_iter(
+                    owners
+                        .iter()
+                        .map(|(id, count)| (*id, *count == directory.groups())),
+                ),
             )
         };
         if self.owner && page.is_partial != 0 {

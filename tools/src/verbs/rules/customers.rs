@@ -66,7 +66,7 @@ pub(super) fn marked_owners(
     mark: Name,
 ) -> Result<(BTreeMap<u128, u64>, MarkedPage), Failure> {
     let (mut owners, mut head) = (BTreeMap::new(), MarkedPage::default());
-    for group in (0..client.layout().groups).rev() {
+    for group in (0..connection.nodes.directory(client)?.groups()).rev() {
         let found = customers::marked(client, group, mark, true);
         let (page, found) = found.map_err(|error| connection.failure(error))?;
         (found.iter()).for_each(|one| *owners.entry(one.id.get()).or_default() += 1);

@@ -68,7 +68,7 @@ pub(super) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
         return Err(failure.with_fix(vec![format!("give one of {totals:?}")]));
     }
     let (mut client, groups) = connection.open()?;
-    file.check_groups(groups)
+    file.check_directory(&connection.nodes.directory(&mut client)?)
         .map_err(|error| mistake(&arguments.file, error))?;
     let now = rulebook::audit::close_time(&mut client, groups)
         .map_err(|error| connection.failure(error))?;

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 
 use raft::config::{Config, Damage};
 use raft::ids::{EntryId, GroupId, Index, Time};
+use raft::membership::Membership;
 use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
-use wal::archive::{Archive, Name};
+use wal::archive::{Archive, FileKind, Name};
 use wal::{Device, Lost, Opening, Options, OwnedRecord, ReadError, Visit, Wal};
 
 use super::OpenError;
@@ -23,11 +24,13 @@ use crate::group::group_files::GroupFiles;
 use crate::group::hard_state::Base;
 use crate::group::manifest::Manifest;
 use crate::group::replica::Replica;
+use crate::group::splitting;
 use crate::group::window::Window;
 use crate::limits;
 use crate::log_space::gap_repair::GapRepairs;
 use crate::mutants::{Mutant, is_planted};
 use crate::recovery::losses::Losses;
+use crate::recovery::open::later_groups;
 use crate::recovery::recover::{self, Overtaken, Recovering, Recovery};
 use crate::setup::{Accepted, Accepting, Setup};
 use crate::snapshot::restoring;
@@ -48,6 +51,8 @@ pub(super) struct Recovered<D: Device, M> {
 /// The visitor that receives the log's records during the replay.
 struct Replay<'a, M> {
     recovery: &'a mut Recovery<M>,
+    setup: &'a Setup,
+    machine: &'a mut dyn FnMut(GroupId) -> M,
     adoption: &'a mut Adoption,
     archive: &'a mut dyn Archive,
     has_read: &'a mut dyn FnMut(u64),
@@ -55,8 +60,13 @@ struct Replay<'a, M> {
 
 impl<M: StateMachine> Visit for Replay<'_, M> {
     fn shown(&mut self, recovered: &wal::Recovered<'_>) {
-        self.recovery.shown(recovered);
         let group = GroupId(recovered.record.group);
+        if self.recovery.machine_mut(group).is_none() && later_groups::may_have(&recovered.record) {
+            for group in later_groups::up_to(self.setup, group.0) {
+                self.recovery.add_group(group, || (self.machine)(group));
+            }
+        }
+        self.recovery.shown(recovered);
         if let Some(machine) = self.recovery.machine_mut(group) {
             self.adoption.go_on(group, machine, self.archive);
         }
@@ -85,6 +95,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     let (mut recovery, mut adoption, mut states) = begin(found, accepted, machine);
     let mut replay = Replay {
         recovery: &mut recovery,
+        setup,
+        machine,
         adoption: &mut adoption,
         archive,
         has_read,
@@ -92,11 +104,10 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     let (mut wal, opening) = Wal::open_with(device, options, now.0, &mut replay)?;
     let (found_upto, lacks_end) = (wal.appended().0, recovery.lacks_end());
     for (group, recovering) in recovery.finish()? {
-        let State {
-            mut files,
-            unread,
-            incomplete,
-        } = states.remove(&group).expect("every group has one");
+        let state = states
+            .remove(&group)
+            .map(|it| (it.files, it.unread, it.incomplete));
+        let (mut files, unread, incomplete) = state.unwrap_or_default();
         can_do_without(unread.as_ref(), recovering.hard_state.base)?;
 
         let mut recovering = if recovering.is_vacant {
@@ -114,20 +125,24 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         };
         let slot = replicas.len();
         compare_with_watermark(&mut recovering, &wal, &opening, slot, group, lacks_end);
-        give_up(&mut wal, group, recovering.overtaken());
-        recovering.is_told(setup.is_rejoining, false);
-        let receipts = std::mem::take(&mut recovering.receipts);
-        let trusts_log = !recovering.is_ambiguous;
-        let mut replica = restore(setup, group, recovering, &wal, now)?;
-        if let Some(lost_end) = end_to_repair(&mut replica, &wal, trusts_log) {
-            gap_repairs.begin(replicas.len() as u32, lost_end, trusts_log);
+        if group.0 >= setup.groups {
+            later_groups::found(&mut recovering, files.manifest.as_ref());
         }
+        files.recovered(&recovering.receipts);
+        let mut replica = finish(
+            setup,
+            (slot, group),
+            recovering,
+            &mut wal,
+            &mut gap_repairs,
+            now,
+        )?;
         (replica.is_void, replica.files) = (files.lacks_chapters(), files);
         adoption.record(&mut replica);
         if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
             set_aside_strays(&mut replica.files, archive)?;
         }
-        replica.files.recovered(&receipts);
+
         replicas.push(replica);
     }
     Ok(Recovered {
@@ -139,6 +154,25 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         replicas,
         faults,
     })
+}
+
+/// Builds the replica of a group whose log was replayed, and begins to repair the entries that it has lost.
+fn finish<D: Device, M: StateMachine>(
+    setup: &Setup,
+    (slot, group): (usize, GroupId),
+    mut recovering: Recovering<M>,
+    wal: &mut Wal<D>,
+    gap_repairs: &mut GapRepairs,
+    now: Time,
+) -> Result<Replica<M>, OpenError> {
+    give_up(wal, group, recovering.overtaken());
+    recovering.is_told(setup.is_rejoining, false);
+    let trusts_log = !recovering.is_ambiguous;
+    let mut replica = restore(setup, &setup.membership()?, group, recovering, wal, now)?;
+    if let Some(lost_end) = end_to_repair(&mut replica, wal, trusts_log) {
+        gap_repairs.begin(slot as u32, lost_end, trusts_log);
+    }
+    Ok(replica)
 }
 
 /// Discards what the replay has found of a vacant replica, except for its term and vote. Any files
@@ -340,9 +374,12 @@ fn snapshots<M: StateMachine>(
     faults: &mut Vec<Fault>,
     has_read: &mut dyn FnMut(u64),
 ) -> Result<BTreeMap<GroupId, restoring::Restored<M>>, OpenError> {
-    let files = archive.list_now()?;
+    let files = later_groups::files_with_offers(archive)?;
+    let last = files
+        .iter()
+        .rfind(|(name, _)| name.kind == FileKind::Manifest);
     let mut found = BTreeMap::new();
-    for group in setup.own_groups() {
+    for group in later_groups::up_to(setup, last.map_or(0, |(name, _)| name.group)) {
         let names = files.iter().map(|(name, _)| *name);
         let of_group: Vec<Name> = names.filter(|name| name.group == group.0).collect();
         let make = &mut || machine(group);
@@ -431,15 +468,16 @@ fn read_on<D: Device>(
 }
 
 /// Builds a group's replica and its Raft instance from the result of the replay.
-fn restore<D: Device, M: StateMachine>(
+pub(super) fn restore<D: Device, M: StateMachine>(
     setup: &Setup,
+    founding: &Membership,
     group: GroupId,
     mut recovering: Recovering<M>,
     wal: &Wal<D>,
     now: Time,
 ) -> Result<Replica<M>, OpenError> {
     let held = wal.entries(group.0).map(|(first, _)| Index(first));
-    let restored = recovering.restored(&setup.membership()?, held);
+    let restored = recovering.restored(founding, held);
     let applied = restored.applied;
     let (recorded, base) = (restored.hard_state, recovering.hard_state.base);
     let marked = recovering.hard_state.damage;
@@ -461,10 +499,15 @@ fn restore<D: Device, M: StateMachine>(
     let lost_end = recovering.lost_end();
     let is_restated = recovering.is_restated() || recovering.outdates_loss(restored.damage);
     let shown_terms = recovering.take_shown_terms();
-    for entry in recovering.tail {
-        window.push(entry);
-    }
     let mut raft = Raft::new(config, restored, seed, now)?;
+    splitting::expect_splits(&mut raft, &recovering.tail);
+    if splitting::child_at(&recovering.machine, applied).is_some() {
+        raft.delay_repair_until(applied.next());
+    }
+    recovering
+        .tail
+        .into_iter()
+        .for_each(|entry| window.push(entry));
     if let Some(lost_end) = lost_end.filter(|_| raft.damage() == Damage::Entries) {
         raft.set_lost_end(lost_end);
     }

@@ -7,6 +7,7 @@ use crate::group::hard_state::VACANT;
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 use crate::group::shown_terms::ShownTerms;
+use crate::group::splitting;
 use crate::mutants::{Mutant, is_planted};
 use crate::recovery::losses::{self, GroupLosses, Losses, Verdict};
 use crate::turn::apply::raise;
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use raft::config::Damage;
 use raft::ids::{EntryId, GroupId, Index, Term};
 use raft::membership::Membership;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use raft::term_log::TermLog;
 use std::collections::VecDeque;
 use wal::{Kind, Record};
@@ -310,7 +311,8 @@ impl<M: StateMachine> Recovering<M> {
     fn apply(&mut self) {
         let (mut reply, mut room) = (Vec::new(), Vec::new());
         while let Some(entry) = self.tail.front() {
-            if entry.index > self.commit || self.is_void {
+            let awaits_heir = splitting::child_at(&self.machine, self.applied.index).is_some();
+            if entry.index > self.commit || self.is_void || awaits_heir {
                 break;
             }
             if entry.head.kind() == EntryKind::Receipt {
@@ -323,16 +325,8 @@ impl<M: StateMachine> Recovering<M> {
                     break;
                 }
                 reply.clear();
-                self.machine.apply_for(
-                    entry.head.asker(),
-                    Command {
-                        index: entry.index,
-                        time: entry.head.time.get(),
-                        operation: entry.head.operation,
-                        payload: entry.plain(&mut room),
-                    },
-                    &mut reply,
-                );
+                self.machine
+                    .apply_for(entry.head.asker(), entry.command(&mut room), &mut reply);
             }
             self.applied = EntryId {
                 index: entry.index,

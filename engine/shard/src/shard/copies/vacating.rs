@@ -325,7 +325,7 @@ fn discard<I: Interfaces>(
 ) {
     let (old, setup) = (&mut context.groups[slot], context.setup);
     let (group, mut raft) = (old.group, old.raft.clone());
-    machine.assign_group(group.0, setup.groups);
+    machine.assign_group(group.0, context.cluster.founding_groups);
     raft.discard_log(context.cluster.founding.clone(), setup.seed ^ now.0);
     raft.persist_hard_state_again();
     let sealed = old.files.sealed.files().iter();

@@ -140,6 +140,10 @@ pub struct Placed {
     #[doc(hidden)]
     #[serde(default)]
     pub checks_dry_runs: bool,
+    /// True if the node has a map of regions.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub is_in_region: bool,
 }
 
 /// The reason why a target configuration is refused.
@@ -241,7 +245,7 @@ impl Members {
         assignment: &Assignment,
         now: Time,
     ) -> Result<(), OrderError> {
-        let is_complete = assignment.voters.len() as u64 == shared.setup.groups;
+        let is_complete = assignment.voters.len() as u64 >= shared.setup.groups;
         let voters = assignment
             .voters
             .get(group.0 as usize)
@@ -326,6 +330,8 @@ impl Members {
             progress,
             pool,
             checks_dry_runs: leader_of_group_0(shared).is_some(),
+            // The annex is the survey of the regions.
+            is_in_region: shared.metrics.status_annex.is_some(),
             group_voters: group_voters(&shared.groups.replicas),
             peer_sites: sites.map(|(node, site)| (node.0, site.clone())).collect(),
             placement: residency::placement(shared),

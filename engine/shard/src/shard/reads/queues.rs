@@ -23,12 +23,14 @@ use net::tls::name::Holder;
 use net::transport::ConnectionId;
 use raft::ids::{Index, Time};
 use raft::old_history::Wait;
+use raft::ownership::is_misrouted;
 use raft::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
 
 use crate::clock::Clock;
 use crate::context::NextRun;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
+
 use crate::operations::SESSION_OF;
 use crate::shard::reads::claims::Claims;
 use crate::shard::reads::meter::{Meter, Share};
@@ -438,10 +440,13 @@ impl Reads {
         let is_lost = replica.is_void || replica.restores != read.restores;
         let is_ended = is_lost || self.cancelled.contains(&read.id());
         let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
-        if is_ended || is_unnamed || read.wait(replica) == Wait::Failed {
+        let is_misrouted =
+            head.operation != SESSION_OF && is_misrouted(head.number, replica.machine.ownership());
+        if is_ended || is_unnamed || is_misrouted || read.wait(replica) == Wait::Failed {
             self.end(queue, kind, read);
             let status = match is_ended {
                 true => Status::Unavailable,
+                false if is_misrouted => Status::UnknownGroup,
                 false => Status::Busy,
             };
             (serving.replies).refuse(connection, &head, status, leader);

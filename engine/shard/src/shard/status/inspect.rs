@@ -225,18 +225,25 @@ struct Layout<'a> {
 
 /// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
 pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
-    layout_with(setup, addresses, Vec::new(), None)
+    layout_with(setup, setup.groups, addresses, Vec::new(), None)
 }
 
 /// Returns the layout of a running shard, which also knows the nodes' host names.
 fn named_layout<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
     let (setup, cluster) = (shard.setup, shard.cluster);
     let hosts = setup.nodes.iter().map(|node| cluster.directory.text(*node));
-    layout_with(setup, &cluster.addresses, hosts.collect(), cluster.copies)
+    layout_with(
+        setup,
+        shard.cluster.founding_groups,
+        &cluster.addresses,
+        hosts.collect(),
+        cluster.copies,
+    )
 }
 
 fn layout_with(
     setup: &Setup,
+    founding_groups: u64,
     addresses: &[SocketAddr],
     hosts: Vec<&str>,
     copies: Option<u8>,
@@ -250,7 +257,7 @@ fn layout_with(
         copies,
         core: setup.core,
         cores: setup.cores,
-        groups_total: setup.groups,
+        groups_total: founding_groups,
     };
     serde_json::to_vec(&layout).expect("numbers always serialize")
 }

@@ -5,6 +5,7 @@ use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use crate::group::replica::Replica;
 use crate::limits;
+use raft::config::Damage;
 use raft::ids::{EntryId, Time};
 use raft::state_machine::{ChapterWork, StateMachine};
 use std::sync::{Arc, OnceLock};
@@ -27,6 +28,19 @@ impl InProgress {
         }
     }
 
+    pub(super) fn of_manifest(slot: u32, manifest: Manifest) -> Self {
+        let (name, (bytes, digest)) = (manifest.name(), manifest.encode());
+        Self::new(
+            slot,
+            name,
+            Content::Manifest {
+                manifest,
+                digest,
+                bytes,
+            },
+        )
+    }
+
     pub(super) fn next_piece<M: StateMachine>(&mut self, machine: &mut M) -> (Vec<u8>, bool) {
         let mut piece = Vec::with_capacity(limits::SNAPSHOT_PIECE_BYTES);
         let is_last = match &self.what {
@@ -36,6 +50,7 @@ impl InProgress {
             Content::Snapshot { .. } => {
                 machine.next_snapshot_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece)
             }
+            Content::Inheritance(..) => unreachable!("an offer has no pieces"),
             Content::Manifest { bytes, .. } => {
                 let from = usize::try_from(self.length).expect("it is in memory");
                 let end = bytes.len().min(from + limits::SNAPSHOT_PIECE_BYTES);
@@ -131,6 +146,13 @@ pub(super) fn begin_snapshot<M: StateMachine>(
     replica: &mut Replica<M>,
     recorded: Option<&Manifest>,
 ) -> Option<InProgress> {
+    match replica.heir() {
+        Some(_) if replica.raft.is_unconfirmed() => return None,
+        Some(heir) if replica.raft.damage() == Damage::Votes => {
+            return Some(InProgress::handing_down(slot, replica, heir, None));
+        }
+        _ => {}
+    }
     let index = replica.applied;
     let known = recorded.or(replica.files.manifest.as_ref());
     // Take no snapshot at index 0, even if records of votes have filled the log, because a manifest

@@ -14,6 +14,7 @@ use crate::group::hard_state::Base;
 use crate::group::manifest::{FileId, Manifest, chapter_name, manifest_name, snapshot_name};
 use crate::limits;
 use crate::snapshot::Snapshots;
+use crate::snapshot::maintenance::handing_down;
 
 impl Snapshots {
     /// Handles a snapshot, chapter or manifest that could not be written.
@@ -68,14 +69,17 @@ impl Snapshots {
                     chapters: replica.files.chapters.between(chapters.start, chapters.end),
                     sealed: Vec::new(),
                 };
-                let (bytes, digest) = manifest.encode();
-                let name = manifest.name();
-                let what = Content::Manifest {
-                    manifest,
-                    digest,
-                    bytes,
-                };
-                self.maintenance.making = Some(InProgress::new(slot, name, what));
+                // The offer comes first, because a start that loads this snapshot does not repeat it.
+                self.maintenance.making = Some(
+                    match replica.heir().filter(|_| last.index == replica.applied) {
+                        Some(heir) => InProgress::handing_down(slot, replica, heir, Some(manifest)),
+                        None => InProgress::of_manifest(slot, manifest),
+                    },
+                );
+            }
+            Content::Inheritance(index, own) => {
+                handing_down::resume(context, slot, index);
+                self.maintenance.making = own.map(|own| InProgress::of_manifest(slot, own));
             }
             Content::Manifest {
                 manifest, digest, ..

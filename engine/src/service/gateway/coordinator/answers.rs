@@ -93,6 +93,7 @@ impl Coordinator {
             return;
         };
         let is_refused = is_permanent(head.status);
+        let is_misrouted = head.status == Status::UnknownGroup && sub_request.names_version;
         match sub_request.in_flight {
             0 => return self.sub_requests.end_poll(head.id),
             CALL => {
@@ -111,6 +112,7 @@ impl Coordinator {
             // A remote region's refusal must not evict a local client's session, so the sub-request
             // is retried.
             _ if is_remote => self.sub_requests.retry_later(head.id, now),
+            _ if is_misrouted => self.part_done(head.id, head, body, now, out),
             _ if is_refused => self.refused(head.id, head.status, now, out),
             Status::Unavailable => self.sub_requests.retry_later(head.id, now),
             _ => self.wait_or_withdraw(head.id, false, now, out),
@@ -170,7 +172,7 @@ impl Coordinator {
                 request.created(crossings.refusal(), routing)
             }
             Phase::Founding if is_unknown => request.split(routing),
-            Phase::Close(_) if is_unknown => request.read_until(0, routing.layout.groups),
+            Phase::Close(_) if is_unknown => request.read_until(0, routing),
             Phase::Spread(_) => {
                 request.refused.get_or_insert((reason, 0)).1 += 1;
                 self.sub_requests.remove(part_id);

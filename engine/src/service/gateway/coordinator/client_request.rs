@@ -5,11 +5,14 @@
 //! - Each group stores its reply to a write, so every retry gets the same bytes.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use ledger::directory::Directory;
+use ledger::instruction::operation::SET_CREDIT_LIMITS;
 use ledger::operations::Operation;
 use ledger::status::CreateResult;
-use net::request::ReplyHead;
+use net::request::{ReplyHead, Status};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::{Reason, Request};
@@ -18,11 +21,13 @@ use net::tigerbeetle::operation::{self, Shape};
 use raft::caller::Caller;
 use raft::ids::Time;
 use raft::levels::Features;
+use raft::levels::ORIGINS_LEVEL;
 use shard::sessions::{self, Outcome};
 
 use crate::service::gateway::coordinator::ClientConnectionId;
 use crate::service::gateway::coordinator::affinity::Affinities;
 use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
+use crate::service::gateway::coordinator::rerouting::Rerouting;
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
@@ -74,7 +79,10 @@ pub(super) struct ClientRequest {
     /// True once the coordinator has checked whether the request must wait for a new cluster to
     /// leave format level 0.
     pub(super) has_checked_founding: bool,
+    /// True once some events may have been executed.
+    pub(super) has_written: bool,
     pub(super) phase: Phase,
+    pub(super) rerouting: Rerouting,
     pub(super) stages: Stages,
     pub(super) answers: Vec<Option<Bytes>>,
     pub(super) left: usize,
@@ -112,7 +120,9 @@ impl ClientRequest {
             origin: 0,
             level: None,
             has_checked_founding: false,
+            has_written: false,
             phase: Phase::Session,
+            rerouting: Rerouting::default(),
             stages: Stages::new(Phase::Session.stage(), now),
             answers: Vec::new(),
             left: 0,
@@ -123,7 +133,8 @@ impl ClientRequest {
         }
     }
 
-    pub(super) fn by(self, caller: Option<Caller>, may_be_stale: bool) -> Self {
+    pub(super) fn by(mut self, caller: Option<Caller>, may_be_stale: bool, version: u32) -> Self {
+        self.rerouting.version = version;
         Self {
             caller,
             may_be_stale,
@@ -167,11 +178,9 @@ impl ClientRequest {
         self.features().intents
     }
 
-    /// Returns true if the request creates accounts whose ids must be new to all of these groups.
-    pub(super) fn checks_ids(&self, groups: u64) -> bool {
-        self.request.operation == operation::CREATE_ACCOUNTS
-            && groups > 1
-            && self.features().unique_account_ids
+    /// Returns true if the request creates accounts whose ids must be new to all groups.
+    pub(super) fn checks_ids(&self) -> bool {
+        self.request.operation == operation::CREATE_ACCOUNTS && self.features().unique_account_ids
     }
 
     /// Drops the rows of the answers so far that cannot be part of the reply to a query.
@@ -188,21 +197,50 @@ impl ClientRequest {
             .collect()
     }
 
-    pub(super) fn ledgers<'a>(&self, routing: &'a Routing) -> Ledgers<'a> {
+    /// Returns the version of the directory with which the request was last planned.
+    pub(super) fn directory<'a>(&'a self, routing: &'a Routing) -> &'a Directory {
+        self.rerouting
+            .directory
+            .as_ref()
+            .unwrap_or(&routing.directory)
+    }
+
+    pub(super) fn ledgers<'a>(&'a self, routing: &'a Routing) -> Ledgers<'a> {
+        let (directory, version) = (self.directory(routing), self.rerouting.version);
         Ledgers {
-            groups: routing.layout.groups,
+            directory,
+            version,
+            moved: &self.rerouting.moved,
             remote: routing.remote.as_ref(),
             has_intents: self.has_intents(),
-            checks_ids: self.checks_ids(routing.layout.groups),
+            checks_ids: self.checks_ids() && directory.groups_at(version) > 1,
             chains: self.chains(routing),
         }
     }
 
     /// Splits the request into sub-requests.
-    pub(super) fn split(&self, routing: &Routing) -> RequestStep {
+    pub(super) fn split(&mut self, routing: &Routing) -> RequestStep {
+        let newest = routing.directory.version();
+        if self.rerouting.version > newest {
+            return self.read_directory();
+        }
+        if newest > 0 {
+            self.level = self.level.max(Some(ORIGINS_LEVEL.into()));
+        }
+        if self.request.operation == SET_CREDIT_LIMITS && !self.is_of_ledger_client() {
+            self.rerouting.version = newest;
+        }
+        self.rerouting.directory = Some(Arc::clone(&routing.directory));
         let (operation, ledgers) = (self.request.operation, self.ledgers(routing));
-        let (phase, planned) =
-            plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
+        let plan = plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
+        self.follow(plan)
+    }
+
+    /// Enters a planned phase. The parts of a request with suspended transactions were executed before.
+    pub(super) fn follow(&self, (phase, mut planned): (Phase, Vec<PlannedRequest>)) -> RequestStep {
+        if self.rerouting.suspended.is_some() && phase.is_write() {
+            planned.clear();
+        }
         RequestStep::Enter(phase, planned)
     }
 
@@ -216,10 +254,19 @@ impl ClientRequest {
         body: Bytes,
         affinities: &mut Affinities,
     ) -> Result<Bytes, RequestStep> {
+        if head.status == Status::UnknownGroup && self.phase.names_version() {
+            self.rerouting.is_refused = true;
+            return Ok(body);
+        }
+        if self.phase.shows_session() && sessions::has_moved(&body) {
+            self.rerouting.is_refused = true;
+            self.rerouting.moved.push(head.group);
+            return Ok(body);
+        }
         if !self.phase.judges() {
             // Ignore the index of the session check, so that a repeated request gets the same reply
             // whether or not its session is cached.
-            if !matches!(self.phase, Phase::Session) {
+            if !matches!(self.phase, Phase::Session | Phase::Directory(_)) {
                 self.index = self.index.max(head.index);
             }
             return Ok(body);

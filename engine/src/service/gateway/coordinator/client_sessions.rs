@@ -131,7 +131,7 @@ impl ClientSessions {
         // Cache the session only if no request can reach several groups. Such requests need the
         // format level and the client identity from group 0, because another gateway may have
         // registered the session first.
-        if routing.layout.groups == 1 && routing.remote.is_none() {
+        if routing.directory.groups() == 1 && routing.remote.is_none() {
             self.remember(
                 client,
                 Known::new(session, connection.origin, request.release, now),

@@ -23,6 +23,7 @@ use zerocopy::little_endian::U64;
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
+use crate::service::gateway::coordinator::routing::Routing;
 
 /// The maximum number of rounds in which the groups are requested to close a timestamp.
 const ROUNDS_MAX: u32 = 5;
@@ -160,24 +161,29 @@ pub(super) fn begin(
 impl ClientRequest {
     /// Handles the groups' closed times. It queries the groups that are behind again, or starts the
     /// reads.
-    pub(super) fn closed(&mut self, answers: &[Bytes], groups: u64) -> RequestStep {
+    pub(super) fn closed(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         let Phase::Close(mut closing) = std::mem::replace(&mut self.phase, Phase::Whole) else {
             unreachable!("only this phase closes time");
         };
         if let Some(earliest) = closing.answered(answers) {
-            return self.read_until(earliest, groups);
+            return self.read_until(earliest, routing);
         }
         let planned = close_requests(&closing.queried, closing.goal);
         RequestStep::Enter(Phase::Close(closing), planned)
     }
 
     /// Starts the request's reads, limited to timestamps up to `end`. An `end` of 0 means no limit.
-    pub(super) fn read_until(&self, end: u64, groups: u64) -> RequestStep {
+    pub(super) fn read_until(&self, end: u64, routing: &Routing) -> RequestStep {
         let body = match end {
             0 => self.body.clone(),
             _ => until(self.request.operation, &self.body, end),
         };
-        let (phase, planned) = plan::filters(self.request.operation, self.shape(), &body, groups);
+        let (phase, planned) = plan::filters(
+            self.request.operation,
+            self.shape(),
+            &body,
+            self.directory(routing),
+        );
         RequestStep::Enter(phase, planned)
     }
 }

@@ -68,6 +68,9 @@ impl ClientRequest {
         news: &mut Vec<PlannedRequest>,
     ) -> RequestStep {
         let mut crossings = match std::mem::replace(&mut self.phase, Phase::Whole) {
+            Phase::Spread(spread) if self.rerouting.suspended.is_some() => {
+                self.resume(&spread, routing)
+            }
             Phase::Spread(spread) if spread.crossings.is_empty() => {
                 self.note_mistake(spread.refusals(), routing, notes);
                 return self.created(spread.join(&answers), routing);
@@ -102,6 +105,40 @@ impl ClientRequest {
                 round.into_iter().map(put).collect(),
             );
         }
+        if matches!(&crossings.coordinator, ChainCoordinator::Intents(one) if one.is_unrouted()) {
+            self.rerouting.suspended = Some(crossings);
+            return self.read_directory();
+        }
+        self.join_crossings(&crossings, routing, notes)
+    }
+
+    /// Gives the suspended transactions the groups of their events in a new plan of the request.
+    fn resume(&mut self, replanned: &Spread, routing: &Routing) -> Box<Crossings> {
+        let mut crossings = self
+            .rerouting
+            .suspended
+            .take()
+            .expect("the caller has seen them");
+        let (chains, groups) = (
+            &crossings.spread.crossings,
+            self.directory(routing).groups(),
+        );
+        if let ChainCoordinator::Intents(sequence) = &mut crossings.coordinator {
+            let later = replanned
+                .later_groups
+                .iter()
+                .map(|one| addresses(one, chains, routing));
+            sequence.reroute(later.collect(), groups, self.rerouting.is_settled);
+        }
+        crossings
+    }
+
+    fn join_crossings(
+        &self,
+        crossings: &Crossings,
+        routing: &Routing,
+        notes: &mut Notes,
+    ) -> RequestStep {
         let mut results = crossings.coordinator.results();
         if routing.own.is_some() && !self.is_of_ledger_client() {
             in_tigerbeetles_terms(&mut results, self.request.operation);
@@ -156,6 +193,25 @@ fn in_tigerbeetles_terms(results: &mut [CreateResult], operation: u8) {
     own.for_each(|result| result.status.set(status));
 }
 
+fn leaves_region(groups: &[u64]) -> bool {
+    groups.iter().any(|group| address::cluster(*group) != 0)
+}
+
+/// Returns the groups of a request's events, with the cluster's number for those in chains between regions.
+fn addresses(groups: &[u64], chains: &[ChainSpan], routing: &Routing) -> Vec<u64> {
+    let mut groups = groups.to_vec();
+    let Some(remote) = &routing.remote else {
+        return groups;
+    };
+    for chain in chains {
+        let groups = &mut groups[chain.events.clone()];
+        if leaves_region(groups) {
+            (groups.iter_mut()).for_each(|group| *group = remote.seen_from_elsewhere(*group));
+        }
+    }
+    groups
+}
+
 /// Returns the coordinator of the transactions of a request's chains.
 fn coordinator_of(
     in_flight: &ClientRequest,
@@ -165,18 +221,13 @@ fn coordinator_of(
     let (layout, remote) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, remote.map(RemoteRegions::across));
-    let (mut chains, mut groups) = (spread.crossings.clone(), spread.groups.clone());
+    let mut chains = spread.crossings.clone();
     for chain in &mut chains {
         chain.has_accounts = in_flight.request.operation == CREATE_ACCOUNTS;
-        let groups = &mut groups[chain.events.clone()];
-        if let Some(remote) = remote
-            && groups.iter().any(|group| address::cluster(*group) != 0)
-        {
-            chain.across = across;
-            (groups.iter_mut()).for_each(|group| *group = remote.seen_from_elsewhere(*group));
-        }
+        chain.across = across.filter(|_| leaves_region(&spread.groups[chain.events.clone()]));
     }
-    let events = spread.events();
+    let addresses = |groups: &Vec<u64>| addresses(groups, &spread.crossings, routing);
+    let (events, groups) = (spread.events(), addresses(&spread.groups));
     if !in_flight.has_intents() {
         let chain = |chain: ChainSpan| Chain {
             // Use the older numbering, because a gateway of an older version may be executing the
@@ -191,6 +242,8 @@ fn coordinator_of(
     let events = RequestEvents {
         events: events.to_vec(),
         groups,
+        later_groups: spread.later_groups.iter().map(addresses).collect(),
+        routing: 0,
         origin: (
             cluster,
             in_flight.request.client,
@@ -204,8 +257,8 @@ fn coordinator_of(
     if in_flight.features().last_agent {
         sequence = sequence.with_last_agent();
     }
-    ChainCoordinator::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
-        true => sequence.unique_among(layout.groups, routing.own.is_none()),
+    ChainCoordinator::Intents(Box::new(match in_flight.checks_ids() {
+        true => sequence.unique_among(in_flight.directory(routing).groups(), routing.own.is_none()),
         false => sequence,
     }))
 }

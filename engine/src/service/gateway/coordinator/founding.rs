@@ -43,7 +43,7 @@ impl ClientRequest {
         }
         let ledgers = Ledgers {
             remote: routing.remote.as_ref(),
-            ..Ledgers::local(groups)
+            ..Ledgers::local(&routing.directory)
         };
         if route::may_cross(&self.body, ledgers) {
             return Some(await_level());
@@ -63,7 +63,7 @@ impl ClientRequest {
     }
 
     /// Handles the groups' answers about which of the request's account ids already exist.
-    pub(super) fn accounts_found(&self, answers: &[Bytes], routing: &Routing) -> RequestStep {
+    pub(super) fn accounts_found(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         let new = accounts_of_request(&self.body);
         let mut all = answers.iter().flat_map(|found| accounts(found)).chain(new);
         let mut first_groups = BTreeMap::new();

@@ -33,9 +33,10 @@ pub fn check(bytes: &[u8]) -> bool {
     else {
         return false;
     };
+    let directory = &ledger::directory::Directory::new(groups);
     let ledgers = Ledgers {
         has_intents: choice & 8 != 0,
-        ..Ledgers::local(groups)
+        ..Ledgers::local(directory)
     };
     let (phase, planned) = plan::parts(operation, shape, &body, ledgers, 1);
     assert!(planned.iter().all(|ask| ask.group < groups));
@@ -61,7 +62,7 @@ pub fn check(bytes: &[u8]) -> bool {
         Phase::Read(reading) => drop(reading.join(&body, &answers, true)),
         Phase::Close(_) => {
             let closed = closing::until(operation, &body, 1);
-            plan::filters(operation, shape, &closed, groups);
+            plan::filters(operation, shape, &closed, directory);
         }
         _ => {}
     }

@@ -43,12 +43,12 @@ impl Lookups {
             true => Vec::new(),
             false => {
                 let body: Vec<u8> = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
-                of_all(ledgers.groups, operation, &body.into())
+                of_all(ledgers.directory.groups(), operation, &body.into())
             }
         };
         // With a single group, a post or a void can only go to that group, so its pending transfer
         // needs no lookup.
-        let mut planned = match ledgers.groups {
+        let mut planned = match ledgers.directory.groups() {
             1 => Vec::new(),
             _ => look_up(operation::LOOKUP_TRANSFERS, route::unknown_ledgers(batches)),
         };
@@ -93,7 +93,7 @@ impl Lookups {
                 }
             }
         }
-        for (group, answer) in (0..ledgers.groups).cycle().zip(ids) {
+        for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
             for id in <[U128]>::ref_from_bytes(answer).ok()? {
                 used.entry(id.get()).or_insert(group);
             }
@@ -106,16 +106,17 @@ impl Lookups {
         let unmapped = self.unmapped.iter();
         let nowhere =
             unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
-        let mut assigned = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
+        let nowhere = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
         let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
         let ledger_of = |pending| pendings.get(&pending).copied();
-        if self.id_answers > 0 {
-            let stored = |pending| ledger_of(pending).map(|one| ledgers.group_of(one));
-            assigned.extend(assign_groups(&batches, ledgers, &used, stored));
-        }
-        Some(route::transfers_among(
-            body, &batches, ledgers, &assigned, ledger_of,
-        ))
+        Some(ledgers.in_all_versions(|ledgers| {
+            let mut assigned = nowhere.clone();
+            if self.id_answers > 0 {
+                let stored = |pending| ledger_of(pending).map(|one| ledgers.group_of(one));
+                assigned.extend(assign_groups(&batches, ledgers, &used, stored));
+            }
+            route::transfers_among(body, &batches, ledgers, &assigned, ledger_of)
+        }))
     }
 }
 
@@ -147,7 +148,9 @@ fn assign_groups(
         groups.entry(event.id.get()).or_insert_with(group);
     }
     for (id, group) in used {
-        groups.entry(*id).or_insert(*group);
+        groups
+            .entry(*id)
+            .or_insert(ledgers.directory.ancestor_at(*group, ledgers.version));
     }
     // The second pass assigns groups to the events whose `pending_id` names a later event.
     for (_, event) in without_ledger(batches).chain(without_ledger(batches)) {

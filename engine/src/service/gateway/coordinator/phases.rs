@@ -9,15 +9,16 @@ use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::REGISTER;
 use raft::ids::Time;
 use raft::levels::ORIGINS_LEVEL;
+use raft::ownership;
 use shard::sessions;
 use transaction::votes;
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::client_sessions::Known;
 use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
+use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::sub_requests::{SubRequest, Target};
 use crate::service::gateway::coordinator::{Coordinator, Effect};
-use crate::service::gateway::route;
 
 impl Coordinator {
     /// Returns a request's first step: it registers a session, checks the session with group 0, or goes
@@ -31,7 +32,7 @@ impl Coordinator {
             new.level = Some(ORIGINS_LEVEL.into());
             return new.split(routing);
         }
-        let groups = routing.layout.groups;
+        let groups = routing.directory.groups();
         match self.sessions.cached(&new.request, groups, now) {
             Some(known) => self.step_in_session(id, known, now),
             None => RequestStep::Enter(Phase::Session, vec![plan::session_of(new.request.client)]),
@@ -66,7 +67,7 @@ impl Coordinator {
             RequestStep::Evict(reason) => {
                 let Some(ended) = self.close(id) else { return };
                 let client = ended.request.client;
-                if self.sub_requests.routing.own.is_none() && !ended.phase.is_write() {
+                if self.sub_requests.routing.own.is_none() && !ended.has_written {
                     self.sessions.untouched.push(client);
                 }
                 self.evict(ended.connection, client, ended.release, reason, out);
@@ -98,19 +99,17 @@ impl Coordinator {
             _ => Target::Leader,
         };
         let (pause_ns, shows_session) = (phase.pause_ns(), phase.shows_session());
-        let may_join = request.is_without_session() && matches!(phase, Phase::Cross(_));
+
         let (is_read, mut reads) = (matches!(phase, Phase::Read(_)), VecDeque::new());
         let ids = (sub_requests.last_id + 1..).take(planned_requests.len());
         (request.phase, request.sub_requests) = (phase, ids.collect());
         (request.left, request.answers) =
             (planned_requests.len(), vec![None; planned_requests.len()]);
-        let (client, groups) = (request.request.client, sub_requests.routing.layout.groups);
-        let number = match request.request.operation {
-            REGISTER => 0,
-            _ => sessions::number(request.session(), request.request.number),
-        };
+        request.has_written |= request.phase.is_write();
+        let client = request.request.client;
         let only_ledger = request.only_ledger().filter(|_| is_read);
-        let only_group = only_ledger.map(|ledger| route::group_of(ledger, groups));
+        let only_group =
+            only_ledger.map(|one| request.directory(&sub_requests.routing).group_of(one));
         for (part, planned) in planned_requests.into_iter().enumerate() {
             if shows_session {
                 self.sessions.presence.writes(client, planned.group);
@@ -124,11 +123,7 @@ impl Coordinator {
                 in_flight: id,
                 part,
                 target,
-                sender: (client, number),
-                may_join: may_join
-                    && [RESERVE, RESOLVE].contains(&planned.operation)
-                    && !votes::awaits_votes(planned.operation, &planned.body),
-                ..SubRequest::new(planned, now)
+                ..request.sub_request(planned, &sub_requests.routing, now)
             };
             match is_read {
                 true => reads.push_back((part_id, sub_request)),
@@ -188,12 +183,20 @@ impl Coordinator {
         if let Some((reason, parts)) = request.refused {
             // If other groups have executed their parts, the outcome is unknown to the client. `NoSession` is
             // the only eviction reason that tells it so.
-            let is_whole = parts == answers.len();
+            let is_whole = parts == answers.len() && request.rerouting.moved.is_empty();
             let reason = if is_whole { reason } else { Reason::NoSession };
             return self.take_step(id, RequestStep::Evict(reason), now, out);
         }
-        let mut news = Vec::new();
+        let (mut news, is_refused) = (
+            Vec::new(),
+            std::mem::take(&mut request.rerouting.is_refused),
+        );
         let step = match &request.phase {
+            _ if is_refused => {
+                self.reads.end(id, &[], &mut self.sub_requests);
+                request.after_refusal(&self.sub_requests.routing)
+            }
+            Phase::Directory(_) => self.directory_read(id, &answers[0]),
             Phase::Session => match self.sessions.confirm(request, &answers[0], now) {
                 Ok(known) => self.step_in_session(id, known, now),
                 // The session may be too new for the local node, so only the leader can deny it.
@@ -207,9 +210,11 @@ impl Coordinator {
             Phase::Lookups(lookups) => {
                 let spread = lookups.spread(&request.body, request.ledgers(routing), &answers);
                 spread.map_or(RequestStep::Evict(Reason::InvalidBody), |spread| {
-                    let (phase, planned_requests) =
-                        plan::spread(request.request.operation, spread, request.origin);
-                    RequestStep::Enter(phase, planned_requests)
+                    request.follow(plan::spread(
+                        request.request.operation,
+                        spread,
+                        request.origin,
+                    ))
                 })
             }
             Phase::Whole => request.created(Some(answers[0].clone()), routing),
@@ -222,7 +227,7 @@ impl Coordinator {
                 self.first_step(id, now)
             }
             Phase::ReadLease => self.read_leases.answered(request, &answers[0], routing),
-            Phase::Close(_) => request.closed(&answers, routing.layout.groups),
+            Phase::Close(_) => request.closed(&answers, routing),
             Phase::Read(reading) => RequestStep::reply(reading.join(
                 &request.body,
                 &answers,
@@ -245,5 +250,28 @@ impl Coordinator {
         (self.reads).end(id, &ended.sub_requests, &mut self.sub_requests);
         self.sub_requests.remove_all(&ended.sub_requests);
         Some(ended)
+    }
+}
+
+impl ClientRequest {
+    /// Returns a sub-request of the current phase, with the sender by which its group recognises it.
+    fn sub_request(&self, planned: PlannedRequest, routing: &Routing, now: Time) -> SubRequest {
+        let is_transaction = [RESERVE, RESOLVE].contains(&planned.operation);
+        let names_version = self.phase.names_version() && !is_transaction;
+        let number = match self.phase {
+            Phase::Register | Phase::Directory(_) => 0,
+            _ if names_version => {
+                ownership::read_number(self.directory(routing).version_of(planned.group))
+            }
+            _ => sessions::number(self.session(), self.request.number),
+        };
+        SubRequest {
+            sender: (self.request.client, number),
+            names_version,
+            may_join: self.is_without_session()
+                && is_transaction
+                && !votes::awaits_votes(planned.operation, &planned.body),
+            ..SubRequest::new(planned, now)
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use ledger::account::Account;
+use ledger::directory::Directory;
 use ledger::instruction::operation as inner;
 use ledger::operations::{Body, Operation};
 use net::tigerbeetle::batches::{self, Batches};
@@ -33,6 +34,8 @@ pub(super) enum Phase {
     /// The request waits for group 0 to leave format level 0, with a query that it answers only
     /// then.
     Founding,
+    /// Group 0 is queried for the directory, after a pause of this many nanoseconds.
+    Directory(u64),
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
     /// The cluster's only group is executing the complete write.
@@ -61,7 +64,7 @@ impl Phase {
     pub(super) const fn stage(&self) -> &'static str {
         match self {
             Self::Session | Self::Register | Self::Founding => "session",
-            Self::AccountIds | Self::Lookups(_) => "lookups",
+            Self::Directory(_) | Self::AccountIds | Self::Lookups(_) => "lookups",
             Self::Whole | Self::Spread(_) | Self::Read(_) => "groups",
             Self::Cross(_) => "transactions",
             Self::ReadLease | Self::Close(_) => "preparation",
@@ -74,6 +77,7 @@ impl Phase {
         match self {
             Self::Cross(crossings) => crossings.pause_ns(),
             Self::Close(closing) => closing.pause_ns,
+            Self::Directory(pause_ns) => *pause_ns,
             _ => 0,
         }
     }
@@ -81,6 +85,14 @@ impl Phase {
     /// Returns true if this phase's sub-requests refresh the client's session in their groups.
     pub(super) fn shows_session(&self) -> bool {
         matches!(self, Self::Whole | Self::Spread(_))
+    }
+
+    /// Returns true if this phase's reads depend on the directory, and name the version that they expect.
+    pub(super) const fn names_version(&self) -> bool {
+        matches!(
+            self,
+            Self::AccountIds | Self::Lookups(_) | Self::Cross(_) | Self::Read(_)
+        )
     }
 
     /// Returns true if this phase's answers end with a session trailer, which says whether the
@@ -203,9 +215,11 @@ pub(super) fn parts(
     ledgers: Ledgers<'_>,
     origin: Origin,
 ) -> (Phase, Vec<PlannedRequest>) {
-    let groups = ledgers.groups;
-    let is_one_group =
-        groups == 1 && ledgers.remote.is_none() && ledgers.chains != Chains::AllTransactions;
+    let groups = ledgers.directory.groups();
+    let is_one_group = groups == 1
+        && ledgers.remote.is_none()
+        && ledgers.moved.is_empty()
+        && ledgers.chains != Chains::AllTransactions;
     let batches = || Batches::parse(body, shape.event_bytes).expect("it was not objected to");
     match operation {
         _ if is_one_group && once::once(operation).is_some() => {
@@ -219,7 +233,9 @@ pub(super) fn parts(
         operation::CREATE_TRANSFERS => match Lookups::of(&batches(), ledgers) {
             Some((lookups, planned_requests)) => (Phase::Lookups(lookups), planned_requests),
             None => {
-                let transfers = route::transfers_among(body, &batches(), ledgers, &[], |_| None);
+                let transfers = ledgers.in_all_versions(|ledgers| {
+                    route::transfers_among(body, &batches(), ledgers, &[], |_| None)
+                });
                 spread(operation, transfers, origin)
             }
         },
@@ -241,7 +257,7 @@ pub(super) fn parts(
             (Phase::Read(reading), planned_requests)
         }
         _ => closing::begin(operation, body, groups)
-            .unwrap_or_else(|| filters(operation, shape, body, groups)),
+            .unwrap_or_else(|| filters(operation, shape, body, ledgers.directory)),
     }
 }
 
@@ -251,7 +267,7 @@ pub(super) fn filters(
     operation: u8,
     shape: Shape,
     body: &Bytes,
-    groups: u64,
+    directory: &Directory,
 ) -> (Phase, Vec<PlannedRequest>) {
     let elements = if shape.batched {
         let batches = Batches::parse(body, shape.event_bytes);
@@ -267,9 +283,9 @@ pub(super) fn filters(
         let before = planned_requests.len();
         match filter.ledger {
             _ if filter.limit == 0 => {}
-            0 => planned_requests.extend(of_all(groups, operation, &body)),
+            0 => planned_requests.extend(of_all(directory.groups(), operation, &body)),
             ledger => planned_requests.push(PlannedRequest {
-                group: route::group_of(ledger, groups),
+                group: directory.group_of(ledger),
                 operation,
                 body,
             }),
@@ -394,7 +410,8 @@ mod tests {
             };
             let mut body = vec![1; shape.event_bytes];
             batches::close(&mut body, 0, &[1], shape.event_bytes);
-            let ledgers = Ledgers::local(groups);
+            let directory = Directory::new(groups);
+            let ledgers = Ledgers::local(&directory);
             let (phase, _) = parts(row.number, shape, &body.into(), ledgers, 1);
             assert_eq!(phase.is_write(), row.writes, "{}", row.name);
         }

@@ -96,7 +96,7 @@ impl ReadLeases {
     /// Lets a read begin, or drops it if the answer says that another gateway has its read lease.
     pub(super) fn answered(
         &mut self,
-        read: &ClientRequest,
+        read: &mut ClientRequest,
         answer: &[u8],
         routing: &Routing,
     ) -> RequestStep {

@@ -6,6 +6,7 @@ use net::tigerbeetle::message::{Envelope, Message, Reply};
 use rustc_hash::FxHashMap;
 
 use crate::service::gateway::coordinator::client_request::ClientRequest;
+use crate::service::gateway::coordinator::rerouting;
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::{ClientConnectionId, Effect};
 
@@ -27,7 +28,7 @@ impl Replies {
         };
         let reply = Reply {
             request_checksum: to.request.checksum,
-            context: 0,
+            context: rerouting::naming(routing.directory.version()),
             client: to.request.client,
             commit: to.index.max(1),
             timestamp: match to.time {
@@ -40,7 +41,10 @@ impl Replies {
         let envelope = self.envelope(to.connection, to.release, routing);
         Effect::Say {
             guest: to.connection,
-            header: Message::encode_reply(reply, &envelope, &body),
+            header: match reply.context {
+                0 => Message::encode_reply(reply, &envelope, &body),
+                _ => Message::Reply(reply).encode(&envelope, &body),
+            },
             body,
         }
     }

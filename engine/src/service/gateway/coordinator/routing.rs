@@ -4,6 +4,9 @@
 //! - The first try of a read may go to the local node instead; see [`super::stale_reads`].
 //! - A sub-request to another region goes to the peering port that has failed least recently.
 
+use std::sync::Arc;
+
+use ledger::directory::Directory;
 use net::demand::{Demand, Freshness};
 use net::request::{Consistency, ReplyHead, Status};
 use raft::ids::Time;
@@ -29,6 +32,8 @@ const TRIES_AT_OWN_NODE: u32 = 8;
 #[derive(Debug)]
 pub(super) struct Routing {
     pub(super) layout: Layout,
+    /// The newest version of the directory that a request has needed.
+    pub(super) directory: Arc<Directory>,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
     pub(super) roster: Roster,
@@ -47,6 +52,7 @@ impl Routing {
     pub(super) fn new(layout: Layout, own: Option<usize>) -> Self {
         Self {
             roster: Roster::new(&layout, own),
+            directory: Directory::new(layout.groups).into(),
             layout,
             own,
             remote: None,

@@ -52,6 +52,8 @@ pub(super) struct SubRequest {
     pub(super) began_at: Time,
     /// True if it may share a message with others; see [`super::joining`].
     pub(super) may_join: bool,
+    /// True if it is a read that its group refuses unless it has the expected version of the directory.
+    pub(super) names_version: bool,
     pub(super) state: SubRequestState,
 }
 
@@ -68,6 +70,7 @@ impl SubRequest {
             sender: (0, 0),
             crc: net::checksum::crc(&planned.body),
             may_join: false,
+            names_version: false,
             body: planned.body,
             tries: 0,
             refusals: 0,

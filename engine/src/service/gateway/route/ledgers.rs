@@ -1,12 +1,18 @@
 //! Maps ledgers to the groups that store them, in this cluster or in remote regions.
 
-use crate::service::gateway::route::group_of;
+use ledger::directory::Directory;
+
+use crate::service::gateway::route::Spread;
 use crate::service::region::remote::RemoteRegions;
 
 /// The information needed to find a ledger's group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ledgers<'a> {
-    pub(crate) groups: u64,
+    pub(crate) directory: &'a Directory,
+    /// The version of the directory by which a write is split.
+    pub(crate) version: u32,
+    /// The groups that have refused their parts of the write, whose events therefore run as transactions.
+    pub(crate) moved: &'a [u64],
     pub(crate) remote: Option<&'a RemoteRegions>,
     /// True from level 5 on. A request's events then keep their order across groups, and a ledger
     /// that the map lacks counts as possibly remote, because other nodes may have a newer map.
@@ -27,11 +33,13 @@ pub(crate) enum Chains {
     AllTransactions,
 }
 
-impl Ledgers<'_> {
-    /// Returns the mapping for a cluster of `groups` groups without remote regions.
-    pub(crate) const fn local(groups: u64) -> Self {
+impl<'a> Ledgers<'a> {
+    /// Returns the mapping for a cluster without remote regions.
+    pub(crate) const fn local(directory: &'a Directory) -> Self {
         Self {
-            groups,
+            directory,
+            version: directory.version(),
+            moved: &[],
             remote: None,
             has_intents: false,
             checks_ids: false,
@@ -53,9 +61,28 @@ impl Ledgers<'_> {
     }
 
     pub(crate) fn group_of(&self, ledger: u32) -> u64 {
-        match self.remote {
-            None => group_of(ledger, self.groups),
-            Some(remote) => remote.group_of(ledger, self.groups),
+        let abroad = self.remote.and_then(|remote| remote.group_of(ledger));
+        abroad.unwrap_or_else(|| self.directory.group_at(ledger, self.version))
+    }
+
+    /// Splits a write with the function `split`, and adds the groups that its events have in later versions.
+    pub(crate) fn in_all_versions(self, split: impl Fn(Self) -> Spread) -> Spread {
+        let mut spread = split(self);
+        if spread.crossings.is_empty() {
+            return spread;
         }
+        for (version, reassignment) in (1..)
+            .zip(self.directory.reassignments())
+            .skip(self.version as usize)
+        {
+            let last = spread.later_groups.last().unwrap_or(&spread.groups);
+            let groups = last
+                .contains(&reassignment.from)
+                .then(|| split(Self { version, ..self }).groups);
+            spread
+                .later_groups
+                .extend(groups.filter(|groups| groups != last));
+        }
+        spread
     }
 }

@@ -22,7 +22,7 @@ use transaction::resolver::PATIENCE_NS;
 use super::Payments;
 use super::balances::{Balances, Journal};
 use crate::faults::Kind;
-use crate::ledger_reads::changes;
+
 use crate::stack::bank::{Bank, is_counter_entry, payment_of};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
@@ -78,7 +78,10 @@ impl Requests {
     ) {
         let known = |scope: Scope| {
             let seen = self.seen.entry(scope).or_default();
-            let last = world.newest(scope, |it| changes(it, *seen).pop()).flatten();
+            let last = world
+                .whole_changes(scope, *seen)
+                .into_iter()
+                .rfind(|one| world.is_ledger_of(scope, one.event.ledger.get()));
             *seen = last.map_or(*seen, |last| last.number.get() + 1);
             (scope, *seen)
         };
@@ -133,7 +136,15 @@ impl Payments {
     pub(super) fn judge_isolation(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
         let ledger_clusters = world.scopes().filter(|one| bank.keeps_ledgers(one.cluster));
         for scope in ledger_clusters {
-            let journal = Journal::new(&world.changes(scope), self);
+            let mut changes = world.whole_changes(scope, 0);
+            let meant_for = |id| {
+                payment_of(id).and_then(|(number, index)| self.all.get(number)?.events.get(index))
+            };
+            changes.retain(|one| {
+                !world.plan.has_splits()
+                    || meant_for(one.event.transfer_id.get()).is_none_or(|event| event.0 == scope)
+            });
+            let journal = Journal::new(&changes, self);
             if let Some(after) = journal.states.iter().position(Balances::has_overdraft) {
                 let id = journal.rows[after - 1].id;
                 return Err(broken(scope, id, "it has overdrawn an account"));

@@ -75,12 +75,10 @@ impl Payments {
         let reserved = Vec::from_iter(ledgers.iter().map(|one| reserved(one.inner())));
         let all = self.all.iter().enumerate();
         for (number, payment) in all.filter(|(_, payment)| payment.is_within(cluster)) {
-            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) = payment
-                .events
-                .iter()
-                .partition(|one| has(ledgers, one.0, &one.1));
-            let is_decided = |(scope, event): &(Scope, Transfer)| {
-                let open = reserved[scope.group as usize].get(&event.id.get());
+            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) =
+                payment.events.iter().partition(|one| has(ledgers, &one.1));
+            let is_decided = |(_, event): &(Scope, Transfer)| {
+                let open = reserved.iter().find_map(|group| group.get(&event.id.get()));
                 open.is_some_and(|open| {
                     let decider = &ledgers[address::group(open.first_group.get()) as usize];
                     state_of(decider.inner(), open.number.get()).state == State::Posted as u32
@@ -102,7 +100,7 @@ impl Payments {
         bank: &Bank,
     ) {
         let exists = |one: &(Scope, Transfer)| match one.0.cluster == cluster {
-            true => has(ledgers, one.0, &one.1),
+            true => has(ledgers, &one.1),
             false => world.has_transfer(one),
         };
         let is_complete = |number: &usize| self.all[*number].events.iter().all(exists);
@@ -111,9 +109,10 @@ impl Payments {
     }
 }
 
-fn has(ledgers: &[Sessions<Ledger>], scope: Scope, event: &Transfer) -> bool {
-    let ledger = ledgers[scope.group as usize].inner();
-    ledger.transfer(event.id.get()).is_some()
+fn has(ledgers: &[Sessions<Ledger>], event: &Transfer) -> bool {
+    ledgers
+        .iter()
+        .any(|one| one.inner().transfer(event.id.get()).is_some())
 }
 
 impl Stack {

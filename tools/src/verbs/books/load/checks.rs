@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::clock::SystemClock;
-use engine::gateway::route::group_of;
+
 use engine::{Account, Transfer};
 use ledger::account::AccountFlags;
 use ledger::filter::QueryFilter;
@@ -76,7 +76,7 @@ pub(super) fn in_cluster<T: Booked>(
     let group = |event: &T| {
         Some(pendings.ledger_of(event))
             .filter(|own| *own != 0)
-            .map(|own| group_of(own, ledger.groups))
+            .map(|own| ledger.directory.group_of(own))
     };
     let (mut is_booked, mut differing) = (vec![false; events.len()], Vec::new());
     for (first, rows) in (0..).step_by(IDS_AT_ONCE).zip(events.chunks(IDS_AT_ONCE)) {
@@ -265,7 +265,7 @@ fn misplaced_imports<T: Booked>(
         imports.filter(|(_, event)| (1..u32::MAX).contains(&pendings.ledger_of(*event)))
     {
         let rows = groups
-            .entry(group_of(pendings.ledger_of(event), ledger.groups))
+            .entry(ledger.directory.group_of(pendings.ledger_of(event)))
             .or_default();
         rows.insert(event.timestamp(), at);
     }

@@ -1,0 +1,116 @@
+//! Lets a group that was split off another share the old history from before the split.
+//!
+//! The store has each of those files once, under the name of the group that has made it. The rest of this
+//! crate uses the names of the later group, and they are translated here.
+
+use cold::store::Listed;
+use ledger::inventory::Position;
+use raft::old_history::INDEX_FILES;
+use raft::ownership::Split;
+
+use crate::error::ObjectError;
+use crate::name;
+use crate::runner::Store;
+
+/// Returns the group in the name or the prefix of chapters or volumes, and the text after it.
+fn group_in(name: &str) -> Option<(u64, &str)> {
+    let (group, rest) = name.strip_prefix("v2/")?.split_once('/')?;
+    let group = u64::from_str_radix(group, 16).ok()?;
+    let prefixes = [name::chapters_of(group), name::volumes_of(group)];
+    prefixes
+        .iter()
+        .any(|one| name.starts_with(one))
+        .then_some((group, rest))
+}
+
+fn in_group(name: &str, group: u64) -> String {
+    group_in(name).map_or_else(
+        || name.to_owned(),
+        |(_, rest)| format!("v2/{group:016x}/{rest}"),
+    )
+}
+
+fn file_in(name: &str) -> Option<u64> {
+    name.rsplit_once('/')?.1.split_once('-')?.0.parse().ok()
+}
+
+fn is_shared(split: &Split, file: u64) -> bool {
+    match file < INDEX_FILES {
+        true => file < split.first_chapter,
+        false => {
+            Position::of_file(file).is_some_and(|one| one.last_descendant().ordinal < split.volumes)
+        }
+    }
+}
+
+impl Store {
+    /// Makes this handle and its clones find the files that groups have inherited by these splits.
+    #[doc(hidden)]
+    pub fn learn_splits(&self, splits: &[Split]) {
+        self.splits
+            .borrow_mut()
+            .extend(splits.iter().map(|split| (split.child, *split)));
+    }
+
+    /// Returns the splits that have made a group, its parent and so on.
+    fn lineage(&self, group: u64) -> Vec<Split> {
+        let splits = self.splits.borrow();
+        std::iter::successors(splits.get(&group), |split| splits.get(&split.parent))
+            .copied()
+            .collect()
+    }
+
+    /// Returns the name under which the store has an object.
+    pub(crate) fn stored_name(&self, name: &str) -> String {
+        let maker = group_in(name)
+            .zip(file_in(name))
+            .and_then(|((group, _), file)| {
+                self.lineage(group)
+                    .into_iter()
+                    .take_while(|split| is_shared(split, file))
+                    .last()
+            });
+        maker.map_or_else(|| name.to_owned(), |split| in_group(name, split.parent))
+    }
+
+    /// Returns a page of a group's own and inherited objects, or `None` if none with this prefix are inherited.
+    pub(crate) async fn list_inherited(
+        &self,
+        prefix: &str,
+        after: &str,
+    ) -> Result<Option<(Vec<Listed>, bool)>, ObjectError> {
+        let mut lineage = group_in(prefix).map_or(Vec::new(), |(group, _)| self.lineage(group));
+        lineage.retain(|split| split.volumes > 0);
+        let Some(group) = lineage.first().map(|split| split.child) else {
+            return Ok(None);
+        };
+        let (mut page, mut end) = (Vec::new(), Some(after.to_owned()));
+        while let Some(after) = end.take_if(|_| page.is_empty()) {
+            for split in lineage.iter().map(Some).chain([None]) {
+                let maker = split.map_or(group, |split| split.parent);
+                let (mut listed, has_more) = self
+                    .list_stored(&in_group(prefix, maker), &in_group(&after, maker))
+                    .await?;
+                // The merged page ends where the shortest of the unfinished listings does.
+                let is_past = |file| {
+                    split.is_some_and(|split| (split.first_chapter..INDEX_FILES).contains(&file))
+                };
+                let last = listed
+                    .last()
+                    .filter(|last| has_more && !file_in(&last.name).is_some_and(is_past));
+                end = end
+                    .into_iter()
+                    .chain(last.map(|last| in_group(&last.name, group)))
+                    .min();
+                listed.retain(|one| self.stored_name(&in_group(&one.name, group)) == one.name);
+                listed
+                    .iter_mut()
+                    .for_each(|one| one.name = in_group(&one.name, group));
+                page.append(&mut listed);
+            }
+            page.retain(|one| end.as_ref().is_none_or(|end| one.name <= *end));
+        }
+        page.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Some((page, end.is_some())))
+    }
+}

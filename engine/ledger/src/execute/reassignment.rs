@@ -1,0 +1,208 @@
+//! The steps by which ledgers change their group, and the test for writes that arrive at the former one.
+//!
+//! ```text
+//! group 0: propose --> the former group: release --> the new group: adopt --> group 0: publish
+//!                                |
+//!                                +-- a ledger has accounts, and it is no split --> group 0: withdraw
+//! ```
+//!
+//! Every step can be repeated at any later time. The refusal to release needs no record, because accounts
+//! are never deleted.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::records::directory::{Directory, Listing, Step, StepStatus};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::ownership::{Inherited, OwnLedgers};
+use crate::volumes::inventory::VOLUME_CHILDREN;
+
+fn omits_ledger(event: &Transfer) -> bool {
+    event.ledger == 0 && event.flags().has(TransferFlags::RESOLVING)
+}
+
+impl Books {
+    /// Executes a step at the time `now`. Returns its status, and the version as the group has recorded it.
+    pub(crate) fn reassign(
+        &mut self,
+        step: Step,
+        next: &Directory,
+        now: u64,
+    ) -> (StepStatus, Directory) {
+        let own = self.ownership.own.as_ref().map(|own| &own.directory);
+        let known = own.filter(|own| own.version() >= next.version());
+        match (step, known) {
+            (Step::Propose, _) => return (self.propose(next, now), next.clone()),
+            (Step::Release | Step::Adopt, Some(own)) => {
+                return (StepStatus::Done, own.at(next.version()));
+            }
+            (Step::Release, None) => return self.release_ledgers(next, now),
+            (Step::Adopt, None) => {
+                self.ownership.own = Some(OwnLedgers::new(next.last().to, next.clone()))
+            }
+            (Step::Publish | Step::Withdraw, _) => {
+                let is_next =
+                    |one: &mut Directory| one.version() == next.version() && one.has(next);
+                if let Some(listing) = &mut self.ownership.listing
+                    && listing.proposed.take_if(is_next).is_some()
+                    && step == Step::Publish
+                {
+                    listing.published = next.clone();
+                }
+            }
+        }
+        (StepStatus::Done, next.clone())
+    }
+
+    fn propose(&mut self, next: &Directory, now: u64) -> StepStatus {
+        let first = || Listing {
+            published: next.at(0),
+            proposed: None,
+        };
+        let Listing {
+            published,
+            proposed,
+        } = self.ownership.listing.clone().unwrap_or_else(first);
+        if proposed.as_ref().unwrap_or(&published).has(next) {
+            return StepStatus::Done;
+        }
+        if proposed.is_some() || published != next.at(next.version() - 1) {
+            return StepStatus::Busy;
+        }
+        let are_parted = |ledgers: &_| next.parts(ledgers);
+        if self
+            .rules
+            .editions()
+            .any(|one| one.policy().total_over(are_parted).is_some())
+        {
+            return StepStatus::PartsTotal;
+        }
+        let proposed = Some(next.clone().dated(now, 0, 0));
+        self.ownership.listing = Some(Listing {
+            published,
+            proposed,
+        });
+        StepStatus::Done
+    }
+
+    fn release_ledgers(&mut self, next: &Directory, now: u64) -> (StepStatus, Directory) {
+        let last = next.last();
+        let leaves = |ledger: u32| last.ledgers.binary_search(&ledger).is_ok();
+        // The index of accounts can be searched for only one ledger at a time.
+        let only = if last.ledgers.len() == 1 {
+            last.ledgers[0]
+        } else {
+            0
+        };
+        if last.is_split {
+            self.ownership.staying = Some(OwnLedgers::new(last.from, next.clone()));
+        } else if self
+            .accounts
+            .candidates(0..self.accounts.len(), only, 0)
+            .any(|(_, one)| leaves(one.ledger))
+        {
+            return (StepStatus::HasAccounts, next.clone());
+        }
+        let open = &self.transactions;
+        let intents = open.since.keys().filter_map(|one| open.intents.get(*one));
+        let mut events = intents.flat_map(|intent| &intent.events);
+        // Accounts have their ledger at the same offset.
+        if open.has_reservations() || events.any(|event| leaves(event.ledger.get())) {
+            return (StepStatus::Busy, next.clone());
+        }
+        let table = self.transfers.rows();
+        let first_chapter = table.chapter_set().number_at(table.old().rows());
+        let next = next
+            .clone()
+            .dated(now, first_chapter, table.old().chapters() / VOLUME_CHILDREN);
+        self.ownership.own = Some(OwnLedgers::new(last.from, next.clone()));
+        self.ownership.staying = None;
+        self.freeze_foreign_pendings();
+        (StepStatus::Done, next)
+    }
+
+    /// Completes the restore of a snapshot in this group. If the snapshot is that of its parent, the group
+    /// takes over its ledgers, and leaves the open transactions to the parent.
+    pub(crate) fn restored_in(&mut self, group: u64) {
+        let is_parent = |own: &Arc<OwnLedgers>| {
+            let last = own.directory.last();
+            last.is_split && (last.from, last.to) == (own.group, group)
+        };
+        if let Some(parent) = self.ownership.own.clone().filter(is_parent) {
+            for number in Vec::from_iter(self.transactions.since.keys().copied()) {
+                if self.transactions.intents.get(number).is_some() {
+                    self.close_intent(number);
+                }
+            }
+            self.transactions.undelegated.clear();
+            let counts = self.transfers.counts();
+            self.ownership.inherited = Inherited {
+                accounts: self.accounts.len() as u64,
+                rows: self.transfers.len() as u64,
+                transfers: counts.transfers,
+                spent: counts.spent,
+                id_sum: counts.id_sum,
+            };
+            self.ownership.own = Some(OwnLedgers::new(group, parent.directory.clone()));
+            self.ownership.listing = None;
+            self.ownership.born_at = Some(parent.directory.last().time);
+        }
+        self.freeze_foreign_pendings();
+    }
+
+    fn freeze_foreign_pendings(&mut self) {
+        if let Some(own) = &self.ownership.own
+            && !is_planted(Mutant::ExpiresInBothGroups)
+        {
+            self.ownership.foreign_pendings = self
+                .pendings
+                .unschedule_all(|one| !own.contains(one.ledger.get()));
+        }
+    }
+
+    /// Returns whether the group has given one of these ledgers away.
+    #[inline]
+    pub(crate) fn lacks_any(&self, mut ledgers: impl Iterator<Item = u32>) -> bool {
+        let own = self
+            .ownership
+            .writable()
+            .filter(|_| !is_planted(Mutant::MovedLedgerServed));
+        own.is_some_and(|own| ledgers.any(|ledger| !own.contains(ledger)))
+    }
+
+    /// Returns whether one of these transfers names a ledger that the group has given away, or could post
+    /// or void a transfer in such a ledger.
+    #[inline]
+    pub(crate) fn has_moved(&self, events: &[Transfer]) -> bool {
+        let ledger = |event: &Transfer| match omits_ledger(event) {
+            true if self.transfers.find(event.id.get()).is_none() => {
+                self.ledger_of_pending(event).unwrap_or(0)
+            }
+            _ => event.ledger.get(),
+        };
+        self.lacks_any(events.iter().map(ledger))
+    }
+
+    /// Returns whether a post or a void without a ledger may mean a transfer that only another group knows.
+    pub(crate) fn may_miss_pending(&self, events: &[Transfer]) -> bool {
+        let unknown = events
+            .iter()
+            .filter(|one| omits_ledger(one) && self.ledger_of_pending(one).is_none());
+        let mut unknown = BTreeSet::from_iter(unknown.map(|one| one.pending_id.get()));
+        if !unknown.is_empty() {
+            events
+                .iter()
+                .filter(|one| one.ledger != 0)
+                .for_each(|one| _ = unknown.remove(&one.id.get()));
+        }
+        !unknown.is_empty()
+    }
+
+    fn ledger_of_pending(&self, event: &Transfer) -> Option<u32> {
+        let id = event.pending_id.get();
+        let slot = self.pendings.find(id, self.hasher.hash(id))?;
+        Some(self.pendings.reservation(slot).transfer.ledger.get())
+    }
+}

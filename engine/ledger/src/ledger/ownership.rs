@@ -1,0 +1,121 @@
+//! Applies the steps of reassignments, and tells the shard and the sessions which writes have moved away.
+
+use raft::caller;
+use raft::ids::Index;
+use raft::ownership::{Ownership, Split};
+use zerocopy::FromBytes;
+
+use crate::instruction::{Request, Write, operation};
+use crate::ledger::Ledger;
+use crate::records::credit_limit::CreditLimit;
+use crate::records::directory::{Directory, Listing, Step};
+use crate::records::transfer::Transfer;
+
+const _: () = assert!(operation::REASSIGN == raft::ownership::SPLITTING_OPERATION);
+
+impl Ledger {
+    pub(super) fn reassign(
+        &mut self,
+        step: Step,
+        next: &Directory,
+        time: u64,
+        index: Index,
+        reply: &mut Vec<u8>,
+    ) {
+        // Nothing expires here, because a restore includes a new group by the first timestamp of this command.
+        let (now, before) = (self.times(time).first, self.version());
+        let (status, recorded) = self.books.reassign(step, next, now);
+        if self.version() > before && next.last().is_split {
+            self.last_split = Some((index, next.last().to));
+        }
+        self.timestamp = now;
+        reply.extend(recorded.encode(status as u8));
+    }
+
+    /// Returns whether a step is meant for this group.
+    pub(super) fn is_for_this_group(&self, step: Step, next: &Directory) -> bool {
+        let group = match step {
+            Step::Propose | Step::Publish | Step::Withdraw => 0,
+            Step::Release => next.last().from,
+            Step::Adopt => next.last().to,
+        };
+        (group, next.founding_groups()) == (self.group, self.founding_groups)
+    }
+
+    /// Returns the reply to `get_directory`.
+    pub(super) fn listing(&self) -> Vec<u8> {
+        let table = &self.books.ownership;
+        let own = || table.own.as_ref().map(|own| own.directory.encode(0));
+        let known = table.listing.as_ref().map(Listing::encode).or_else(own);
+        known.unwrap_or_else(|| Directory::new(self.founding_groups).encode(0))
+    }
+
+    #[inline]
+    pub(super) fn has_moved(&self, request: &Write<'_>) -> bool {
+        let books = &self.books;
+        match request {
+            Write::CreateTransfers(events) => books.has_moved(events),
+            Write::CreateAccounts(events) => {
+                books.lacks_any(events.iter().map(|one| one.ledger.get()))
+            }
+            Write::SetCreditLimits(events) => {
+                books.lacks_any(events.iter().map(|one| one.ledger.get()))
+            }
+            Write::AmendAccounts(events) => {
+                let of_accounts = events.iter().filter(|one| !one.is_of_owner());
+                books.lacks_any(of_accounts.map(|one| one.ledger.get()))
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Ownership for Ledger {
+    fn version(&self) -> u32 {
+        self.books
+            .ownership
+            .own
+            .as_ref()
+            .map_or(0, |own| own.directory.version())
+    }
+
+    fn refuses(&self, operation: u8, payload: &[u8]) -> bool {
+        let (_, operation, payload) = caller::split(operation, payload);
+        matches!(Request::parse(operation, payload), Ok(Request::Write(write)) if self.has_moved(&write))
+    }
+
+    fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool {
+        match operation {
+            // Only a coordinator that knows of no other group creates accounts without checking their ids there.
+            operation::CREATE_ACCOUNTS => !events.is_empty(),
+            operation::CREATE_TRANSFERS => {
+                let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+                self.books.has_moved(events) || self.books.may_miss_pending(events)
+            }
+            operation::SET_CREDIT_LIMITS => {
+                let events = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
+                self.has_moved(&Write::SetCreditLimits(events))
+            }
+            _ => false,
+        }
+    }
+
+    fn child_at(&self, index: Index) -> Option<u64> {
+        self.last_split
+            .filter(|(at, _)| *at == index)
+            .map(|(_, child)| child)
+    }
+
+    fn born_at(&self) -> Option<u64> {
+        self.books.ownership.born_at
+    }
+
+    fn splits(&self) -> Vec<Split> {
+        self.books
+            .ownership
+            .own
+            .iter()
+            .flat_map(|own| own.directory.splits())
+            .collect()
+    }
+}

@@ -1,0 +1,420 @@
+//! The directory, which says which group has each ledger.
+//!
+//! A ledger is in the group `ledger mod groups` of the cluster as it was formatted, unless it was
+//! *reassigned*. The directory is the list of all reassignments, and its *version* is their number. It
+//! only grows, so it also has all its earlier versions.
+
+use std::collections::BTreeSet;
+
+use raft::ownership::Split;
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+use rules::numbers::Numbers;
+
+use crate::records::transaction::Framed;
+
+/// The most reassignments of a cluster.
+pub const REASSIGNMENTS_MAX: usize = raft::ownership::SPLITS_MAX as usize;
+
+/// The most ledgers that all reassignments may name together. The directory must fit into one request.
+pub const LEDGERS_MAX: usize = 100_000;
+
+/// An upper bound on the bytes of an encoded directory.
+pub(crate) const ENCODED_BYTES_MAX: usize = 64 * REASSIGNMENTS_MAX + 4 * LEDGERS_MAX;
+
+/// The most groups with which a cluster can be formatted.
+const FOUNDING_GROUPS_MAX: u64 = 1 << 20;
+
+/// The change of some ledgers from one group to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct Reassignment {
+    /// The ledgers, in ascending order.
+    pub ledgers: Vec<u32>,
+    /// The group that gives the ledgers away.
+    pub from: u64,
+    /// The group that gets them.
+    pub to: u64,
+    /// True if `to` is a new group, which begins as a clone of `from`. Otherwise the ledgers are empty.
+    pub is_split: bool,
+    /// The timestamp at which `from` has released the ledgers, and until then that of the proposal.
+    pub time: u64,
+    /// See [`Split::first_chapter`].
+    pub(crate) first_chapter: u64,
+    /// See [`Split::volumes`].
+    pub(crate) volumes: u64,
+}
+
+/// The reason why ledgers cannot be reassigned, whatever they contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum Flaw {
+    #[error("no ledger is named, or the ledger 0; ledgers are numbered from 1")]
+    NoLedger,
+    #[error(
+        "ledger {0} is in group {1}, but ledger {2} is in group {3}; give the ledgers of one group at a time"
+    )]
+    SeveralGroups(u32, u64, u32, u64),
+    #[error("the cluster has no group {0}; give a group from 0 to {1}")]
+    NoSuchGroup(u64, u64),
+    #[error(
+        "ledger {0} is or was in group {1}, and a ledger never returns to a group; give another group"
+    )]
+    Returns(u32, u64),
+    #[error(
+        "a cluster can have {REASSIGNMENTS_MAX} splits and assignments, with {LEDGERS_MAX} ledgers in all; name fewer ledgers"
+    )]
+    TooMany,
+}
+
+/// The group of each ledger, in all versions up to one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Directory {
+    founding_groups: u64,
+    reassignments: Vec<Reassignment>,
+    /// Each ledger with each version that has reassigned it.
+    by_ledger: BTreeSet<(u32, u32)>,
+    /// Each group with each version that has changed its ledgers.
+    by_group: BTreeSet<(u64, u32)>,
+    /// The version that has created each group after the founding ones.
+    births: Vec<u32>,
+}
+
+impl Directory {
+    /// Returns version 0 for a cluster that was formatted with this many groups.
+    #[must_use]
+    pub const fn new(founding_groups: u64) -> Self {
+        Self {
+            founding_groups,
+            reassignments: Vec::new(),
+            by_ledger: BTreeSet::new(),
+            by_group: BTreeSet::new(),
+            births: Vec::new(),
+        }
+    }
+
+    /// Returns the number of reassignments.
+    #[must_use]
+    pub const fn version(&self) -> u32 {
+        self.reassignments.len() as u32
+    }
+
+    /// Returns the number of groups with which the cluster was formatted.
+    #[must_use]
+    pub const fn founding_groups(&self) -> u64 {
+        self.founding_groups
+    }
+
+    /// Returns the number of all groups.
+    #[must_use]
+    pub const fn groups(&self) -> u64 {
+        self.founding_groups + self.births.len() as u64
+    }
+
+    /// Returns the number of groups in an earlier version.
+    #[must_use]
+    pub fn groups_at(&self, version: u32) -> u64 {
+        self.founding_groups + self.births.partition_point(|birth| *birth <= version) as u64
+    }
+
+    /// Returns the reassignments in their order. The first one has made version 1.
+    #[must_use]
+    pub fn reassignments(&self) -> &[Reassignment] {
+        &self.reassignments
+    }
+
+    /// Returns the group that has a ledger.
+    #[inline]
+    #[must_use]
+    pub fn group_of(&self, ledger: u32) -> u64 {
+        self.group_at(ledger, self.version())
+    }
+
+    /// Returns the group that had a ledger in an earlier version.
+    #[inline]
+    #[must_use]
+    pub fn group_at(&self, ledger: u32, version: u32) -> u64 {
+        let last = (version > 0).then(|| self.destinations(ledger, version).next_back());
+        last.flatten()
+            .unwrap_or_else(|| u64::from(ledger) % self.founding_groups)
+    }
+
+    /// Returns the groups to which a ledger was reassigned up to a version, in that order.
+    fn destinations(&self, ledger: u32, version: u32) -> impl DoubleEndedIterator<Item = u64> {
+        let versions = self.by_ledger.range((ledger, 0)..=(ledger, version));
+        versions.map(|(_, version)| self.reassignments[*version as usize - 1].to)
+    }
+
+    /// Returns the group that had this group's data in a version. That is the group itself, if it existed.
+    #[must_use]
+    pub fn ancestor_at(&self, mut group: u64, version: u32) -> u64 {
+        while (self.groups_at(version)..self.groups()).contains(&group) {
+            let birth = self.births[(group - self.founding_groups) as usize];
+            group = self.reassignments[birth as usize - 1].from;
+        }
+        group
+    }
+
+    /// Returns the last version that has changed a group's ledgers.
+    #[must_use]
+    pub fn version_of(&self, group: u64) -> u32 {
+        let mut versions = self.by_group.range((group, 0)..=(group, u32::MAX));
+        versions.next_back().map_or(0, |(_, version)| *version)
+    }
+
+    /// Returns the origin of each group after the founding ones.
+    pub fn splits(&self) -> impl Iterator<Item = Split> {
+        let splits = self.reassignments.iter().filter(|one| one.is_split);
+        splits.map(|one| Split {
+            parent: one.from,
+            child: one.to,
+            time: one.time,
+            first_chapter: one.first_chapter,
+            volumes: one.volumes,
+        })
+    }
+
+    /// Returns the time of the split that has made a group, or 0 for a founding group.
+    #[must_use]
+    pub fn born_at(&self, group: u64) -> u64 {
+        let birth = self
+            .births
+            .get(group.wrapping_sub(self.founding_groups) as usize);
+        birth.map_or(0, |version| self.reassignments[*version as usize - 1].time)
+    }
+
+    /// Returns the ledgers that were reassigned to a group and are still there, in ascending order.
+    #[must_use]
+    pub fn reassigned_to(&self, group: u64) -> Vec<u32> {
+        let received = self
+            .reassignments
+            .iter()
+            .filter(|one| one.to == group)
+            .flat_map(|one| &one.ledgers);
+        let mut ledgers =
+            Vec::from_iter(received.copied().filter(|one| self.group_of(*one) == group));
+        ledgers.sort_unstable();
+        ledgers
+    }
+
+    /// Returns whether these ledgers are in more than one group.
+    #[must_use]
+    pub fn parts(&self, ledgers: &Numbers) -> bool {
+        // The ledgers that were never reassigned follow the formula, so a few of each range stand for all.
+        let reassigned = self.by_ledger.iter().map(|(ledger, _)| *ledger);
+        let samples = ledgers
+            .ranges()
+            .flat_map(|range| range.take(2 * self.by_ledger.len() + 2));
+        let all = reassigned
+            .filter(|one| ledgers.contains(*one))
+            .chain(samples);
+        let mut groups = all.map(|ledger| self.group_of(ledger));
+        groups
+            .next()
+            .is_some_and(|first| groups.any(|other| other != first))
+    }
+
+    /// Returns the next version, in which these ledgers are in the group `to`, or in a new one.
+    ///
+    /// # Errors
+    /// Fails if no cluster with this directory could do that.
+    pub fn with(&self, ledgers: &[u32], to: Option<u64>) -> Result<Self, Flaw> {
+        let mut next = self.clone();
+        next.push(Reassignment {
+            from: ledgers.iter().min().map_or(0, |one| self.group_of(*one)),
+            ledgers: Vec::from_iter(BTreeSet::from_iter(ledgers.iter().copied())),
+            to: to.unwrap_or(self.groups()),
+            is_split: to.is_none(),
+            ..Reassignment::default()
+        })?;
+        Ok(next)
+    }
+
+    fn push(&mut self, next: Reassignment) -> Result<(), Flaw> {
+        let first = next.ledgers.first().copied().unwrap_or(0);
+        if first == 0 || !next.ledgers.is_sorted_by(|one, other| one < other) {
+            return Err(Flaw::NoLedger);
+        }
+        if self.reassignments.len() == REASSIGNMENTS_MAX
+            || self.by_ledger.len() + next.ledgers.len() > LEDGERS_MAX
+        {
+            return Err(Flaw::TooMany);
+        }
+        if next.to > self.groups() || (next.to == self.groups()) != next.is_split {
+            return Err(Flaw::NoSuchGroup(next.to, self.groups() - 1));
+        }
+        for &ledger in &next.ledgers {
+            if self.group_of(ledger) != next.from {
+                return Err(Flaw::SeveralGroups(
+                    first,
+                    next.from,
+                    ledger,
+                    self.group_of(ledger),
+                ));
+            }
+            // Coordinators rely on a group's refusal of a ledger being final.
+            let mut groups = self
+                .destinations(ledger, u32::MAX)
+                .chain([self.group_at(ledger, 0)]);
+            if groups.any(|group| group == next.to) {
+                return Err(Flaw::Returns(ledger, next.to));
+            }
+        }
+        let version = self.version() + 1;
+        self.by_ledger
+            .extend(next.ledgers.iter().map(|ledger| (*ledger, version)));
+        self.by_group
+            .extend([(next.from, version), (next.to, version)]);
+        self.births.extend(next.is_split.then_some(version));
+        self.reassignments.push(next);
+        Ok(())
+    }
+
+    fn of(founding_groups: u64, all: impl IntoIterator<Item = Reassignment>) -> Option<Self> {
+        let mut directory = Self::new(founding_groups);
+        (1..=FOUNDING_GROUPS_MAX)
+            .contains(&founding_groups)
+            .then_some(())?;
+        all.into_iter()
+            .try_for_each(|one| directory.push(one))
+            .ok()?;
+        Some(directory)
+    }
+
+    /// Returns the directory as it was in an earlier version.
+    #[must_use]
+    pub fn at(&self, version: u32) -> Self {
+        let earlier = self.reassignments.iter().take(version as usize).cloned();
+        Self::of(self.founding_groups, earlier).expect("each version was checked")
+    }
+
+    /// Returns whether the last reassignment of `proposal` is in this directory, under the same version.
+    #[must_use]
+    pub fn has(&self, proposal: &Self) -> bool {
+        let own = self
+            .reassignments
+            .get((proposal.version() as usize).wrapping_sub(1));
+        own.zip(proposal.reassignments.last())
+            .is_some_and(|(own, other)| (&own.ledgers, own.to) == (&other.ledgers, other.to))
+    }
+
+    /// Returns the last reassignment. There must be one.
+    pub(crate) fn last(&self) -> &Reassignment {
+        &self.reassignments[self.reassignments.len() - 1]
+    }
+
+    /// Records the time of the last reassignment, and the old history that a split shares.
+    pub(crate) fn dated(mut self, time: u64, first_chapter: u64, volumes: u64) -> Self {
+        if let Some(last) = self.reassignments.last_mut() {
+            (last.time, last.first_chapter, last.volumes) = (time, first_chapter, volumes);
+        }
+        self
+    }
+
+    /// Encodes the directory after one byte, whose meaning depends on the request or the reply.
+    #[must_use]
+    pub fn encode(&self, tag: u8) -> Vec<u8> {
+        let archive =
+            rkyv::to_bytes::<Failure>(&(self.founding_groups, self.reassignments.clone()));
+        [&[tag], &archive.expect("it is far below 2 GiB")[..]].concat()
+    }
+
+    /// Returns the arguments of [`Self::encode`], unless the bytes are malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<(u8, Self)> {
+        let (tag, archive) = bytes.split_first()?;
+        let (founding_groups, all) =
+            rkyv::from_bytes::<(u64, Vec<Reassignment>), Failure>(archive).ok()?;
+        Some((*tag, Self::of(founding_groups, all)?))
+    }
+}
+
+/// The reply to `get_directory`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listing {
+    /// The version by which requests are routed.
+    pub published: Directory,
+    /// The next version, while the groups are changing to it.
+    pub proposed: Option<Directory>,
+}
+
+impl Listing {
+    /// Parses the reply, unless it is malformed.
+    #[must_use]
+    pub fn decode(reply: &[u8]) -> Option<Self> {
+        Some(match Directory::decode(reply)? {
+            (0, published) => Self {
+                published,
+                proposed: None,
+            },
+            (_, proposed) => Self {
+                published: proposed.at(proposed.version().checked_sub(1)?),
+                proposed: Some(proposed),
+            },
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let newest = self.proposed.as_ref().unwrap_or(&self.published);
+        newest.encode(self.proposed.is_some().into())
+    }
+}
+
+/// A step of a reassignment, which is the tag of the directory in its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Group 0 accepts the next version, unless another is in progress.
+    Propose,
+    /// The group that has the ledgers gives them up. This is the decision.
+    Release,
+    /// The group that gets the ledgers learns of them. A new group only shows that it can commit.
+    Adopt,
+    /// Group 0 lets requests be routed by the version.
+    Publish,
+    /// Group 0 drops a version whose ledgers can never be released.
+    Withdraw,
+}
+
+/// The result of a step, which is the tag of the directory in its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepStatus {
+    /// The step was taken, now or earlier.
+    Done,
+    /// Another version is in progress or was faster, or transactions are open in the ledgers.
+    Busy,
+    /// A ledger has accounts, so only a split can move it.
+    HasAccounts,
+    /// A rule keeps a total for each owner over ledgers that would be in different groups.
+    PartsTotal,
+}
+
+impl StepStatus {
+    /// Parses the reply to a step, unless it is malformed.
+    #[must_use]
+    pub fn decode(reply: &[u8]) -> Option<(Self, Directory)> {
+        let (tag, directory) = Directory::decode(reply)?;
+        let all = [Self::Done, Self::Busy, Self::HasAccounts, Self::PartsTotal];
+        Some((*all.get(usize::from(tag))?, directory))
+    }
+}
+
+/// The body of `propose_reassignment` and of `reassign`.
+pub(crate) type NextVersion<'a> = (Step, Box<Directory>);
+
+impl Framed<'_> for NextVersion<'_> {
+    const ELEMENT_BYTES: usize = 1;
+
+    fn parse(body: &[u8]) -> Option<Self> {
+        let (tag, directory) = Directory::decode(body).filter(|(_, one)| one.version() > 0)?;
+        let all = [
+            Step::Propose,
+            Step::Release,
+            Step::Adopt,
+            Step::Publish,
+            Step::Withdraw,
+        ];
+        Some((*all.get(usize::from(tag))?, Box::new(directory)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

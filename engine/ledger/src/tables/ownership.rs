@@ -1,0 +1,129 @@
+//! A group's record of the ledgers that it has received and given away.
+//!
+//! After a split, both groups have all rows from before it. Those of the other group's ledgers never
+//! change again, and only the stream of changes and the checks of ids still see them.
+
+use std::sync::Arc;
+
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::records::directory::{Directory, Listing};
+use crate::tables::lane::Lane;
+
+/// The ledgers of one group in one version of the directory.
+pub(crate) struct OwnLedgers {
+    pub(crate) group: u64,
+    pub(crate) directory: Directory,
+    pub(crate) lane: Lane,
+    /// The ledgers that a founding group lacks, or those that a later group has, in ascending order.
+    exceptions: Vec<u32>,
+    is_founding: bool,
+}
+
+impl OwnLedgers {
+    pub(crate) fn new(group: u64, directory: Directory) -> Arc<Self> {
+        // A founding group accepts any ledger that it has not given away, because a program that
+        // addresses groups itself need not follow the formula.
+        let is_founding = group < directory.founding_groups();
+        let own = directory
+            .reassignments()
+            .iter()
+            .filter(|one| [one.from, one.to].contains(&group));
+        let named = own.flat_map(|one| &one.ledgers).copied();
+        let mut exceptions =
+            Vec::from_iter(named.filter(|one| (directory.group_of(*one) == group) != is_founding));
+        exceptions.sort_unstable();
+        Arc::new(Self {
+            group,
+            lane: Lane::in_directory(group, &directory),
+            directory,
+            exceptions,
+            is_founding,
+        })
+    }
+
+    /// Returns whether the group has this ledger. Every group answers for the invalid ledger 0.
+    #[inline]
+    pub(crate) fn contains(&self, ledger: u32) -> bool {
+        self.exceptions.binary_search(&ledger).is_ok() != self.is_founding || ledger == 0
+    }
+}
+
+/// The sizes that the tables had when the group was split off its parent.
+#[derive(Clone, Copy, Default, Archive, Serialize, Deserialize)]
+pub(crate) struct Inherited {
+    pub(crate) accounts: u64,
+    pub(crate) rows: u64,
+    pub(crate) transfers: u64,
+    pub(crate) spent: u64,
+    pub(crate) id_sum: u128,
+}
+
+#[derive(Default)]
+pub(crate) struct OwnershipTable {
+    /// The group's ledgers, unless no reassignment has concerned it.
+    pub(crate) own: Option<Arc<OwnLedgers>>,
+    /// The ledgers that the group will keep, while a split waits for the open transactions of the others.
+    pub(crate) staying: Option<Arc<OwnLedgers>>,
+    /// In group 0, the cluster's directory, once a version was proposed.
+    pub(crate) listing: Option<Listing>,
+    pub(crate) inherited: Inherited,
+    /// The number of open pending transfers in other groups' ledgers, which follows from the tables.
+    pub(crate) foreign_pendings: u64,
+    /// The time of the split, if the tables were restored from the parent's snapshot. No snapshot has it.
+    pub(crate) born_at: Option<u64>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+struct Saved {
+    own: Option<(u64, Vec<u8>)>,
+    staying: Option<(u64, Vec<u8>)>,
+    listing: Option<Vec<u8>>,
+    inherited: Inherited,
+}
+
+impl OwnershipTable {
+    /// Returns the ledgers in which the group accepts new writes, unless it accepts all.
+    #[inline]
+    pub(crate) fn writable(&self) -> Option<&OwnLedgers> {
+        self.staying.as_deref().or(self.own.as_deref())
+    }
+
+    /// Returns the table's section of a snapshot, which is empty if the table is.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        if self.writable().is_none() && self.listing.is_none() {
+            return Vec::new();
+        }
+        let encode = |own: &OwnLedgers| (own.group, own.directory.encode(0));
+        let saved = Saved {
+            own: self.own.as_deref().map(encode),
+            staying: self.staying.as_deref().map(encode),
+            listing: self.listing.as_ref().map(Listing::encode),
+            inherited: self.inherited,
+        };
+        rkyv::to_bytes::<Failure>(&saved)
+            .expect("it is far below 2 GiB")
+            .to_vec()
+    }
+
+    pub(crate) fn decode(section: &[u8]) -> Option<Self> {
+        if section.is_empty() {
+            return Some(Self::default());
+        }
+        let saved = rkyv::from_bytes::<Saved, Failure>(section).ok()?;
+        let decode = |(group, bytes): (u64, Vec<u8>)| {
+            let (_, directory) = Directory::decode(&bytes)?;
+            (directory.version_of(group) > 0).then(|| Some(OwnLedgers::new(group, directory)))
+        };
+        Some(Self {
+            own: saved.own.map_or(Some(None), decode)?,
+            staying: saved.staying.map_or(Some(None), decode)?,
+            listing: saved
+                .listing
+                .map_or(Some(None), |one| Listing::decode(&one).map(Some))?,
+            inherited: saved.inherited,
+            ..Self::default()
+        })
+    }
+}

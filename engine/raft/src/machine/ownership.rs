@@ -1,0 +1,70 @@
+//! The interface of a state machine whose keys can be reassigned to other groups.
+
+use crate::ids::Index;
+
+/// The session number that marks a read's request number as a version of the directory. No session has it.
+const VERSIONED: u64 = u32::MAX as u64;
+
+/// The only operation by which a state machine may split its group.
+pub const SPLITTING_OPERATION: u8 = 244;
+
+/// The most groups that splits may add to a cluster.
+pub const SPLITS_MAX: u64 = 4_096;
+
+/// A group's knowledge of the keys that it has received or given away.
+pub trait Ownership {
+    /// Returns the last version of the directory that has changed this group's keys.
+    fn version(&self) -> u32;
+
+    /// Returns whether a write must not be executed here, because it needs another group's keys.
+    fn refuses(&self, operation: u8, payload: &[u8]) -> bool;
+
+    /// Acts as [`Self::refuses`] for the events of a session's request, but also returns true for those
+    /// that only a transaction can execute correctly.
+    fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool;
+
+    /// Returns the group that the entry at this index has split off, if the state machine has applied
+    /// that entry itself. The state after the entry is the new group's first state.
+    fn child_at(&self, index: Index) -> Option<u64>;
+
+    /// Returns the time of the split, if the state machine was restored from its parent's snapshot.
+    fn born_at(&self) -> Option<u64>;
+
+    /// Returns the splits that this group knows, which include its own origin and those of its ancestors.
+    fn splits(&self) -> Vec<Split>;
+}
+
+/// The origin of a group that was split off another one, its *parent*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Split {
+    /// The group that was split.
+    pub parent: u64,
+    /// The new group.
+    pub child: u64,
+    /// The timestamp of the parent's entry that has made the split.
+    pub time: u64,
+    /// The number of the first chapter that the child stores under its own name.
+    pub first_chapter: u64,
+    /// The number of the volumes of height 1 that cover the chapters before that one.
+    pub volumes: u64,
+}
+
+/// Returns the request number of a read that relies on this [version](Ownership::version) of its group.
+#[must_use]
+pub const fn read_number(version: u32) -> u64 {
+    VERSIONED << 32 | version as u64
+}
+
+/// Returns whether a read with this request number was routed by another version than its group has. Its
+/// sender would then miss some keys, or get them from two groups.
+#[must_use]
+pub fn is_misrouted(number: u64, ownership: Option<&dyn Ownership>) -> bool {
+    let version = ownership.map_or(0, Ownership::version);
+    match number >> 32 {
+        // The sender has chosen the group itself.
+        0 => false,
+        VERSIONED => number as u32 != version,
+        // The coordinators of earlier releases send their session's number, and know no directory.
+        _ => version > 0,
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds and builds the replicas of the groups that splits have added, which no layout lists.
+
+use raft::config::Damage;
+use raft::ids::{GroupId, Time};
+use raft::levels::ORIGINS_LEVEL;
+use raft::ownership::SPLITS_MAX;
+use raft::state_machine::StateMachine;
+use wal::archive::{Archive, ArchiveError, FileKind, Name};
+use wal::{Kind, Record};
+
+use crate::context::{Context, Interfaces};
+use crate::group::hard_state::{Base, HardStateRecord};
+use crate::group::manifest::Manifest;
+use crate::group::replica::Replica;
+use crate::group::splitting::FIRST_ENTRY;
+use crate::recovery::open::groups::restore;
+use crate::recovery::recover::Recovering;
+use crate::setup::Setup;
+
+/// Returns this core's groups up to `last`, and at least the founding ones.
+pub(super) fn up_to(setup: &Setup, last: u64) -> impl Iterator<Item = GroupId> + use<> {
+    let groups = last
+        .saturating_add(1)
+        .clamp(setup.groups, setup.groups + SPLITS_MAX);
+    net::placement::groups_of(setup.core, setup.cores, groups).map(GroupId)
+}
+
+/// Takes the files that were offered before the node stopped, and returns the names of all files.
+pub(super) fn files_with_offers(
+    archive: &mut dyn Archive,
+) -> Result<Vec<(Name, u64)>, ArchiveError> {
+    let mut files = archive.list_now()?;
+    for group in archive.heirs_now() {
+        let has_state = files
+            .iter()
+            .any(|(name, _)| (name.group, name.kind) == (group, FileKind::Manifest));
+        archive.inherit_now(group, !has_state)?;
+        files = archive.list_now()?;
+    }
+    Ok(files)
+}
+
+/// Returns whether a record can belong to a group that has begun with a snapshot. The first records of a
+/// founding group cannot, so a log of another layout is still noticed.
+pub(super) fn may_have(record: &Record<'_>) -> bool {
+    let is_later = |state: HardStateRecord| state.base.is_some() || state.damage == Damage::Votes;
+    match record.kind {
+        Kind::Entry => record.index > FIRST_ENTRY.index.0,
+        Kind::Meta => HardStateRecord::parse(record.head).is_ok_and(is_later),
+    }
+}
+
+/// Gives a later group its first hard state, unless its log has one with a snapshot. Without the inherited
+/// snapshot, nothing shows that this node has not voted in the group before.
+pub(super) fn found<M>(recovering: &mut Recovering<M>, manifest: Option<&Manifest>) {
+    let hard_state = &mut recovering.hard_state;
+    match manifest.filter(|manifest| manifest.last == FIRST_ENTRY) {
+        _ if hard_state.base.is_some() => return,
+        Some(manifest) => {
+            hard_state.state.term = hard_state.state.term.max(FIRST_ENTRY.term);
+            hard_state.base = Some(Base {
+                last: FIRST_ENTRY,
+                digest: manifest.encode().1,
+                is_fetched: false,
+            });
+        }
+        None => recovering.damage = Damage::Votes,
+    }
+    recovering.is_restated = true;
+}
+
+/// Builds the replica of a group that is added to a running shard. Its state machine is still empty.
+pub(crate) fn replica<I: Interfaces>(
+    context: &Context<'_, I>,
+    group: GroupId,
+    mut machine: I::Machine,
+    manifest: Option<Manifest>,
+    now: Time,
+) -> Replica<I::Machine> {
+    machine.assign_group(group.0, context.cluster.founding_groups);
+    let mut recovering = Recovering::begin(machine, manifest.as_ref());
+    found(&mut recovering, manifest.as_ref());
+    let replica = restore(
+        context.setup,
+        &context.cluster.founding,
+        group,
+        recovering,
+        &context.io.wal,
+        now,
+    );
+    let mut replica = replica.expect("an empty log is valid");
+    (replica.led_since, replica.damaged_since) = (now, now);
+    replica.reach(ORIGINS_LEVEL);
+    if let Some(manifest) = manifest {
+        replica.files.strays.extend(manifest.files());
+        replica.files.adopt_incomplete(manifest);
+        replica.files.recovered(&[]);
+        replica.is_void = true;
+    }
+    replica
+}

@@ -1,0 +1,176 @@
+//! Adds the replicas of groups that were split off others.
+//!
+//! ```text
+//! the parent's replica on this node offers its files --> a full member, which loads them
+//! peers report the group, and no offer comes         --> a replica that has lost its votes, and is repaired
+//! ```
+//!
+//! Peers report a group only after it has committed an entry. Otherwise they could turn the replicas that it
+//! needs for its first election into damaged ones.
+
+use net::fetch::FetchHead;
+use net::frame::Kind;
+use net::transport::{ConnectionId, Outgoing, Transport};
+use raft::ids::{GroupId, NodeId, Time};
+use raft::ownership::SPLITS_MAX;
+use raft::state_machine::StateMachine;
+use rustc_hash::FxHashMap;
+
+use crate::context::{Context, Interfaces};
+use crate::group::manifest::{Manifest, manifest_name};
+use crate::group::splitting::FIRST_ENTRY;
+use crate::peers::request_kinds::GROUPS;
+use crate::recovery::open::later_groups;
+use crate::shard::copies::MakeMachine;
+use crate::shard::shared_state::SharedState;
+use crate::snapshot::{Snapshots, restoring};
+use crate::turn::decide;
+
+/// The time for which a core waits for its own node's offer of a group that runs on other nodes already.
+const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
+
+/// One shard's knowledge of the groups that were added to the cluster.
+#[derive(Default)]
+pub(crate) struct Splits {
+    /// The number of groups that are known to have committed an entry, with the time at which that last rose.
+    running: (u64, Time),
+    /// The numbers that were last sent on each connection to a peer.
+    sent: FxHashMap<ConnectionId, (u64, u64)>,
+    /// The number of groups that the peer on each connection has reported.
+    received: FxHashMap<ConnectionId, u64>,
+}
+
+impl Splits {
+    /// Adds the replicas that are due, and reports them to the peers. Returns whether it has added any.
+    pub(super) fn tend<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        snapshots: &mut Snapshots,
+        make: &mut MakeMachine<I::Machine>,
+        now: Time,
+    ) -> bool {
+        let before = context.groups.replicas.len();
+        for group in context.io.archive.heirs_now() {
+            let is_new = context.groups.slot_of(group).is_none();
+            // After an error, the offer is found again at the next heartbeat.
+            if context.io.archive.inherit_now(group, is_new).is_err() {
+                break;
+            }
+            let name = manifest_name(group, FIRST_ENTRY.index);
+            if is_new && let Ok(manifest) = restoring::read_manifest(&mut *context.io.archive, name)
+            {
+                while next_group(context) < group {
+                    add(context, snapshots, make, None, now);
+                }
+                add(context, snapshots, make, Some(manifest), now);
+            }
+        }
+        while next_group(context) < self.running.0 && now.since(self.running.1) >= OFFER_TIMEOUT_NS
+        {
+            add(context, snapshots, make, None, now);
+        }
+        self.report(context);
+        context.groups.replicas.len() > before
+    }
+
+    fn report<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
+        let replicas = context.groups.replicas.iter().rev();
+        let mut later = replicas
+            .take_while(|one| one.group.0 >= context.cluster.founding_groups)
+            .peekable();
+        let Some(groups) = later.peek().map(|last| last.group.0 + 1) else {
+            return;
+        };
+        let running = later.find(|one| one.raft.commit() > FIRST_ENTRY.index || one.is_outside());
+        let report = (groups, running.map_or(0, |one| one.group.0 + 1));
+        let head = FetchHead {
+            id: 0,
+            group: report.0,
+            number: report.1,
+            offset: 0,
+            bytes: 0,
+            kind: GROUPS,
+        };
+        for connection in context
+            .cluster
+            .peers
+            .iter()
+            .filter_map(|peer| peer.connection)
+        {
+            let frame = || Outgoing::bare(Kind::FETCH, &head.encode());
+            if self.sent.get(&connection) != Some(&report)
+                && context.io.transport.send(connection, frame()).is_ok()
+            {
+                self.sent.insert(connection, report);
+            }
+        }
+    }
+
+    /// Handles a peer's report. The peer has dropped all earlier messages for the groups that it has added.
+    pub(super) fn receive(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        (node, connection): (NodeId, ConnectionId),
+        head: &FetchHead,
+        now: Time,
+    ) {
+        let founding = shared.cluster.founding_groups;
+        if head.number > self.running.0 && head.number <= founding + SPLITS_MAX {
+            self.running = (head.number, now);
+        }
+        let added = self
+            .received
+            .insert(connection, head.group)
+            .unwrap_or(founding)..head.group;
+        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
+            if added.contains(&replica.group.0) {
+                replica.raft.peer_reset(node, now);
+                decide::carry(replica, slot, &mut shared.turn, now);
+            }
+        }
+    }
+
+    pub(super) fn forget(&mut self, connection: ConnectionId) {
+        self.sent.remove(&connection);
+        self.received.remove(&connection);
+    }
+}
+
+/// Returns the lowest group that would run on this core, and that it does not have.
+fn next_group<I: Interfaces>(context: &Context<'_, I>) -> u64 {
+    context.groups.replicas.len() as u64 * u64::from(context.setup.cores)
+        + u64::from(context.setup.core)
+}
+
+/// Adds the replica of the next group, with the inherited files of this manifest if there is one.
+fn add<I: Interfaces>(
+    context: &mut Context<'_, I>,
+    snapshots: &mut Snapshots,
+    make: &mut MakeMachine<I::Machine>,
+    manifest: Option<Manifest>,
+    now: Time,
+) {
+    let (group, slot) = (
+        GroupId(next_group(context)),
+        context.groups.replicas.len() as u32,
+    );
+    let mut replica = later_groups::replica(context, group, make(group), manifest, now);
+    snapshots
+        .fetches
+        .complete_state(slot, &mut replica, context.setup, now);
+    context.io.wal.reserve_marks(slot as usize + 1);
+    context.turn.timers.add_slot();
+    context.turn.pulses.add_slot();
+    replica.raft.tick(now, context.cluster.liveness_of(group));
+    // Payments wait for this group, and no earlier leader could be disturbed.
+    if replica
+        .preferred_leaders(context.setup)
+        .find(|node| replica.raft.membership().is_voter(*node))
+        == Some(context.setup.node)
+    {
+        replica.raft.campaign(now);
+    }
+    decide::carry(&mut replica, slot, context.turn, now);
+    context.groups.replicas.push(replica);
+    context.groups.slots.insert(group, slot);
+}

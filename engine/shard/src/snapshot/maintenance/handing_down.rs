@@ -1,0 +1,79 @@
+//! Offers the state of a group that has been split to the new group; see [`crate::group::splitting`].
+
+use raft::ids::{Index, Time};
+use raft::old_history::INDEX_FILES;
+use raft::state_machine::StateMachine;
+use wal::archive::{Archive, Inheritance};
+
+use crate::context::{Context, Interfaces};
+use crate::group::chapter_list::ChapterList;
+use crate::group::manifest::{Manifest, manifest_name};
+use crate::group::replica::Replica;
+use crate::group::splitting::FIRST_ENTRY;
+use crate::snapshot::maintenance::{Content, InProgress, Maintenance};
+
+impl InProgress {
+    /// Prepares the offer of the replica's snapshot with this manifest, or of nothing.
+    pub(super) fn handing_down<M>(
+        slot: u32,
+        replica: &Replica<M>,
+        heir: u64,
+        own: Option<Manifest>,
+    ) -> Self {
+        let name = manifest_name(heir, FIRST_ENTRY.index);
+        Self::new(slot, name, Content::Inheritance(replica.applied, own))
+    }
+
+    /// Passes the offer to the archive, if this is one that it does not have yet.
+    pub(super) fn hand_down(&mut self, archive: &mut dyn Archive, now: Time) {
+        let (Content::Inheritance(_, own), false) = (&self.what, self.is_whole) else {
+            return;
+        };
+        let files = own.as_ref().map(|own| Inheritance {
+            snapshot: own.snapshot_name(),
+            chapters: own.chapters.listed().0..own.chapters.end(),
+            first_index: INDEX_FILES,
+            manifest: Manifest {
+                group: self.name.group,
+                last: FIRST_ENTRY,
+                ..own.clone()
+            }
+            .encode()
+            .0,
+        });
+        self.is_whole = archive.hand_down(now.0, self.name, files);
+        assert!(
+            self.is_whole,
+            "the archive of a group that splits can hand files down"
+        );
+    }
+}
+
+impl Maintenance {
+    /// Puts the snapshot of a replica that waits to hand it down before all others.
+    #[inline]
+    pub(crate) fn serve_heir<M: StateMachine>(&mut self, slot: u32, replica: &mut Replica<M>) {
+        if replica.heir().is_some() && !self.is_writing_snapshot(slot) {
+            self.snapshots.retain(|other| *other != slot);
+            self.snapshots.push_front(slot);
+            replica.files.wants_snapshot = true;
+        }
+    }
+
+    /// Returns whether a group applies nothing until a snapshot is complete.
+    pub(crate) fn stops_a_group<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
+        let slots = self.making.iter().map(|making| &making.slot);
+        slots
+            .chain(self.snapshots.front())
+            .any(|slot| replicas[*slot as usize].heir().is_some())
+    }
+}
+
+/// Lets a replica apply the entries after the split at this index.
+pub(super) fn resume<I: Interfaces>(context: &mut Context<'_, I>, slot: u32, index: Index) {
+    let replica = &mut context.groups[slot];
+    replica.handed_down_at = index;
+    if !std::mem::replace(&mut replica.is_ready, true) {
+        context.turn.ready.push(slot);
+    }
+}

@@ -1,0 +1,111 @@
+//! Finds the groups of a cluster that keeps a ledger, which splits and assignments change.
+
+use std::time::Duration;
+
+use ledger::directory::{Directory, Listing};
+use ledger::instruction::operation::GET_DIRECTORY;
+use ledger::operations::Operation;
+use net::refusal::Refusal;
+use net::request::Status;
+use raft::ids::GroupId;
+use raft::ownership;
+
+use crate::client::{Client, ClientError, ConnectionError, SessionError};
+use crate::config::clock::SystemClock;
+
+/// The pause between two reads of a directory that is about to change.
+const PAUSE: Duration = Duration::from_millis(10);
+
+impl Client {
+    /// Returns which group has each ledger. From then on, a group whose ledgers have changed since refuses this
+    /// client's reads as an `UnknownGroup`, so that a read of all groups misses nothing. The next
+    /// call then waits for the new version.
+    ///
+    /// # Errors
+    /// Fails if group 0 does not answer.
+    #[doc(hidden)]
+    pub fn directory(&mut self) -> Result<Directory, ClientError> {
+        let (known, began) = (
+            self.directory.as_ref().map(Directory::version),
+            SystemClock.now(),
+        );
+        if let Some(directory) = self.directory.as_ref().filter(|_| !self.is_outdated) {
+            return Ok(directory.clone());
+        }
+        loop {
+            let Listing {
+                published,
+                proposed,
+            } = self.listing()?;
+            if proposed.is_none() || known != Some(published.version()) {
+                return Ok(published);
+            }
+            if Duration::from_nanos(SystemClock.now().since(began)) >= self.timeout {
+                return Err(ClientError::Unavailable(Status::Unavailable));
+            }
+            std::thread::park_timeout(PAUSE);
+        }
+    }
+
+    /// Runs `work`, and again whenever a group has refused one of its requests because the directory had changed.
+    ///
+    /// # Errors
+    /// Fails if group 0 does not answer.
+    #[doc(hidden)]
+    pub fn with_directory<T>(
+        &mut self,
+        mut work: impl FnMut(&mut Self, &Directory) -> T,
+    ) -> Result<T, ClientError> {
+        let mut directory = self.directory()?;
+        loop {
+            let (outcome, version) = (work(self, &directory), directory.version());
+            directory = self.directory()?;
+            if directory.version() == version {
+                self.forget_directory();
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Lets each group answer this client's reads again, whichever ledgers it has.
+    #[doc(hidden)]
+    pub fn forget_directory(&mut self) {
+        (self.directory, self.is_outdated) = (None, false);
+    }
+
+    /// Acts as [`Self::directory`], but always queries group 0, and also returns the version that is in progress.
+    ///
+    /// # Errors
+    /// Fails if group 0 does not answer.
+    #[doc(hidden)]
+    pub fn listing(&mut self) -> Result<Listing, ClientError> {
+        let first = Listing {
+            published: Directory::new(self.layout.groups),
+            proposed: None,
+        };
+        let listing = match self.request(GroupId(0), GET_DIRECTORY, Vec::new()) {
+            // The nodes of earlier releases have no directory.
+            Err(ClientError::Refused(Status::UnknownOperation)) => first,
+            Err(ClientError::TimedOut(Some(ConnectionError::Session(SessionError::ToldOff(
+                Refusal::NotAllowed(1..),
+            ))))) => first,
+            reply => Listing::decode(&reply?).ok_or(ClientError::Refused(Status::Malformed))?,
+        };
+        (self.directory, self.is_outdated) = (Some(listing.published.clone()), false);
+        Ok(listing)
+    }
+
+    /// Returns the request number with which a read names the version of the directory that the client has.
+    pub(super) fn read_number(&self, group: GroupId, operation: u8) -> Option<u64> {
+        let version = self.directory.as_ref()?.version_of(group.0);
+        let is_read = operation != GET_DIRECTORY && !Operation::find(operation)?.writes;
+        is_read.then(|| ownership::read_number(version))
+    }
+
+    /// Returns whether a group was split off another, so that some nodes may not know it yet.
+    pub(super) fn is_later_group(&self, group: u64) -> bool {
+        self.directory
+            .as_ref()
+            .is_some_and(|it| (it.founding_groups()..it.groups()).contains(&group))
+    }
+}

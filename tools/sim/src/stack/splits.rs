@@ -1,0 +1,198 @@
+//! The operator splits groups while all other faults and actions go on.
+//!
+//! Such a cluster is formatted with one group. The splits end with each ledger in the group that it has from the
+//! start in other worlds, so that the same judges check it.
+
+use ledger::change::{Change, ChangesFilter};
+use ledger::directory::{Directory, Listing, Step};
+use ledger::instruction::operation::{GET_DIRECTORY, PROPOSE_REASSIGNMENT};
+use raft::state_machine::StateMachine;
+use transaction::Ask;
+
+use super::bank::ledger;
+use super::{FIRST_RULES_SEED, FIRST_SEED, MILLISECOND, Stack};
+use crate::chance::Chance;
+use crate::ledger_reads::{changes, changes_with, read};
+use crate::machine::Workload;
+use crate::plan::{Asked, Plan};
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+/// The number of groups after the last split.
+pub(crate) const GROUPS: u64 = 4;
+
+/// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do.
+pub(crate) fn are_made_with(seed: u64, options: &Asked) -> bool {
+    (FIRST_SEED..FIRST_RULES_SEED).contains(&seed)
+        && seed / 10_000 % 10 == 9
+        && options.workload == Workload::Chains
+        && options.topology.clusters.len() == 1
+}
+
+impl Plan {
+    pub(crate) fn has_splits(&self) -> bool {
+        are_made_with(self.seed, &self.asked)
+    }
+
+    pub(crate) fn founding_groups(&self, cluster: usize) -> u64 {
+        if self.has_splits() {
+            1
+        } else {
+            self.asked.topology.clusters[cluster].groups
+        }
+    }
+
+    /// Returns the group off which a later one is split.
+    pub(crate) fn parent_of(&self, group: u64) -> Option<u64> {
+        (self.has_splits() && group > 0)
+            .then(|| Chance::named(self.seed ^ group << 32, "parent").below(group))
+    }
+
+    /// Returns a group, its parent and so on.
+    pub(crate) fn lineage(&self, scope: Scope) -> impl Iterator<Item = Scope> {
+        std::iter::successors(Some(scope.group), |group| self.parent_of(*group))
+            .map(move |group| Scope { group, ..scope })
+    }
+}
+
+impl Stack {
+    /// Sometimes proposes the next split through a random node.
+    pub(super) fn split_sometimes(&mut self, world: &mut World) {
+        world.count_groups();
+        let is_due = |directory: &Directory| {
+            directory.groups() < GROUPS
+                && self.chance.permille(if world.is_calm { 500 } else { 50 })
+        };
+        let Some(directory) = world.directory().filter(is_due) else {
+            return;
+        };
+        let descends = |scope: &Scope| {
+            world
+                .plan
+                .lineage(*scope)
+                .any(|one| one.group == directory.groups())
+        };
+        let ledgers = Vec::from_iter(
+            world
+                .scopes()
+                .filter(descends)
+                .map(|scope| ledger(scope, GROUPS)),
+        );
+        let body = directory
+            .with(&ledgers, None)
+            .expect("their common ancestor has them")
+            .encode(Step::Propose as u8);
+        let node = self.chance.place(self.processes.len());
+        if let Some(process) = &mut self.processes[node] {
+            process.services.officers.submit(Ask {
+                group: 0,
+                operation: PROPOSE_REASSIGNMENT,
+                body,
+            });
+        }
+    }
+}
+
+impl World {
+    fn directory(&self) -> Option<Directory> {
+        let reply: Vec<u8> =
+            self.newest(Scope::new(0, 0), |ledger| read(ledger, GET_DIRECTORY, &[]))?;
+        Some(Listing::decode(&reply)?.published)
+    }
+
+    /// Lets faults and membership changes include the groups that some node has added.
+    pub(crate) fn count_groups(&mut self) {
+        let replicas = self
+            .nodes
+            .iter()
+            .filter(|_| self.plan.has_splits())
+            .flat_map(|node| node.replicas());
+        for group in self.nodes[0].groups..replicas.map(|one| one.group.0 + 1).max().unwrap_or(0) {
+            self.nodes
+                .iter_mut()
+                .for_each(|node| node.groups = group + 1);
+            self.inherit_roster(Scope::new(0, group));
+            self.note_action(0, "group-split");
+        }
+    }
+
+    /// Returns the group that has the ledger of `scope` at present.
+    pub(super) fn holder(&self, scope: Scope) -> Scope {
+        let has_begun = |one: &Scope| {
+            self.plan.parent_of(one.group).is_none()
+                || self
+                    .replicas_of(*one)
+                    .any(|it| it.machine.ownership().is_some())
+        };
+        self.plan.lineage(scope).find(has_begun).unwrap_or(scope)
+    }
+
+    /// Returns a group's changes from this number on, with the inherited ones.
+    pub(super) fn whole_changes(&self, scope: Scope, first: u64) -> Vec<Change> {
+        let all = |ledger: &_| changes_with(ledger, first, ChangesFilter::WITH_INHERITED_ROWS);
+        self.newest(scope, all).unwrap_or_default()
+    }
+
+    /// Returns false for a ledger that shares the group of `scope` only until a split.
+    pub(super) fn is_ledger_of(&self, scope: Scope, number: u32) -> bool {
+        !self.plan.has_splits() || number == ledger(scope, GROUPS)
+    }
+
+    /// Waits until all splits are published, and all members run their groups.
+    pub(crate) fn finish_splits(&mut self, within_ns: u64) -> Result<(), Broken> {
+        let began = self.now;
+        while self.plan.has_splits() {
+            let groups = self.directory().map_or(0, |directory| directory.groups());
+            let runs = |scope: &Scope| {
+                let has_it = |id: &raft::ids::NodeId| {
+                    self.nodes[id.0 as usize - 1].replica(*scope).is_some()
+                };
+                scope.group < groups.min(self.nodes[0].groups)
+                    && self
+                        .members_of(*scope)
+                        .is_some_and(|members| members.iter().all(has_it))
+            };
+            let Some(scope) = self.scopes().find(|scope| !runs(scope)) else {
+                break;
+            };
+            if self.now - began > within_ns {
+                return Err(Broken::NotLive {
+                    scope,
+                    waited_ms: within_ns / MILLISECOND,
+                });
+            }
+            self.run_until(self.now + 50 * MILLISECOND)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that each change was made by the group that had its ledger at that time.
+    pub(super) fn judge_splits(&self) -> Result<(), Broken> {
+        let Some(directory) = self.directory().filter(|_| self.plan.has_splits()) else {
+            return Ok(());
+        };
+        for scope in self.scopes() {
+            let is_foreign = |Change { event, .. }: &Change| {
+                let mut given = directory
+                    .reassignments()
+                    .iter()
+                    .filter(|one| one.from == scope.group);
+                given.any(|one| {
+                    event.timestamp > one.time && one.ledgers.contains(&event.ledger.get())
+                })
+            };
+            if let Some(change) = self
+                .newest(scope, |it| changes(it, 0))
+                .into_iter()
+                .flatten()
+                .find(is_foreign)
+            {
+                let number = change.number;
+                return Err(Broken::Panicked(format!(
+                    "one group has each ledger: {scope} has made change {number} in a ledger that it had given away"
+                )));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,326 @@
+//! `quorate cluster split` and `quorate cluster assign` give ledgers to another group.
+//!
+//! A command only proposes the next version of the directory and waits, because the nodes carry it out.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use clap::Args;
+use engine::clock::SystemClock;
+use engine::{Client, GroupId};
+use ledger::directory::{Directory, LEDGERS_MAX, Listing, Step, StepStatus};
+use ledger::instruction::operation::PROPOSE_REASSIGNMENT;
+use raft::levels::Features;
+use serde::Serialize;
+
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
+use crate::catalogue::cluster;
+use crate::choices::Output;
+use crate::client::unanswered;
+use crate::failure::Failure;
+use crate::membership_change::Survey;
+use crate::nodes::Nodes;
+use crate::polling;
+use crate::quantity::parse_positive_duration;
+
+const SPLIT_EXAMPLES: &str = "\
+Examples:
+  quorate cluster split --addresses 10.0.0.1:4000 --ledgers 840,978
+  quorate cluster split --addresses 10.0.0.1:4000 --ledgers 1000..1999
+
+A split cannot be undone. The new group begins on the nodes of the old one, and \
+`quorate cluster rebalance` moves it. The command can safely be interrupted and run again.";
+
+const ASSIGN_EXAMPLES: &str = "\
+Examples:
+  quorate cluster assign --addresses 10.0.0.1:4000
+  quorate cluster assign --addresses 10.0.0.1:4000 --ledgers 756 --group 2";
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The time for which a command waits unless it is given another.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Flags of `quorate cluster split`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = SPLIT_EXAMPLES)]
+pub(crate) struct SplitArguments {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Ledgers of one group, as numbers or as ranges that include both ends
+    #[arg(long, required = true, value_name = "LEDGERS", value_delimiter = ',', value_parser = parse_ledgers)]
+    ledgers: Vec<RangeInclusive<u32>>,
+
+    /// How long to wait for the new group [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
+    timeout: Option<Duration>,
+}
+
+/// Flags of `quorate cluster assign`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = ASSIGN_EXAMPLES)]
+pub(crate) struct AssignArguments {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Ledgers of one group that have no accounts yet, as numbers or as ranges that include both ends
+    #[arg(long, requires = "group", value_name = "LEDGERS", value_delimiter = ',', value_parser = parse_ledgers)]
+    ledgers: Vec<RangeInclusive<u32>>,
+
+    /// Group that shall have these ledgers
+    #[arg(long, requires = "ledgers", value_name = "N")]
+    group: Option<u64>,
+
+    /// How long to wait for the groups
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
+    timeout: Duration,
+}
+
+fn parse_ledgers(text: &str) -> Result<RangeInclusive<u32>, &'static str> {
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
+    match [first, last].map(|one| one.trim().parse()) {
+        [Ok(first @ 1..), Ok(last)] if first <= last => Ok(first..=last),
+        _ => {
+            Err("expected a ledger from 1 to 4294967295, or an ascending range such as 1000..1999")
+        }
+    }
+}
+
+/// Lists the ledgers in these ranges, but only one more than the directory would accept.
+fn listed(ranges: &[RangeInclusive<u32>]) -> Vec<u32> {
+    let (mut ledgers, mut ranges) = (Vec::<u32>::new(), ranges.to_vec());
+    ranges.sort_by_key(|range| *range.start());
+    for range in ranges {
+        let (last, room) = (ledgers.last().copied(), LEDGERS_MAX + 1 - ledgers.len());
+        ledgers.extend(range.filter(|one| Some(*one) > last).take(room));
+    }
+    ledgers
+}
+
+/// Writes ascending ledgers as `--ledgers` takes them.
+pub(super) fn ledgers_text(ledgers: &[u32]) -> String {
+    let runs = ledgers.chunk_by(|one, next| one + 1 == *next);
+    let text = |run: &[u32]| match run {
+        [first, .., last] => format!("{first}..{last}"),
+        _ => run[0].to_string(),
+    };
+    Vec::from_iter(runs.map(text)).join(",")
+}
+
+pub(crate) fn split(arguments: &SplitArguments, output: Output) -> Result<Answer, Failure> {
+    let timeout = arguments.timeout.unwrap_or(TIMEOUT);
+    Ok(answer(
+        &reassign(&arguments.nodes, &listed(&arguments.ledgers), None, timeout)?,
+        output,
+    ))
+}
+
+pub(crate) fn assign(arguments: &AssignArguments, output: Output) -> Result<Answer, Failure> {
+    let (nodes, timeout) = (&arguments.nodes, arguments.timeout);
+    let listing = match arguments.group {
+        None => listing(nodes, &mut nodes.client(timeout)?)?,
+        to => reassign(nodes, &listed(&arguments.ledgers), to, timeout)?,
+    };
+    Ok(answer(&listing, output))
+}
+
+fn listing(nodes: &Nodes, client: &mut Client) -> Result<Listing, Failure> {
+    client
+        .listing()
+        .map_err(|error| unanswered(&error, nodes.addresses_text()))
+}
+
+/// Fails if the cluster cannot reassign any ledger now.
+pub(super) fn check_cluster(survey: &Survey<'_>) -> Result<(), Failure> {
+    if !Features::of(survey.level()).directory {
+        let cause = format!(
+            "its level is {}, and splits and assignments need level 6",
+            survey.level()
+        );
+        return Err(survey.failure(&cluster::NOT_UPGRADED, cause));
+    }
+    if survey.is_region {
+        let cause = "the cluster is a region, and the other regions find a ledger's group only by the number of groups in their map";
+        return Err(survey.failure(&cluster::REASSIGNMENT_REFUSED, cause));
+    }
+    Ok(())
+}
+
+/// Gives ascending ledgers to the group `to`, or to a new one, unless they are there already.
+pub(super) fn reassign(
+    nodes: &Nodes,
+    ledgers: &[u32],
+    to: Option<u64>,
+    timeout: Duration,
+) -> Result<Listing, Failure> {
+    let survey = Survey::take(nodes)?;
+    check_cluster(&survey)?;
+    let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
+    let (mut client, began, mut accepted) = (nodes.client(timeout)?, SystemClock.now(), None);
+    loop {
+        let listing = listing(nodes, &mut client)?;
+        let directory = &listing.published;
+        if is_done(directory, ledgers, to)
+            || accepted.as_ref().is_some_and(|next| directory.has(next))
+        {
+            return Ok(listing);
+        }
+        if listing.proposed.is_none() {
+            if accepted.is_some() {
+                return Err(refused(
+                    "one of the ledgers has accounts, and only `quorate cluster split` moves those",
+                ));
+            }
+            let elsewhere = Vec::from_iter(
+                ledgers
+                    .iter()
+                    .copied()
+                    .filter(|one| Some(directory.group_of(*one)) != to),
+            );
+            let next = directory
+                .with(&elsewhere, to)
+                .map_err(|flaw| refused(&flaw.to_string()))?;
+            let reply = client.request(
+                GroupId(0),
+                PROPOSE_REASSIGNMENT,
+                next.encode(Step::Propose as u8),
+            );
+            match StepStatus::decode(
+                &reply.map_err(|error| unanswered(&error, nodes.addresses_text()))?,
+            ) {
+                Some((StepStatus::Done, _)) => accepted = Some(next),
+                Some((StepStatus::PartsTotal, _)) => {
+                    return Err(refused(
+                        "a rule keeps a total for each owner over these ledgers and others, and one group must have them all; `quorate rules show` lists them",
+                    ));
+                }
+                _ => {}
+            }
+        }
+        if Duration::from_nanos(SystemClock.now().since(began)) >= timeout {
+            let pending = accepted.or(listing.proposed).as_ref().and_then(Pending::of);
+            let cause =
+                pending.map_or("another command was faster".to_owned(), |it| it.to_string());
+            return Err(survey.failure(&cluster::REASSIGNMENT_UNFINISHED, cause));
+        }
+        polling::pause(PAUSE);
+    }
+}
+
+fn is_done(directory: &Directory, ledgers: &[u32], to: Option<u64>) -> bool {
+    let group = directory.group_of(ledgers[0]);
+    match to {
+        Some(to) => ledgers.iter().all(|one| directory.group_of(*one) == to),
+        None => group >= directory.founding_groups() && directory.reassigned_to(group) == ledgers,
+    }
+}
+
+#[derive(Serialize)]
+struct DirectoryReport {
+    schema_version: u32,
+    groups: u64,
+    founding_groups: u64,
+    reassigned: Vec<GroupLedgers>,
+    pending: Option<Pending>,
+}
+
+#[derive(Serialize)]
+struct GroupLedgers {
+    group: u64,
+    ledgers: Vec<u32>,
+}
+
+/// The reassignment that the nodes are carrying out.
+#[derive(Serialize)]
+struct Pending {
+    from: u64,
+    to: u64,
+    ledgers: Vec<u32>,
+}
+
+impl Pending {
+    fn of(proposed: &Directory) -> Option<Self> {
+        let last = proposed.reassignments().last()?;
+        Some(Self {
+            from: last.from,
+            to: last.to,
+            ledgers: last.ledgers.clone(),
+        })
+    }
+}
+
+impl fmt::Display for Pending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "group {} is giving the ledgers {} to group {}",
+            self.from,
+            ledgers_text(&self.ledgers),
+            self.to
+        )
+    }
+}
+
+fn answer(listing: &Listing, output: Output) -> Answer {
+    let directory = &listing.published;
+    let all = (0..directory.groups()).map(|group| GroupLedgers {
+        group,
+        ledgers: directory.reassigned_to(group),
+    });
+    let report = DirectoryReport {
+        schema_version: SCHEMA_VERSION,
+        groups: directory.groups(),
+        founding_groups: directory.founding_groups(),
+        reassigned: all.filter(|one| !one.ledgers.is_empty()).collect(),
+        pending: listing.proposed.as_ref().and_then(Pending::of),
+    };
+    Answer::done(formatted(output, &report, ToString::to_string))
+}
+
+impl fmt::Display for DirectoryReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for one in &self.reassigned {
+            writeln!(f, "group {}: {}", one.group, ledgers_text(&one.ledgers))?;
+        }
+        let subject = if self.reassigned.is_empty() {
+            "Every ledger"
+        } else {
+            "Every other ledger"
+        };
+        match self.founding_groups {
+            1 => writeln!(f, "{subject} is in group 0.")?,
+            groups => writeln!(
+                f,
+                "{subject} is in the group of its remainder when divided by {groups}."
+            )?,
+        }
+        self.pending
+            .iter()
+            .try_for_each(|pending| writeln!(f, "At present, {pending}."))
+    }
+}
+
+#[test]
+fn ledgers_are_read_as_they_are_written_and_huge_ranges_are_cut_short() {
+    let read = |text: &str| {
+        text.split(',')
+            .map(parse_ledgers)
+            .collect::<Result<Vec<_>, _>>()
+            .map(|all| listed(&all))
+    };
+    assert_eq!(
+        ledgers_text(&read("9, 3..5,4..6,4294967295,9").expect("valid")),
+        "3..6,9,4294967295"
+    );
+    assert_eq!(
+        read("1..4294967295,7").map(|all| all.len()),
+        Ok(LEDGERS_MAX + 1)
+    );
+    assert!(
+        ["", "0", "5..3", "1..", "a", "4294967296"]
+            .iter()
+            .all(|text| read(text).is_err())
+    );
+}

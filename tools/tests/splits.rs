@@ -1,0 +1,228 @@
+//! Tests `quorate cluster split` and `quorate cluster assign` on real processes.
+
+use std::collections::BTreeSet;
+
+use engine::{Account, CreateTransferStatus, LedgerClient, Transfer};
+use serde_json::{Value, json};
+
+use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
+use crate::cluster::Cluster;
+use crate::processes::{files_below, results_of};
+use crate::shell::Shell;
+
+/// Splits the ledgers of the chains from this group's on off the group before it.
+fn split_off(shell: &Shell, group: u32) {
+    let line = format!(
+        "cluster split --ledgers {}..{}",
+        payee_in(group).0,
+        payee_in(GROUPS - 1).0
+    );
+    assert_eq!(shell.json(&line)["groups"], group + 1);
+}
+
+fn client_of(cluster: &Cluster) -> LedgerClient {
+    cluster.remote().await_health();
+    LedgerClient::new(cluster.layout()).expect("a client")
+}
+
+/// Appends the changes after the last of `lines`.
+fn read_on(shell: &Shell, flags: &str, lines: &mut Vec<Value>) {
+    let after = lines
+        .last()
+        .and_then(|last| last["cursor"].as_str())
+        .map_or(String::new(), |cursor| format!("--after {cursor}"));
+    let text =
+        String::from_utf8(shell.output(&format!("changes {flags} {after}")).stdout).expect("text");
+    lines.extend(
+        text.lines()
+            .map(|line| serde_json::from_str::<Value>(line).expect("JSON")),
+    );
+}
+
+#[test]
+fn groups_split_under_chains_while_nodes_die_and_no_reader_misses_or_repeats_a_change() {
+    let mut cluster = Cluster::of(3).cores(2).flags("--awake-us=0").started();
+    let (shell, ledger, last) = (
+        cluster.remote(),
+        client_of(&cluster),
+        payee_in(GROUPS - 1).0,
+    );
+    let (mut all, mut of_ledger) = (Vec::new(), Vec::new());
+    let mut read = |limit: &str| {
+        read_on(&shell, &format!("--all {limit}"), &mut all);
+        read_on(&shell, &format!("--ledger {last} {limit}"), &mut of_ledger);
+        shell.text("export --out lake");
+    };
+    let paid = while_paying(&ledger, |go_on| {
+        for group in 1..GROUPS {
+            let node = group as usize % 3;
+            if group % 2 == 0 {
+                cluster.kill(node);
+            }
+            split_off(&shell, group);
+            go_on();
+            read("--count 300");
+            cluster.start(node, &format!("--cores {}", 1 + group % 3));
+            shell.await_health();
+        }
+    });
+    cluster.start_all("");
+    shell.await_health();
+    read("");
+    let transfers = paid as usize * GROUPS as usize;
+    let distinct = BTreeSet::from_iter(all.iter_mut().map(|line| {
+        line["cursor"].take();
+        line["group"].take();
+        line.to_string()
+    }));
+    assert_eq!(
+        [all.len(), distinct.len()],
+        [transfers + 2 * GROUPS as usize; 2]
+    );
+    assert_eq!(
+        of_ledger
+            .iter()
+            .filter(|line| line["ledger"] == last)
+            .count(),
+        paid as usize
+    );
+    assert_eq!(crate::export::check(&cluster.path("lake")).len(), transfers);
+    assert_paid(&ledger, &mut cluster.client(1), paid);
+}
+
+#[test]
+fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
+    let cluster = Cluster::of(1).groups(2).started();
+    let (shell, ledger) = (cluster.remote(), client_of(&cluster));
+    let open = |id, number| {
+        assert!(results_of(ledger.create_accounts(&[Account::new(id, number, 1)]))[0].is_created())
+    };
+    open(1, 2);
+    for line in ["assign --ledgers 4 --group 1", "split --ledgers 7,9"].repeat(2) {
+        shell.text(&format!("cluster {line}"));
+    }
+    for (line, cause) in [
+        ("assign --ledgers 2 --group 1", "has accounts"),
+        ("assign --ledgers 6 --group 3", "no group 3"),
+        ("assign --ledgers 4 --group 0", "never returns"),
+        ("split --ledgers 1,2", "ledger 2 is in group 0"),
+        ("split --ledgers 1..4000000000", "fewer ledgers"),
+    ] {
+        shell.ends(
+            &format!("cluster {line} --output json"),
+            1,
+            &["E4043", cause],
+        );
+    }
+    assert_eq!(
+        shell.json("cluster assign")["reassigned"],
+        json!([{ "group": 1, "ledgers": [4] }, { "group": 2, "ledgers": [7, 9] }])
+    );
+    [(2, 2), (3, 4), (4, 9)]
+        .into_iter()
+        .for_each(|(id, number)| open(id, number));
+    let limits = shell.json("cluster limits");
+    assert_eq!(
+        [0, 1, 2].map(|group| limits["groups"][group]["accounts"].clone()),
+        [2, 1, 1]
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_restored() {
+    const BATCH: u128 = 8_000;
+    const BATCHES: u128 = 270;
+    let flags = "--keys file:keys --cold @cold --cold-disk 1MiB --cold-every 200ms --snapshot-after 2MiB --log-keep 1MiB";
+    let mut cluster = Cluster::of(1).flags(flags).formatted();
+    cluster.local().text("keys new keys");
+    cluster.start_all("");
+    let (shell, ledger, (number, payee)) = (cluster.remote(), client_of(&cluster), payee_in(1));
+    let paid = while_paying(&ledger, |go_on| _ = go_on());
+    let old = |at: u128| {
+        Transfer::new((1 << 64) + at, number, 1)
+            .between(payee - 1, payee)
+            .with_amount(1)
+    };
+    for batch in 0..BATCHES {
+        results_of(ledger.create_transfers(&Vec::from_iter(
+            (batch * BATCH..(batch + 1) * BATCH).map(old),
+        )));
+    }
+    shell.status_when(|status| status["nodes"][0]["history"]["rows_elsewhere"].as_u64() > Some(0));
+    let pay = |nth: u64| {
+        results_of(ledger.create_transfers(&chain(paid as u64 + nth)))
+            .iter()
+            .map(|one| one.timestamp.get())
+            .max()
+    };
+    let check = |ledger: &LedgerClient, chains: u128| {
+        assert_eq!(
+            results_of(ledger.create_transfers(&[old(5)]))[0].transfer_status(),
+            Some(CreateTransferStatus::Exists)
+        );
+        assert_eq!(
+            results_of(ledger.lookup_accounts(&[payee]))[0].credits_posted,
+            paid + chains + BATCHES * BATCH
+        );
+    };
+    let before = pay(0);
+    split_off(&shell, 1);
+    let after = pay(1);
+    check(&ledger, 2);
+    shell.status_when(|status| status["backup"]["newest_ns"].as_u64() >= after);
+    cluster
+        .local()
+        .text("backup verify --replay --store @cold --keys file:keys");
+    let is_first_chapter = |path: &&std::path::PathBuf| {
+        path.to_string_lossy()
+            .contains(&format!("/chapters/{:020}-", 0))
+    };
+    assert_eq!(
+        files_below(&cluster.path("cold"))
+            .iter()
+            .filter(is_first_chapter)
+            .count(),
+        1
+    );
+    let (store, keys) = (
+        format!("file://{}", cluster.path("cold").display()),
+        format!("--keys=file:{}", cluster.path("keys").display()),
+    );
+    for (groups, time) in [(1, before), (2, after)] {
+        let mut restored = Cluster::of(1)
+            .id(90 + groups)
+            .cores(2)
+            .flags(&keys)
+            .formatted();
+        restored
+            .wipe(0)
+            .and_then(|()| restored.restore(&store, time, &[&keys, "--segment=4MiB"]))
+            .expect("it is restored");
+        restored.start_all("");
+        check(&client_of(&restored), groups.into());
+        assert_eq!(restored.remote().json("cluster assign")["groups"], groups);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_benchmark_grows_and_shrinks_a_cluster_and_proves_every_transfer() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let report = Shell::new(folder.path()).json("bench grow --io threads --rate 200 --accounts 100 --duration 8s --preallocate 0 --html growth.html");
+    assert_eq!(
+        (&report["failed"], &report["faults"]),
+        (&json!(0), &json!([]))
+    );
+    assert!(
+        report["shares"]["log_bytes"]
+            .as_f64()
+            .is_some_and(|share| share < 0.8),
+        "{report}"
+    );
+    assert!(
+        std::fs::read_to_string(folder.path().join("growth.html"))
+            .expect("a page")
+            .contains("Latency over time")
+    );
+}
