@@ -184,7 +184,7 @@ impl Pair {
         let mut pair = Self {
             seed,
             random,
-            one: Cluster::new(1, SAFE_RETRIES_LEVEL),
+            one: Cluster::new(1, several.groups[0].level()),
             several,
             accounts: accounts.iter().map(|one| one.id.get()).collect(),
             transfers: Vec::new(),
@@ -225,7 +225,7 @@ fn four_groups_answer_as_one_does() {
 #[test]
 fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
     let mean_groups = compare_with_one_group(|seed| {
-        let mut cluster = Cluster::new(1, SAFE_RETRIES_LEVEL);
+        let mut cluster = Cluster::new(1, raft::levels::ORIGINS_LEVEL);
         cluster.splitter = Some(splitter::Splitter::new(seed, 1));
         cluster
     });

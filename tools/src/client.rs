@@ -1,6 +1,7 @@
 //! A blocking ledger client for subcommands, which translates its errors into those of the
 //! catalogue.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,17 +26,14 @@ pub(crate) struct Ledger<'a> {
     client: LedgerClient,
     nodes: &'a Nodes,
     timeout: Duration,
-    /// The groups and their ledgers, when the command began.
-    pub(crate) directory: Directory,
+    directory: OnceCell<Directory>,
 }
 
 impl<'a> Ledger<'a> {
     /// Fetches the cluster's layout from the given nodes, and connects a ledger client to them.
     pub(crate) fn connect(nodes: &'a Nodes, timeout: Duration) -> Result<Self, Failure> {
         let discovery = nodes.discover(timeout)?;
-        let mut client = engine::Client::discovered(discovery.clone(), fresh_id(0));
-        client.set_patience(timeout);
-        let (directory, caller) = (nodes.directory(&mut client)?, discovery.caller());
+        let caller = discovery.caller();
         let client = LedgerClient::discovered(discovery);
         Ok(Self {
             client: client
@@ -43,8 +41,17 @@ impl<'a> Ledger<'a> {
                 .acting_for(caller),
             nodes,
             timeout,
-            directory,
+            directory: OnceCell::new(),
         })
+    }
+
+    /// Returns which group had each ledger when this was first called.
+    pub(crate) fn directory(&self) -> Result<&Directory, Failure> {
+        if let Some(known) = self.directory.get() {
+            return Ok(known);
+        }
+        let directory = self.nodes.directory(&mut self.client_of_groups()?)?;
+        Ok(self.directory.get_or_init(|| directory))
     }
 
     /// Returns a client that sends requests to single groups of the same cluster.
@@ -217,13 +224,21 @@ pub(crate) fn unanswered(error: &engine::client::ClientError, location: String) 
             Failure::new(&cluster::CERTIFICATE_REFUSED, cause.to_string(), location)
         }
         engine::client::ClientError::Refused(net::request::Status::UnknownGroup) => {
-            let cause =
-                "the group does not exist, or its ledgers have changed while the command ran";
-            Failure::new(&cluster::NOBODY_ANSWERS, cause, location).with_fix(vec![
-                "list the groups with  quorate cluster assign,  and run the command again"
-                    .to_owned(),
-            ])
+            Failure::new(&cluster::GROUPS_CHANGED, error.to_string(), location)
         }
         _ => Failure::new(&cluster::NOBODY_ANSWERS, error.to_string(), location),
     }
+}
+
+/// Runs a command again while splits interrupt it, for about a minute. It must be safe to repeat.
+pub(crate) fn despite_splits<T>(run: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    for _ in 0..300 {
+        match run() {
+            Err(failure) if failure.is(&cluster::GROUPS_CHANGED) => {
+                crate::polling::pause(Duration::from_millis(200))
+            }
+            outcome => return outcome,
+        }
+    }
+    run()
 }

@@ -245,6 +245,13 @@ impl<'a> Survey<'a> {
                 );
             }
             self.again(&plan.body(if is_accepted { u64::MAX } else { 1 }));
+            if matches!(plan, Plan::Assigned(assignment) if (assignment.voters.len() as u64) < self.groups())
+            {
+                return Err(self.failure(
+                    &cluster::ORDER_UNFINISHED,
+                    "a group was split meanwhile, and the new one has not received the change",
+                ));
+            }
             if let Some(cause) = self
                 .answers
                 .values()

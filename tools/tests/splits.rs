@@ -7,8 +7,15 @@ use serde_json::{Value, json};
 
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
 use crate::cluster::Cluster;
-use crate::processes::{files_below, results_of};
+use crate::processes::{
+    create_accounts, create_transfers, files_below, large_transfers, results_of,
+};
 use crate::shell::Shell;
+
+const BATCH: u128 = 8_000;
+
+/// The number of batches after which a node evicts history.
+const BATCHES: u128 = 270;
 
 /// Splits the ledgers of the chains from this group's on off the group before it.
 fn split_off(shell: &Shell, group: u32) {
@@ -129,10 +136,72 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
 }
 
 #[test]
+fn a_client_that_knows_no_split_posts_a_hold_of_the_new_group_without_its_ledger() {
+    let cluster = Cluster::of(1).started();
+    let ledger = client_of(&cluster);
+    cluster.remote().text("cluster split --ledgers 2");
+    results_of(ledger.create_accounts(&[1, 2].map(|id| Account::new(id, 2, 1))));
+    results_of(ledger.create_transfers(&[Transfer::new(1, 2, 1).between(1, 2).pending(0)]));
+    let results =
+        results_of(client_of(&cluster).create_transfers(&[Transfer::new(2, 0, 0).posting(1)]));
+    assert_eq!(
+        results[0].transfer_status(),
+        Some(CreateTransferStatus::Created)
+    );
+}
+
+#[test]
+fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
+    let mut cluster = Cluster::of(3)
+        .cores(2)
+        .flags("--awake-us=0 --snapshot-after 1MiB --log-keep 0")
+        .started();
+    let ledger = client_of(&cluster);
+    cluster.kill(2);
+    cluster.remote().text("cluster split --ledgers 7");
+    let mut client = cluster.client(1);
+    create_accounts(&mut client);
+    (0..30).for_each(|batch| {
+        _ = create_transfers(&mut client, &large_transfers(1 + batch * BATCH, BATCH))
+    });
+    cluster.kill(1);
+    cluster.start(2, "");
+    assert!(results_of(ledger.create_accounts(&[Account::new(1 << 90, 7, 1)]))[0].is_created());
+    assert!(cluster.status(2)["counters"]["installs"].as_u64() > Some(0));
+}
+
+/// Checks that the backup is intact and has no gap, and that it has the oldest chapter only once.
+fn check_store(cluster: &Cluster) {
+    cluster
+        .local()
+        .text("backup verify --replay --store @cold --keys file:keys");
+    cluster
+        .local()
+        .text("backup verify --without-keys --store @cold");
+    assert_eq!(
+        cluster
+            .local()
+            .text("backup ls --store @cold --keys file:keys")
+            .matches("can be restored:")
+            .count(),
+        1
+    );
+    let is_first_chapter = |path: &&std::path::PathBuf| {
+        path.to_string_lossy()
+            .contains(&format!("/chapters/{:020}-", 0))
+    };
+    assert_eq!(
+        files_below(&cluster.path("cold"))
+            .iter()
+            .filter(is_first_chapter)
+            .count(),
+        1
+    );
+}
+
+#[test]
 #[ignore = "slow"]
 fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_restored() {
-    const BATCH: u128 = 8_000;
-    const BATCHES: u128 = 270;
     let flags = "--keys file:keys --cold @cold --cold-disk 1MiB --cold-every 200ms --snapshot-after 2MiB --log-keep 1MiB";
     let mut cluster = Cluster::of(1).flags(flags).formatted();
     cluster.local().text("keys new keys");
@@ -171,20 +240,7 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
     let after = pay(1);
     check(&ledger, 2);
     shell.status_when(|status| status["backup"]["newest_ns"].as_u64() >= after);
-    cluster
-        .local()
-        .text("backup verify --replay --store @cold --keys file:keys");
-    let is_first_chapter = |path: &&std::path::PathBuf| {
-        path.to_string_lossy()
-            .contains(&format!("/chapters/{:020}-", 0))
-    };
-    assert_eq!(
-        files_below(&cluster.path("cold"))
-            .iter()
-            .filter(is_first_chapter)
-            .count(),
-        1
-    );
+    check_store(&cluster);
     let (store, keys) = (
         format!("file://{}", cluster.path("cold").display()),
         format!("--keys=file:{}", cluster.path("keys").display()),

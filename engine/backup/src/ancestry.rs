@@ -3,7 +3,8 @@
 //! The store has each of those files once, under the name of the group that has made it. The rest of this
 //! crate uses the names of the later group, and they are translated here.
 
-use cold::store::Listed;
+use cold::kinds::Kind;
+use cold::store::{Listed, StoreError, Task};
 use ledger::inventory::Position;
 use raft::old_history::INDEX_FILES;
 use raft::ownership::Split;
@@ -52,12 +53,75 @@ impl Store {
             .extend(splits.iter().map(|split| (split.child, *split)));
     }
 
+    /// Records the splits in the names of objects, for those who cannot read a restore point.
+    pub(crate) async fn record_splits(&self, splits: &[Split]) -> Result<(), ObjectError> {
+        let name = |it: &Split| {
+            format!(
+                "{}{:020}-{:020}-{:020}-{:020}",
+                Kind::Split.row().place,
+                it.child,
+                it.parent,
+                it.first_chapter,
+                it.volumes
+            )
+        };
+        let names = splits.iter().map(name).collect();
+        for name in self.missing(Kind::Split.row().place, &names).await? {
+            match self
+                .perform(Task::Create {
+                    name: name.clone(),
+                    pieces: Vec::new(),
+                })
+                .await
+            {
+                Ok(_) | Err(StoreError::Exists) => {}
+                Err(error) => return Err(ObjectError::of_task(&name, error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Acts as [`Self::learn_splits`] with the splits that are recorded in the store.
+    #[doc(hidden)]
+    pub async fn find_splits(&self) -> Result<(), ObjectError> {
+        let parse = |listed: &Listed| {
+            let mut numbers = listed
+                .name
+                .rsplit_once('/')?
+                .1
+                .split('-')
+                .map(|one| one.parse().ok());
+            let (child, parent, first_chapter, volumes) = (
+                numbers.next()??,
+                numbers.next()??,
+                numbers.next()??,
+                numbers.next()??,
+            );
+            (parent < child).then_some(Split {
+                parent,
+                child,
+                time: 0,
+                first_chapter,
+                volumes,
+            })
+        };
+        let listed = self.list_all(Kind::Split.row().place).await?;
+        self.learn_splits(&Vec::from_iter(listed.iter().filter_map(parse)));
+        Ok(())
+    }
+
     /// Returns the splits that have made a group, its parent and so on.
     fn lineage(&self, group: u64) -> Vec<Split> {
         let splits = self.splits.borrow();
         std::iter::successors(splits.get(&group), |split| splits.get(&split.parent))
             .copied()
             .collect()
+    }
+
+    /// Returns whether an object may have the content of an earlier group's, because its group was split off another.
+    pub(crate) fn may_repeat(&self, name: &str, earlier: &str) -> bool {
+        file_in(name) == file_in(earlier)
+            && group_in(name).is_some_and(|(group, _)| !self.lineage(group).is_empty())
     }
 
     /// Returns the name under which the store has an object.

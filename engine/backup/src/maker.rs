@@ -190,6 +190,7 @@ async fn prepare(
     barrier_writer.read_all().await?;
     let claimed = claim(store, settings.source.cluster).await;
     claimed.map_err(|error| Obstacle::Store(error.to_string()))?;
+    store.record_splits(&shared.splits).await?;
     if let Some(time) = newest_moment(store, u64::MAX).await? {
         let age = store.wall().saturating_sub(time);
         shared.report(|report| {

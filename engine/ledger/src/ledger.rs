@@ -299,9 +299,7 @@ impl Ledger {
     fn write(&mut self, request: &Write<'_>, command: Command<'_>, reply: &mut Vec<u8>) {
         let (start, time) = (reply.len(), after(request, command.time));
         match request {
-            Write::Pulse(()) => {
-                self.begin(time);
-            }
+            Write::Pulse(()) => _ = self.begin(time),
             Write::CreateAccounts(events) => {
                 let times = self.begin(time);
                 let mut creation = AccountCreation::new(&mut self.books, &mut self.digest);
@@ -362,7 +360,7 @@ impl Ledger {
         }
         (self.books).record_releases(&mut self.digest, self.timestamp);
         self.books.index();
-        self.digest.answered(&reply[start..]);
+        self.digest.answered(hashed(request, &reply[start..]));
     }
 
     /// Executes a command whose events are independent of each other, and use one timestamp each.
@@ -589,6 +587,16 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
         Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => {
             (features.rules, true)
         }
+    }
+}
+
+/// Returns the part of a reply that enters the digest. The directory after a step's status describes the files of
+/// the old history, on which no digest depends.
+#[inline]
+fn hashed<'a>(request: &Write<'_>, reply: &'a [u8]) -> &'a [u8] {
+    match request {
+        Write::Reassign(_) => &reply[..1],
+        _ => reply,
     }
 }
 

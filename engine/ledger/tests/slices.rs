@@ -254,9 +254,10 @@ impl Bank {
     }
 }
 
-/// The reads that the next test leaves out. Its bank has no rules, so the reads about them would
+/// The reads that the next test leaves out. Its bank has no rules or splits, so the reads about them would
 /// find nothing. A trace and a check of ids show the newest states, and promise no single instant.
-const LEFT_OUT: [u8; 8] = [
+const LEFT_OUT: [u8; 9] = [
+    op::GET_DIRECTORY,
     op::GET_RULES,
     op::GET_RESIDENCY,
     op::GET_TRAIL,

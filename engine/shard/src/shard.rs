@@ -89,7 +89,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) replication: Replication,
     pub(crate) members: Members,
     pub(crate) copies: Copies<M>,
-    pub(crate) splits: Splits,
+    pub(crate) splits: Splits<M>,
     pub(crate) disk_loss: DiskLoss,
     pub(crate) sites: Sites,
     pub(crate) shutdown: Shutdown,

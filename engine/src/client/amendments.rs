@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ledger::amendment::Amendment;
 use ledger::directory::Directory;
 use ledger::instruction::operation::AMEND_ACCOUNTS;
-use ledger::instruction::operation::GET_RULES;
+use ledger::instruction::operation::LOOKUP_ACCOUNTS;
 use ledger::limits::EVENTS_MAX;
 use ledger::status::{AmendmentStatus, CreateResult};
 use net::request::Status;
@@ -36,7 +36,7 @@ impl Client {
                 .filter(|_| has_owners)
                 .try_for_each(|group| {
                     client
-                        .request(GroupId(group), GET_RULES, vec![0; 8])
+                        .request(GroupId(group), LOOKUP_ACCOUNTS, vec![0; 16])
                         .map(drop)
                 })
         })??;

@@ -16,6 +16,22 @@ use crate::config::clock::SystemClock;
 /// The pause between two reads of a directory that is about to change.
 const PAUSE: Duration = Duration::from_millis(10);
 
+impl ClientError {
+    /// Returns whether this is how a node answers an operation that it does not know. With TLS, it forbids it.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_unknown_operation(&self) -> bool {
+        use ConnectionError::Session;
+        matches!(
+            self,
+            Self::Refused(Status::UnknownOperation)
+                | Self::TimedOut(Some(Session(SessionError::ToldOff(Refusal::NotAllowed(
+                    1..
+                )))))
+        )
+    }
+}
+
 impl Client {
     /// Returns which group has each ledger. From then on, a group whose ledgers have changed since refuses this
     /// client's reads as an `UnknownGroup`, so that a read of all groups misses nothing. The next
@@ -85,10 +101,7 @@ impl Client {
         };
         let listing = match self.request(GroupId(0), GET_DIRECTORY, Vec::new()) {
             // The nodes of earlier releases have no directory.
-            Err(ClientError::Refused(Status::UnknownOperation)) => first,
-            Err(ClientError::TimedOut(Some(ConnectionError::Session(SessionError::ToldOff(
-                Refusal::NotAllowed(1..),
-            ))))) => first,
+            Err(error) if error.is_unknown_operation() => first,
             reply => Listing::decode(&reply?).ok_or(ClientError::Refused(Status::Malformed))?,
         };
         (self.directory, self.is_outdated) = (Some(listing.published.clone()), false);

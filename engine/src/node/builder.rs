@@ -120,12 +120,11 @@ impl NodeBuilder {
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
-        let notices = writer.notices();
+        let (notices, skipped_splits) = (writer.notices(), Arc::default());
         // Helper threads start here, because a thread spawned by a core would inherit that core's CPU affinity.
         let layout = Folder::peek(dir, options.cluster)?;
-        let archive_threads =
-            (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::request));
-        let archive_threads: Vec<_> = archive_threads.collect::<Result<_, _>>().map_err(failed)?;
+        let threads = (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::request));
+        let archive_threads: Vec<_> = threads.collect::<Result<_, _>>().map_err(failed)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
         if security.tls().is_some() || security.region().is_some() {
             forbid_core_dumps();
@@ -138,6 +137,7 @@ impl NodeBuilder {
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
         let (counters, newest_time) = (Counters::timed_by(&all.front_ends), Arc::default());
+
         monitor.inspect(|monitor| monitor.shows(&all.front_ends));
         let start = Start {
             dir,
@@ -174,6 +174,7 @@ impl NodeBuilder {
             notices: notices.clone(),
             lookup: lookup.of_core(core),
             newest_time: Arc::clone(&newest_time),
+            skipped_splits: Arc::clone(&skipped_splits),
             gateway: Arc::clone(&counters),
             backup: all.backup.clone(),
         })?;

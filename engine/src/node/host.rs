@@ -1,9 +1,10 @@
 //! Creates a core's shard: opens its log on the device that fits the driver, and reads it.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 
 use ledger::instruction::operation::{CLOSE_TIME, MARK_MOMENT};
 use net::tls::stream::Reception;
@@ -88,6 +89,7 @@ pub(crate) struct Host<M> {
     pub(crate) lookup: Lookup,
     /// The latest time in any group; all cores share it.
     pub(crate) newest_time: Arc<AtomicU64>,
+    pub(crate) skipped_splits: Arc<Mutex<BTreeSet<u64>>>,
     /// The gateway's counters. A core uses them to keep the gateway from accepting clients while
     /// the node may be a test copy of another node.
     pub(crate) gateway: Arc<Counters>,
@@ -366,6 +368,7 @@ impl<M: StateMachine + 'static> Host<M> {
         let store = store.map(|store| cold::store::remote::effective_address(&store.address));
         shard.set_placement(&self.location, store.as_deref());
         shard.share_time(self.newest_time);
+        shard.share_skipped_splits(self.skipped_splits);
         let origin = self.origin.map(Origin::line).unwrap_or_default();
         shard.set_founding(origin + &self.founding.to_toml());
         let first = shard.replicas().first();

@@ -67,7 +67,8 @@ impl Splitter {
 
     fn begin_sometimes(&mut self) {
         if self.random.below(self.directory.groups().pow(3) * 40) == 0 {
-            let ledgers = [(); 2].map(|()| 1 + self.random.below(LEDGERS) as u32);
+            // The last ledger stays in group 0, where the posts of unknown transfers spend its ids.
+            let ledgers = [(); 2].map(|()| 1 + self.random.below(LEDGERS - 1) as u32);
             if let Ok(next) = self
                 .directory
                 .with(&ledgers, None)

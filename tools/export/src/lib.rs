@@ -70,8 +70,8 @@ impl Export {
             directory.map_or((0, 0), |it| (it.version_of(group.0), it.born_at(group.0)));
         let source = &mut Remains::of(source, group)?;
         let (transfers, time) = transfers::update(&self.0, source, group, progress)?;
-        let accounts =
-            accounts::update(&self.0, source, group, version, time.max(born_at), progress)?;
+        let time = if time == 0 { born_at } else { time };
+        let accounts = accounts::update(&self.0, source, group, version, time, progress)?;
         Ok(Written {
             accounts,
             transfers,

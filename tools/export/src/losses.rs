@@ -21,6 +21,7 @@ impl<'a, S: Source> Remains<'a, S> {
         let rows_lost = match source.query(group, GET_LOST_ROWS, &[]) {
             // The group is below level 6, or the caller may not read all ledgers.
             Err(ClientError::Refused(_)) => 0,
+            Err(error) if error.is_unknown_operation() => 0,
             reply => accepted_rows(&reply?).unwrap_or(0),
         };
         Ok(Self { source, rows_lost })

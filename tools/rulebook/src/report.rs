@@ -68,6 +68,8 @@ fn rolling_length(total: &Total) -> Option<u64> {
 struct Sum {
     /// The sum of all its transfers.
     item: Item,
+    /// The time of the latest transfer, whose account and ledger the item names.
+    latest: u64,
     /// The lowest threshold that was in force for any transfer in the sum.
     threshold: u128,
     /// For a rolling sum, the longest window that was in force, and each transfer's time and value.
@@ -78,7 +80,10 @@ impl Sum {
     fn add(&mut self, total: &Total, one: &Happening) {
         let (item, value) = (&mut self.item, total.sum.of.of(&one.facts));
         (item.value, item.transfers) = (item.value.saturating_add(value), item.transfers + 1);
-        (item.account, item.ledger) = (total.sum.per.party(&one.facts).id, one.facts.ledger);
+        if one.time >= self.latest {
+            self.latest = one.time;
+            (item.account, item.ledger) = (total.sum.per.party(&one.facts).id, one.facts.ledger);
+        }
         self.threshold = self.threshold.min(total.most);
         if let Some((length, transfers)) = &mut self.rolling {
             *length = rolling_length(total).unwrap_or_default().max(*length);
@@ -194,6 +199,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
                                 ..item(kind, key, 0, day.summed(total).start)
                             },
                             threshold: total.most,
+                            latest: 0,
                             rolling: length.map(|length| (length, Vec::new())),
                         });
                     sum.add(total, one);

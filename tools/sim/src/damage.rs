@@ -388,6 +388,7 @@ impl World {
             && !self.actions.returned.contains_key(&node.number)
             && !node.disks.iter().any(MemoryDisk::has_bad_reads)
             && node.cores.iter().all(|core| core.shard.remembers_all())
+            && self.has_all_groups(node)
             && node.replicas().all(|replica| {
                 replica.is_vacant()
                     || replica.raft.damage() == Damage::None && !replica.raft.is_unconfirmed()

@@ -183,7 +183,7 @@ impl Node {
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
-        let count = self.disks.len() as u16;
+        let (count, skipped) = (self.disks.len() as u16, std::sync::Arc::default());
         let has_backup = self.object_store.is_some() && plan.has_backup();
         let cluster = u128::from(self.cluster_number);
         let archived_log = plan.history.map(|archived_log| History {
@@ -204,6 +204,7 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
+            shard.share_skipped_splits(std::sync::Arc::clone(&skipped));
             if let Some(archived_log) = archived_log {
                 let opened = shard.open_history(archived_log);
                 opened.map_err(|error| Broken::CannotOpen {

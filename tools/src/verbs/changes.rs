@@ -151,6 +151,7 @@ fn print_group(
         client,
         group: GroupId(0),
         version: None,
+        was_assigned: false,
         arguments,
     };
     let mut left = arguments.count.unwrap_or(u64::MAX);
@@ -158,6 +159,10 @@ fn print_group(
     while left > 0 {
         let overlap = u64::from(next > 0);
         let page = feed.read(next - overlap, left.saturating_add(overlap))?;
+        if std::mem::take(&mut feed.was_assigned) {
+            (next, cursor) = (0, None);
+            continue;
+        }
         let (mut anchor, mut changes) = (None, &page[..]);
         // The read began one number early. If no change has that number, the page already begins
         // with a change to print.
@@ -197,6 +202,8 @@ struct Feed<'a> {
     group: GroupId,
     /// The last version of the directory that has changed the group's ledgers, once it is known.
     version: Option<u32>,
+    /// True if the ledger has gone to a group that numbers its changes independently.
+    was_assigned: bool,
     arguments: &'a Arguments,
 }
 
@@ -243,7 +250,8 @@ impl Feed<'_> {
     ) -> Result<impl Deref<Target = [u8]> + use<>, ClientError> {
         let (ledger, group, known) = (self.arguments.ledger, &mut self.group, &mut self.version);
         self.client.with_directory(|client, directory| {
-*group = GroupId(directory.group_of(ledger.unwrap_or(0)));
+let before = std::mem::replace(group, GroupId(directory.group_of(ledger.unwrap_or(0))));
+self.was_assigned |= known.is_some_and(|version| directory.ancestor_at(group.0, version) != before.0);
 let (groups, version) = (directory.groups(), directory.version_of(group.0));
 let is_new = known.replace(version).map_or(groups > 1 && ledger.is_none(), |known| known != version);
 if is_new { log::warn!("these are only the changes of group {group} of {groups}; --all prints those of all groups"); }

@@ -57,6 +57,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Action::Upgrade(arguments) => upgrade::run(arguments, output),
         Action::Split(arguments) => reassign::split(arguments, output),
         Action::Assign(arguments) => reassign::assign(arguments, output),
-        Action::Limits(arguments) => limits::run(arguments, output),
+        Action::Limits(arguments) => {
+            crate::client::despite_splits(|| limits::run(arguments, output))
+        }
     }
 }

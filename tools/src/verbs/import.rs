@@ -16,6 +16,7 @@ use std::time::Duration;
 use clap::Args;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
+use ledger::directory::Directory;
 
 use net::tigerbeetle::client::{Client, ClientError, Options};
 
@@ -94,6 +95,7 @@ pub(crate) struct Arguments {
 struct Import<'a> {
     source: Client,
     target: Ledger<'a>,
+    directory: Directory,
     from: &'a [Place],
     /// The time of the last log line about the progress.
     logged_at: Option<u64>,
@@ -109,6 +111,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let source = Client::connect(&arguments.source, options);
     let mut import = Import {
         source: source.map_err(|error| silent(&arguments.source, &error))?,
+        directory: target.directory()?.clone(),
         target,
         from: &arguments.source,
         logged_at: None,
@@ -130,7 +133,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     import.read(&mut history)?;
     let mut report = ImportReport {
         schema_version: SCHEMA_VERSION,
-        notes: report::notes(&history, import.target.directory.groups(), arguments.ahead),
+        notes: report::notes(&history, import.directory.groups(), arguments.ahead),
         ..ImportReport::default()
     };
     if let Some(refusal) = import.rules.first_refusal().filter(|_| arguments.dry_run) {
@@ -236,7 +239,7 @@ fn take_over(
 impl Import<'_> {
     /// Returns the group of the new cluster that holds a ledger.
     fn group_of(&self, ledger: u32) -> u64 {
-        self.target.directory.group_of(ledger)
+        self.directory.group_of(ledger)
     }
 
     /// Returns the addresses of the TigerBeetle replicas as text for error messages.

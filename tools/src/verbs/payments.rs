@@ -33,7 +33,9 @@ enum Action {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     match &arguments.action {
-        Action::Transactions(arguments) => transactions::run(arguments, output),
+        Action::Transactions(arguments) => {
+            crate::client::despite_splits(|| transactions::run(arguments, output))
+        }
         Action::Trace(arguments) => trace::run(arguments, output),
         Action::Reconcile(arguments) => reconcile::run(arguments, output),
     }

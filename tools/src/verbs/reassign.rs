@@ -173,6 +173,12 @@ pub(super) fn reassign(
                     "one of the ledgers has accounts, and only `quorate cluster split` moves those",
                 ));
             }
+            if let (1.., [open, ..]) = (survey.target().number, &survey.open(&survey.target())[..])
+            {
+                return Err(refused(&format!(
+                    "a change of the members is under way, or a group has no leader ({open}); wait for it"
+                )));
+            }
             let elsewhere = Vec::from_iter(
                 ledgers
                     .iter()

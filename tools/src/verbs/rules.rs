@@ -79,6 +79,14 @@ enum Action {
 }
 
 pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    match arguments.action {
+        // These may have consumed their standard input.
+        Action::Mark(_) | Action::Unmark(_) | Action::Count(_) => run_once(arguments, format),
+        _ => crate::client::despite_splits(|| run_once(arguments, format)),
+    }
+}
+
+fn run_once(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
     let output = format.of_errors();
     match &arguments.action {
         Action::Try(arguments) => trial::run(arguments, format),

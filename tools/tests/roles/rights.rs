@@ -9,6 +9,7 @@ use ledger::change::{ChangeEventsFilter, ChangesFilter};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::customers::{MarkedFilter, Name, TotalsFilter};
 use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
+use ledger::instruction::operation::GET_DIRECTORY;
 use ledger::instruction::operation::*;
 use ledger::operations::{Body, OPERATIONS, Operation};
 use ledger::period::{Moment, SumsFilter};
@@ -203,8 +204,14 @@ fn no_operation_at_a_core_reaches_a_forbidden_ledger() {
         assert!(
             row.writes
                 || has_rows
-                || [GET_LIMITS, GET_RESIDENCY, FIND_USED_IDS, CHECK_ACCOUNT_IDS]
-                    .contains(&row.number)
+                || [
+                    GET_LIMITS,
+                    GET_DIRECTORY,
+                    GET_RESIDENCY,
+                    FIND_USED_IDS,
+                    CHECK_ACCOUNT_IDS
+                ]
+                .contains(&row.number)
                 || reply.is_err(),
             "{}",
             row.name

@@ -49,6 +49,8 @@ pub enum Kind {
     Chapter,
     /// A block of a file of an index volume.
     Volume,
+    /// An empty object whose name says which files a group shares with the one that it was split off.
+    Split,
 }
 
 /// The content of an object, as far as keys and residency are concerned.
@@ -178,6 +180,7 @@ table! {
     Block            "v2/{group}/blocks/"    "{index}-{hash}-{copy}"           Ledger WhileKept Retention Verify Anew;
     Chapter          "v2/{group}/chapters/"  "{folder}/{file}-{part}-{copy}"   Ledger WhileKept Nobody    Scrub  Copied;
     Volume           "v2/{group}/volumes/"   "{folder}/{file}-{part}-{copy}"   Ledger WhileKept Nobody    Scrub  Copied;
+    Split            "v2/splits/"            "{child}-{parent}-{chapter}-{volumes}" Plain None   Nobody    None   Anew;
 }
 
 impl Kind {

@@ -30,6 +30,26 @@ struct Probe {
     /// the last of those spans contains the barrier, the time of its base snapshot is given too.
     /// The field is `None` if the restore point cannot be decrypted.
     positions: Option<Vec<(usize, Option<u64>)>>,
+    /// The times of the splits that have made the last groups.
+    splits: Vec<u64>,
+}
+
+impl Probe {
+    /// Divides the time up to the restore point at its splits. Returns the number of groups in each part, and the
+    /// first and the last time that those groups can be restored to.
+    fn eras(&self) -> Vec<(usize, u64, u64)> {
+        let positions = self.positions.as_deref().unwrap_or_default();
+        let (founding, mut since, mut eras) = (positions.len() - self.splits.len(), 0, Vec::new());
+        for (groups, base) in (1_usize..).zip(positions.iter().map_while(|one| one.1)) {
+            since = base.max(since);
+            if let Some(splits) = groups.checked_sub(founding) {
+                let end = self.splits.get(splits).copied().unwrap_or(u64::MAX);
+                eras.push((groups, since, self.time.min(end.saturating_sub(1))));
+                since = since.max(end);
+            }
+        }
+        eras
+    }
 }
 
 impl Survey<'_> {
@@ -56,21 +76,16 @@ impl Survey<'_> {
                     continue;
                 }
             }
-            if let Some(positions) = &next.positions
-                && let Some(since) = positions
-                    .iter()
-                    .try_fold(0, |max, one| Some(one.1?.max(max)))
-            {
+            for (groups, since, last) in next.eras() {
                 let first = match &done {
                     Some(done) => since.max(done.time + 1),
-                    None if since == 0 => self.beginning(positions.len()).await?.min(next.time),
+                    None if since == 0 => self.beginning(groups).await?.min(last),
                     None => since,
                 };
-                let last = next.time;
                 match periods.last_mut() {
+                    _ if first > last => {}
                     Some(period) if period.last + 1 == first => period.last = last,
-                    _ if first <= last => periods.push(Period { first, last }),
-                    _ => {}
+                    _ => periods.push(Period { first, last }),
                 }
             }
             done = pending.pop();
@@ -119,6 +134,7 @@ impl Survey<'_> {
                 return Ok(Some(Probe {
                     time,
                     positions: None,
+                    splits: Vec::new(),
                 }));
             }
             other => return other.map(|_| None),
@@ -139,16 +155,15 @@ impl Survey<'_> {
                 .filter(|span| barrier.index <= span.last);
             (begun, span.map(|span| span.since))
         });
-        let mut positions = Vec::from_iter(positions);
-        // A group whose backup goes back to its split is needed for no earlier time.
-        for split in restore_point.splits() {
-            if let (_, Some(since)) = &mut positions[split.child as usize]
-                && *since <= split.time
-            {
-                *since = 0;
-            }
-        }
-        let positions = Some(positions);
-        Ok(Some(Probe { time, positions }))
+        let splits = restore_point
+            .splits()
+            .iter()
+            .map(|split| split.time)
+            .collect();
+        Ok(Some(Probe {
+            time,
+            positions: Some(positions.collect()),
+            splits,
+        }))
     }
 }

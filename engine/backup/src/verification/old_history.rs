@@ -330,6 +330,7 @@ impl Verification<'_> {
                 Some(Content::Bytes(bytes)) => take(file, bytes).err().map(str::to_owned),
                 // All files of a timeline differ, so a repeated hash means a misplaced copy.
                 Some(Content::Sealed(hash)) => (self.sealed.insert(hash, name.clone()))
+                    .filter(|other| !store.may_repeat(&name, other))
                     .map(|other| format!("it has the same content as {other}")),
                 None => None,
             };

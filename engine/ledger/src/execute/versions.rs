@@ -11,6 +11,7 @@ use rules::policy::{Policy, Rule};
 use rules::trail::{Entry, Event};
 use rules::version::{Rejection, Version};
 
+use crate::records::directory::Listing;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::status::{CreateResult, PutRulesStatus};
 use crate::tables::active_rules::{ActiveRules, Edition};
@@ -76,6 +77,11 @@ impl Books {
             Err(_) => return PutRulesStatus::TooFewSignatures,
         };
         let (policy, mut marks) = (version.policy(), self.rules.marks.clone());
+        // The command checks this too, but a split may have begun since then.
+        let directory = self.ownership.listing.as_ref().map(Listing::newest);
+        if directory.is_some_and(|it| policy.total_over(|ledgers| it.parts(ledgers)).is_some()) {
+            return PutRulesStatus::Malformed;
+        }
         policy.add_marks(&mut marks);
         if marks.len() > MARKS_MAX {
             return PutRulesStatus::TooManyMarks;

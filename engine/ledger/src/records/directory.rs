@@ -353,9 +353,14 @@ impl Listing {
         })
     }
 
+    /// Returns the version in progress, or else the published one.
+    #[must_use]
+    pub fn newest(&self) -> &Directory {
+        self.proposed.as_ref().unwrap_or(&self.published)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let newest = self.proposed.as_ref().unwrap_or(&self.published);
-        newest.encode(self.proposed.is_some().into())
+        self.newest().encode(self.proposed.is_some().into())
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::ids::Index;
 
 /// The session number that marks a read's request number as a version of the directory. No session has it.
-const VERSIONED: u64 = u32::MAX as u64;
+const VERSIONED: u64 = 0xFFFF_D1EC;
 
 /// The only operation by which a state machine may split its group.
 pub const SPLITTING_OPERATION: u8 = 244;

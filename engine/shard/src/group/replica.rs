@@ -121,6 +121,9 @@ pub struct Replica<M> {
     pub(crate) restores: u64,
     /// The index of the last split whose state this replica has handed down to the new group.
     pub(crate) handed_down_at: Index,
+    /// While a snapshot is being installed, the number of splits that the replica had dealt with before, unless it
+    /// may have lost votes.
+    pub(crate) splits_before: Option<usize>,
     /// The version of the directory whose splits the store client knows.
     pub(crate) version_at_store: u32,
     /// The total time that the core has spent on applying this replica's entries.
@@ -307,6 +310,7 @@ impl<M> Replica<M> {
             is_void: false,
             restores: 0,
             handed_down_at: Index(0),
+            splits_before: None,
             version_at_store: 0,
             apply_ns: 0,
             request_ns: 0,

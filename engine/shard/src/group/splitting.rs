@@ -6,6 +6,7 @@
 //! A replica that has lost its votes may have voted in the new group before. It hands down nothing, and the new
 //! group's replica on that node begins as one on a new disk.
 
+use raft::config::Damage;
 use raft::ids::{EntryId, Index, Term};
 use raft::ownership::SPLITTING_OPERATION;
 use raft::raft::Raft;
@@ -41,6 +42,30 @@ impl<M: StateMachine> Replica<M> {
     #[inline]
     pub(crate) fn heir(&self) -> Option<u64> {
         child_at(&self.machine, self.applied).filter(|_| self.handed_down_at != self.applied)
+    }
+
+    /// Remembers which splits the replica has dealt with. Call it before a snapshot replaces its state.
+    pub(crate) fn note_splits(&mut self) {
+        if self.raft.is_unconfirmed() || self.raft.damage() == Damage::Votes {
+            self.splits_before = None;
+        } else if !self.is_void && self.splits_before.is_none() {
+            let known = self.machine.ownership().map_or(0, |own| own.splits().len());
+            self.splits_before = Some(known - usize::from(self.heir().is_some()));
+        }
+    }
+
+    /// Returns the groups whose splits an installed snapshot has skipped, and in which this node has never voted.
+    pub(crate) fn take_skipped_heirs(&mut self) -> Vec<u64> {
+        let before = self.splits_before.take_if(|_| !self.is_void);
+        let splits = before
+            .zip(self.machine.ownership())
+            .map(|(before, own)| own.splits().into_iter().skip(before));
+        splits
+            .into_iter()
+            .flatten()
+            .filter(|one| one.parent == self.group.0)
+            .map(|one| one.child)
+            .collect()
     }
 
     /// Returns the time of the split that has made this group, if its newest snapshot is still its parent's.

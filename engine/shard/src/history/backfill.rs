@@ -106,7 +106,11 @@ impl ArchivedLogs {
             return;
         }
         self.backfill.look_at = now.plus(limits::BACKFILL_LOOK_NS);
-        for (slot, replica) in (0..).zip(&context.groups.replicas) {
+        for (slot, replica) in (0..).zip(&mut context.groups.replicas) {
+            // The inherited snapshot of a group that was split off another replaces its first entry.
+            if replica.group.0 >= context.cluster.founding_groups {
+                replica.files.sealed.pass(1, 1);
+            }
             if self.gap(replica, &context.io.wal).is_some() {
                 self.backfill.want(slot);
             }

@@ -3,7 +3,7 @@
 mod adoption;
 mod answering;
 mod groups;
-pub(crate) mod later_groups;
+mod later_groups;
 
 use net::transport::Transport;
 use raft::config::{ConfigError, Damage};
@@ -227,7 +227,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             shutdown: Shutdown::default(),
             members: Members::new(&setup),
             copies: Copies::default(),
-            splits: Splits::default(),
+            splits: Splits::new(later_groups::replica),
             background: Background {
                 snapshots: Snapshots {
                     maintenance: Maintenance::default(),
@@ -303,6 +303,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             if accepted.covers(replica.group) && !replica.is_vacant() {
                 disk_loss.comparisons.accept_loss(slot, now);
+                self.splits.accepted = replica.group.0 + 1;
             }
             replica.mark(slot, &mut io.wal);
             (replica.led_since, replica.damaged_since) = (now, now);

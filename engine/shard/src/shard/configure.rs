@@ -1,7 +1,9 @@
 //! The methods with which the driver configures a shard, before its first turn or between two turns.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
 use net::transport::Transport;
@@ -32,6 +34,12 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// [`ANNEX`](crate::metrics::ANNEX).
     pub fn set_status_annex(&mut self, annex: crate::metrics::StatusAnnex) {
         self.shared.metrics.status_annex = Some(annex);
+    }
+
+    /// Sets the set through which the cores of a node tell each other of the splits that a snapshot has skipped.
+    #[doc(hidden)]
+    pub fn share_skipped_splits(&mut self, groups: Arc<Mutex<BTreeSet<u64>>>) {
+        self.splits.skipped = groups;
     }
 
     /// Sets the callback whose encoded histograms follow the core's own in an inspection.

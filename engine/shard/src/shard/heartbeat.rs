@@ -87,23 +87,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             rebalance(shared, is_full, now);
         }
         (disk_loss.comparisons).advance(shared, background, &mut io.as_dyn(), now, clock.wall());
-        self.follow_splits(now);
-    }
-
-    /// Lets the groups that are being split hand their states down, and adds the new groups.
-    fn follow_splits(&mut self, now: Time) {
-        let (shared, snapshots) = (&mut self.shared, &mut self.background.snapshots);
-        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
-            snapshots.maintenance.serve_heir(slot, replica);
-        }
+        let (snapshots, context) = (&mut background.snapshots, &mut shared.context(io));
         if let Some(make) = &mut self.copies.make_machine
-            && self
-                .splits
-                .tend(&mut shared.context(&mut self.io), snapshots, make, now)
+            && self.splits.tend(context, snapshots, make, now)
         {
-            shared
-                .setup
-                .include(shared.groups.replicas[shared.groups.replicas.len() - 1].group);
+            let last = shared.groups.replicas.len() - 1;
+            shared.setup.include(shared.groups.replicas[last].group);
             self.members.look_soon();
         }
     }

@@ -2,25 +2,32 @@
 //!
 //! ```text
 //! the parent's replica on this node offers its files --> a full member, which loads them
+//! that replica skips the split by a snapshot         --> a replica that lacks its entries, but may vote
 //! peers report the group, and no offer comes         --> a replica that has lost its votes, and is repaired
 //! ```
 //!
 //! Peers report a group only after it has committed an entry. Otherwise they could turn the replicas that it
-//! needs for its first election into damaged ones.
+//! needs for its first election into damaged ones. An operator who accepts a loss in the group overrides that.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use net::fetch::FetchHead;
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::ids::{GroupId, NodeId, Time};
+use raft::membership::Membership;
 use raft::ownership::SPLITS_MAX;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 
 use crate::context::{Context, Interfaces};
 use crate::group::manifest::{Manifest, manifest_name};
+use crate::group::replica::Replica;
 use crate::group::splitting::FIRST_ENTRY;
 use crate::peers::request_kinds::GROUPS;
-use crate::recovery::open::later_groups;
+use crate::setup::Setup;
+
 use crate::shard::copies::MakeMachine;
 use crate::shard::shared_state::SharedState;
 use crate::snapshot::{Snapshots, restoring};
@@ -29,9 +36,18 @@ use crate::turn::decide;
 /// The time for which a core waits for its own node's offer of a group that runs on other nodes already.
 const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 
+/// Builds the replica of a new group from the founding configuration, an empty state machine and the inherited files.
+type Build<M> = fn(&Setup, &Membership, GroupId, M, Option<Manifest>, usize, Time) -> Replica<M>;
+
 /// One shard's knowledge of the groups that were added to the cluster.
-#[derive(Default)]
-pub(crate) struct Splits {
+pub(crate) struct Splits<M> {
+    build: Build<M>,
+    /// The groups whose splits this node has skipped, until their cores take them out. All cores share it.
+    pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
+    /// The groups that were added without files since the start, and have received nothing yet.
+    empty: BTreeSet<u64>,
+    /// One more than the highest group in which the operator has accepted a loss.
+    pub(crate) accepted: u64,
     /// The number of groups that are known to have committed an entry, with the time at which that last rose.
     running: (u64, Time),
     /// The numbers that were last sent on each connection to a peer.
@@ -40,9 +56,21 @@ pub(crate) struct Splits {
     received: FxHashMap<ConnectionId, u64>,
 }
 
-impl Splits {
+impl<M: StateMachine> Splits<M> {
+    pub(crate) fn new(build: Build<M>) -> Self {
+        Self {
+            build,
+            skipped: Arc::default(),
+            empty: BTreeSet::new(),
+            accepted: 0,
+            running: (0, Time(0)),
+            sent: FxHashMap::default(),
+            received: FxHashMap::default(),
+        }
+    }
+
     /// Adds the replicas that are due, and reports them to the peers. Returns whether it has added any.
-    pub(super) fn tend<I: Interfaces>(
+    pub(super) fn tend<I: Interfaces<Machine = M>>(
         &mut self,
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
@@ -50,27 +78,66 @@ impl Splits {
         now: Time,
     ) -> bool {
         let before = context.groups.replicas.len();
+        let mut unvoted = self.take_skipped(context, snapshots);
         for group in context.io.archive.heirs_now() {
             let is_new = context.groups.slot_of(group).is_none();
             // After an error, the offer is found again at the next heartbeat.
             if context.io.archive.inherit_now(group, is_new).is_err() {
                 break;
             }
+            unvoted.extend((!is_new).then_some(group));
             let name = manifest_name(group, FIRST_ENTRY.index);
             if is_new && let Ok(manifest) = restoring::read_manifest(&mut *context.io.archive, name)
             {
                 while next_group(context) < group {
-                    add(context, snapshots, make, None, now);
+                    add(self, context, snapshots, make, None, now);
                 }
-                add(context, snapshots, make, Some(manifest), now);
+                add(self, context, snapshots, make, Some(manifest), now);
             }
         }
-        while next_group(context) < self.running.0 && now.since(self.running.1) >= OFFER_TIMEOUT_NS
-        {
-            add(context, snapshots, make, None, now);
+        let is_overdue = now.since(self.running.1) >= OFFER_TIMEOUT_NS;
+        let end = unvoted
+            .last()
+            .map_or(0, |last| last + 1)
+            .max(u64::from(is_overdue) * self.running.0);
+        while next_group(context) < end {
+            add(self, context, snapshots, make, None, now);
         }
+        self.empty.retain(|group| {
+            let slot = context.groups.slot_of(*group).expect("it was added");
+            let replica = &mut context.groups[slot];
+            let is_empty = replica.raft.last_known_id().index.0 == 0
+                && replica.base.is_none()
+                && !replica.is_outside();
+            if is_empty && unvoted.contains(group) {
+                replica.raft.accept_loss(FIRST_ENTRY.term, FIRST_ENTRY, now);
+                decide::carry(replica, slot, context.turn, now);
+            }
+            is_empty
+        });
         self.report(context);
         context.groups.replicas.len() > before
+    }
+
+    /// Lets the groups that are being split hand their states down. Returns this core's groups whose splits
+    /// some core has skipped.
+    fn take_skipped<I: Interfaces>(
+        &self,
+        context: &mut Context<'_, I>,
+        snapshots: &mut Snapshots,
+    ) -> BTreeSet<u64> {
+        let mut found = Vec::new();
+        for (slot, replica) in (0..).zip(&mut context.groups.replicas) {
+            snapshots.maintenance.serve_heir(slot, replica);
+            found.extend(replica.take_skipped_heirs());
+        }
+        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        skipped.extend(found);
+        skipped
+            .extract_if(.., |group| {
+                net::placement::core_of(*group, context.setup.cores) == context.setup.core
+            })
+            .collect()
     }
 
     fn report<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
@@ -82,7 +149,10 @@ impl Splits {
             return;
         };
         let running = later.find(|one| one.raft.commit() > FIRST_ENTRY.index || one.is_outside());
-        let report = (groups, running.map_or(0, |one| one.group.0 + 1));
+        let report = (
+            groups,
+            running.map_or(0, |one| one.group.0 + 1).max(self.accepted),
+        );
         let head = FetchHead {
             id: 0,
             group: report.0,
@@ -144,6 +214,7 @@ fn next_group<I: Interfaces>(context: &Context<'_, I>) -> u64 {
 
 /// Adds the replica of the next group, with the inherited files of this manifest if there is one.
 fn add<I: Interfaces>(
+    splits: &mut Splits<I::Machine>,
     context: &mut Context<'_, I>,
     snapshots: &mut Snapshots,
     make: &mut MakeMachine<I::Machine>,
@@ -154,7 +225,18 @@ fn add<I: Interfaces>(
         GroupId(next_group(context)),
         context.groups.replicas.len() as u32,
     );
-    let mut replica = later_groups::replica(context, group, make(group), manifest, now);
+    let mut machine = make(group);
+    machine.assign_group(group.0, context.cluster.founding_groups);
+    splits.empty.extend(manifest.is_none().then_some(group.0));
+    let mut replica = (splits.build)(
+        context.setup,
+        &context.cluster.founding,
+        group,
+        machine,
+        manifest,
+        context.io.wal.again_room(),
+        now,
+    );
     snapshots
         .fetches
         .complete_state(slot, &mut replica, context.setup, now);

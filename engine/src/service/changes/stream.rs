@@ -211,6 +211,10 @@ impl Stream {
     fn schedule(&mut self, group: usize) {
         let page = &self.pages[group];
         match page.events.front() {
+            // A spent id has no timestamp, and must still follow the events before its group's split.
+            Some(first) if first.timestamp() == 0 => self
+                .ready
+                .push(Reverse((self.directory.born_at(group as u64), group))),
             Some(first) => self.ready.push(Reverse((first.timestamp(), group))),
             None if page.is_full => {
                 self.due.push(group);

@@ -124,6 +124,8 @@ impl Demands {
                 let way = now.since(Time(head.sent_at)).saturating_sub(inside);
                 node.round_trip = Some(node.round_trip.map_or(way, |least| least.min(way)));
             }
+            // A node that names the leader knows the group, which has another version of the directory.
+            Status::UnknownGroup if head.leader != 0 => {}
             Status::UnknownGroup if !node.is_older => node.is_older = true,
             Status::NotLeader if head.leader != 0 => {
                 self.redirected_at.insert((head.group, node_index), now);

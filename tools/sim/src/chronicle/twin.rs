@@ -7,7 +7,9 @@
 
 use std::fmt;
 
-use ledger::instruction::operation::{CLOSE_TIME, GET_LOST_ROWS, GET_MARKS};
+use ledger::instruction::operation::{
+    CLOSE_TIME, GET_DIRECTORY, GET_LOST_ROWS, GET_MARKS, REASSIGN,
+};
 use ledger::ledger::Ledger;
 use raft::ids::Index;
 use raft::levels::BACKUP_LEVEL;
@@ -180,7 +182,9 @@ impl Chronicle {
             operation: command.operation,
             payload: command.payload.to_vec(),
         });
-        if (xxh3_64(&own), twin.machine.digest()) != (hashes.reply, hashes.digest) {
+        // The directory records how much old history a split has shared, and the twin has none.
+        let is_same_reply = xxh3_64(&own) == hashes.reply || command.operation == REASSIGN;
+        if !is_same_reply || twin.machine.digest() != hashes.digest {
             let index = command.index.0;
             (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
         }
@@ -204,7 +208,7 @@ impl Chronicle {
         let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());
         // These two reads differ between replicas. Each knows only the backup barriers that it has
         // applied since its start, and only the rows that it has found lost itself.
-        let is_local = matches!(operation, GET_MARKS | GET_LOST_ROWS);
+        let is_local = matches!(operation, GET_MARKS | GET_LOST_ROWS) || operation == GET_DIRECTORY;
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {
             twin.machine.query(operation, payload, &mut own);

@@ -14,6 +14,7 @@ use super::{FIRST_RULES_SEED, FIRST_SEED, MILLISECOND, Stack};
 use crate::chance::Chance;
 use crate::ledger_reads::{changes, changes_with, read};
 use crate::machine::Workload;
+use crate::node::Node;
 use crate::plan::{Asked, Plan};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
@@ -114,6 +115,17 @@ impl World {
             self.inherit_roster(Scope::new(0, group));
             self.note_action(0, "group-split");
         }
+    }
+
+    /// Returns whether a node has a replica of every group that one of its replicas knows, or that some node has.
+    pub(crate) fn has_all_groups(&self, node: &Node) -> bool {
+        let splits = node
+            .replicas()
+            .filter_map(|one| one.machine.ownership()?.splits().pop());
+        node.replicas().count() as u64
+            >= splits
+                .map(|split| split.child + 1)
+                .fold(node.groups, u64::max)
     }
 
     /// Returns the group that has the ledger of `scope` at present.

@@ -275,7 +275,7 @@ impl Pendings {
     /// Looks up the pending transfers, and warns of ids that several groups have. With one group,
     /// the lookup is skipped unless `are_needed` is true.
     fn look_up(&self, ledger: &Ledger, are_needed: bool) -> Result<Vec<Transfer>, Failure> {
-        if ledger.directory.groups() == 1 && !are_needed {
+        if !are_needed && ledger.directory()?.groups() == 1 {
             return Ok(Vec::new());
         }
         let found = ledger.request_all_groups(|client| client.lookup_transfers(&self.ids))?;

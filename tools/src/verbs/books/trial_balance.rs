@@ -100,10 +100,8 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
 
 /// Warns of each account whose id also exists in a lower group, which hides it from lookups.
 fn report_duplicates(ledger: &Ledger, page: &[Account]) -> Result<(), Failure> {
-    for part in page
-        .chunks(page.len().div_ceil(2))
-        .filter(|_| ledger.directory.groups() > 1)
-    {
+    let groups = ledger.directory()?.groups();
+    for part in page.chunks(page.len().div_ceil(2)).filter(|_| groups > 1) {
         let ids = Vec::from_iter(BTreeSet::from_iter(part.iter().map(|one| one.id.get())));
         let own = BTreeSet::from_iter(part.iter().map(|one| (one.id, one.ledger)));
         let all = ledger.request_all_groups(|client| client.lookup_accounts(&ids))?;

@@ -192,6 +192,9 @@ impl Backup {
     ) -> Result<Self, RouteError> {
         let (mut backup, mut groups) = (Self::default(), BTreeSet::from_iter(groups.to_vec()));
         let mut route = catalog::route_avoiding(store, None, &lost).await;
+        if groups.iter().any(|group| *group > 0) {
+            store.find_splits().await?;
+        }
         if let (Ok(route), None) = (&route, only) {
             groups.extend(0..route.groups.len() as u64);
         }

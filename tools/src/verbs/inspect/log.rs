@@ -267,7 +267,13 @@ fn render(report: &LogReport) -> String {
         report.node,
         report.cluster,
         report.format_cores,
-        report.format_groups,
+        report.format_groups.max(
+            report
+                .cores
+                .iter()
+                .map(|core| core.groups.len() as u64)
+                .sum()
+        ),
         super::verdict(report.empty, report.intact)
     )];
     for core in &report.cores {

@@ -117,8 +117,13 @@ pub(super) fn review_in(
         );
         return Err(refused(cause, path).with_fix(vec![fix]));
     }
-    file.check_directory(&connection.nodes.directory(client)?)
-        .map_err(|error| mistake(path, error))?;
+    file.check_directory(
+        client
+            .listing()
+            .map_err(|error| connection.failure(error))?
+            .newest(),
+    )
+    .map_err(|error| mistake(path, error))?;
     let (_, newest) = stored::newest(client).map_err(|error| connection.failure(error))?;
     let in_force = stored::in_force(client).map_err(|error| connection.failure(error))?;
     let known = Known {

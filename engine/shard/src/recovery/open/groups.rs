@@ -129,14 +129,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             later_groups::found(&mut recovering, files.manifest.as_ref());
         }
         files.recovered(&recovering.receipts);
-        let mut replica = finish(
-            setup,
-            (slot, group),
-            recovering,
-            &mut wal,
-            &mut gap_repairs,
-            now,
-        )?;
+        let (wal, repairs) = (&mut wal, &mut gap_repairs);
+        let mut replica = finish(setup, slot, group, recovering, wal, repairs, now)?;
         (replica.is_void, replica.files) = (files.lacks_chapters(), files);
         adoption.record(&mut replica);
         if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
@@ -159,7 +153,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
 /// Builds the replica of a group whose log was replayed, and begins to repair the entries that it has lost.
 fn finish<D: Device, M: StateMachine>(
     setup: &Setup,
-    (slot, group): (usize, GroupId),
+    slot: usize,
+    group: GroupId,
     mut recovering: Recovering<M>,
     wal: &mut Wal<D>,
     gap_repairs: &mut GapRepairs,
@@ -168,7 +163,16 @@ fn finish<D: Device, M: StateMachine>(
     give_up(wal, group, recovering.overtaken());
     recovering.is_told(setup.is_rejoining, false);
     let trusts_log = !recovering.is_ambiguous;
-    let mut replica = restore(setup, &setup.membership()?, group, recovering, wal, now)?;
+    let held = wal.entries(group.0).map(|(first, _)| Index(first));
+    let mut replica = restore(
+        setup,
+        &setup.membership()?,
+        group,
+        recovering,
+        held,
+        wal.again_room(),
+        now,
+    )?;
     if let Some(lost_end) = end_to_repair(&mut replica, wal, trusts_log) {
         gap_repairs.begin(slot as u32, lost_end, trusts_log);
     }
@@ -468,15 +472,16 @@ fn read_on<D: Device>(
 }
 
 /// Builds a group's replica and its Raft instance from the result of the replay.
-pub(super) fn restore<D: Device, M: StateMachine>(
+/// `held` is the index of the group's first entry in the log, and `again_room` is [`Wal::again_room`].
+pub(super) fn restore<M: StateMachine>(
     setup: &Setup,
     founding: &Membership,
     group: GroupId,
     mut recovering: Recovering<M>,
-    wal: &Wal<D>,
+    held: Option<Index>,
+    again_room: usize,
     now: Time,
 ) -> Result<Replica<M>, OpenError> {
-    let held = wal.entries(group.0).map(|(first, _)| Index(first));
     let restored = recovering.restored(founding, held);
     let applied = restored.applied;
     let (recorded, base) = (restored.hard_state, recovering.hard_state.base);
@@ -488,7 +493,7 @@ pub(super) fn restore<D: Device, M: StateMachine>(
         // end of the log while the group has no quorum. An eighth is reserved for headers.
         max_uncommitted_bytes: defaults
             .max_uncommitted_bytes
-            .min(wal.again_room() as u64 / 8 * 7),
+            .min(again_room as u64 / 8 * 7),
         max_append_entries: limits::APPEND_ENTRIES_MAX,
         max_append_bytes: limits::ENVELOPE_BULK_MAX as u64 / 2,
         rank: setup.rank(group),

@@ -3,12 +3,12 @@
 use raft::config::Damage;
 use raft::ids::{GroupId, Time};
 use raft::levels::ORIGINS_LEVEL;
+use raft::membership::Membership;
 use raft::ownership::SPLITS_MAX;
 use raft::state_machine::StateMachine;
 use wal::archive::{Archive, ArchiveError, FileKind, Name};
 use wal::{Kind, Record};
 
-use crate::context::{Context, Interfaces};
 use crate::group::hard_state::{Base, HardStateRecord};
 use crate::group::manifest::Manifest;
 use crate::group::replica::Replica;
@@ -43,7 +43,7 @@ pub(super) fn files_with_offers(
 /// Returns whether a record can belong to a group that has begun with a snapshot. The first records of a
 /// founding group cannot, so a log of another layout is still noticed.
 pub(super) fn may_have(record: &Record<'_>) -> bool {
-    let is_later = |state: HardStateRecord| state.base.is_some() || state.damage == Damage::Votes;
+    let is_later = |state: HardStateRecord| state.base.is_some() || state.damage != Damage::None;
     match record.kind {
         Kind::Entry => record.index > FIRST_ENTRY.index.0,
         Kind::Meta => HardStateRecord::parse(record.head).is_ok_and(is_later),
@@ -64,30 +64,25 @@ pub(super) fn found<M>(recovering: &mut Recovering<M>, manifest: Option<&Manifes
                 is_fetched: false,
             });
         }
+        None if hard_state.damage == Damage::Entries => return,
         None => recovering.damage = Damage::Votes,
     }
     recovering.is_restated = true;
 }
 
 /// Builds the replica of a group that is added to a running shard. Its state machine is still empty.
-pub(crate) fn replica<I: Interfaces>(
-    context: &Context<'_, I>,
+pub(super) fn replica<M: StateMachine>(
+    setup: &Setup,
+    founding: &Membership,
     group: GroupId,
-    mut machine: I::Machine,
+    machine: M,
     manifest: Option<Manifest>,
+    again_room: usize,
     now: Time,
-) -> Replica<I::Machine> {
-    machine.assign_group(group.0, context.cluster.founding_groups);
+) -> Replica<M> {
     let mut recovering = Recovering::begin(machine, manifest.as_ref());
     found(&mut recovering, manifest.as_ref());
-    let replica = restore(
-        context.setup,
-        &context.cluster.founding,
-        group,
-        recovering,
-        &context.io.wal,
-        now,
-    );
+    let replica = restore(setup, founding, group, recovering, None, again_room, now);
     let mut replica = replica.expect("an empty log is valid");
     (replica.led_since, replica.damaged_since) = (now, now);
     replica.reach(ORIGINS_LEVEL);

@@ -37,6 +37,7 @@ impl Snapshots {
         archived_log
             .sealing
             .stop(slot, &mut *context.io.archive, now);
+        replica.note_splits();
         replica.is_void = true;
         self.old.is_lacking |= gathering.manifest.chapters.listed().0 > 0;
         replica.restores += 1;

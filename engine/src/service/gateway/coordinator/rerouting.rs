@@ -76,6 +76,8 @@ impl ClientRequest {
     pub(super) fn after_refusal(&mut self, routing: &Routing) -> RequestStep {
         self.level = self.level.max(Some(ORIGINS_LEVEL.into()));
         match std::mem::replace(&mut self.phase, Phase::Session) {
+            // A coordinator that knows of only one group has not looked for the pending transfers of posts.
+            Phase::Whole | Phase::Spread(_) if routing.directory.groups() == 1 => {}
             // Credit limits cannot run as transactions, so their client needs the new version.
             Phase::Whole | Phase::Spread(_) if self.request.operation != SET_CREDIT_LIMITS => {
                 return self.split(routing);

@@ -165,7 +165,13 @@ pub fn join_filter(
             (u64::from_le_bytes(time), row)
         })
         .collect();
-    rows.sort_by_key(|(time, _)| if filter.reversed { !time } else { *time });
+    // The order of rows with one timestamp must not depend on their groups, which a split changes between two pages.
+    rows.sort_by_key(|(time, row)| {
+        (
+            if filter.reversed { !time } else { *time },
+            row.first_chunk::<16>(),
+        )
+    });
     if rows.len() > filter.limit {
         rows.truncate(whole_timestamps(&rows, filter.limit));
     }

@@ -73,10 +73,11 @@ pub(super) fn in_cluster<T: Booked>(
     pendings: &Pendings,
     ledger: &Ledger,
 ) -> Result<Vec<Found>, Failure> {
+    let directory = ledger.directory()?;
     let group = |event: &T| {
         Some(pendings.ledger_of(event))
             .filter(|own| *own != 0)
-            .map(|own| ledger.directory.group_of(own))
+            .map(|own| directory.group_of(own))
     };
     let (mut is_booked, mut differing) = (vec![false; events.len()], Vec::new());
     for (first, rows) in (0..).step_by(IDS_AT_ONCE).zip(events.chunks(IDS_AT_ONCE)) {
@@ -265,7 +266,7 @@ fn misplaced_imports<T: Booked>(
         imports.filter(|(_, event)| (1..u32::MAX).contains(&pendings.ledger_of(*event)))
     {
         let rows = groups
-            .entry(ledger.directory.group_of(pendings.ledger_of(event)))
+            .entry(ledger.directory()?.group_of(pendings.ledger_of(event)))
             .or_default();
         rows.insert(event.timestamp(), at);
     }
