@@ -174,14 +174,14 @@ fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
 fn check_store(cluster: &Cluster) {
     cluster
         .local()
-        .text("backup verify --replay --store @cold --keys file:keys");
+        .text("backup verify --replay --cold @cold --keys file:keys");
     cluster
         .local()
-        .text("backup verify --without-keys --store @cold");
+        .text("backup verify --without-keys --cold @cold");
     assert_eq!(
         cluster
             .local()
-            .text("backup ls --store @cold --keys file:keys")
+            .text("backup ls --cold @cold --keys file:keys")
             .matches("can be restored:")
             .count(),
         1

@@ -247,7 +247,7 @@ impl Operator<'_> {
                     .nodes
                     .status(node)?
                     .iter()
-                    .map(|core| core["counters"]["bytes_written"].as_f64())
+                    .map(|core| core["counters"]["log_bytes"].as_f64())
                     .sum::<Option<f64>>()
             };
             fleet.nodes.running().map(of_node).collect()

@@ -290,7 +290,7 @@ mod tests {
             check(op, 0, Ok(()));
             check(op, 1, Err(too_many(1, 0)));
         }
-        for op in [0, 127, 129, 136, 138, 139, 148, 199, 222, 255] {
+        for op in [0, 127, 129, 136, 138, 139, 148, 199, 255] {
             check(op, 0, Err(InstructionError::UnknownOperation(op)));
         }
     }

@@ -137,7 +137,6 @@ impl NodeBuilder {
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
         let (counters, newest_time) = (Counters::timed_by(&all.front_ends), Arc::default());
-
         monitor.inspect(|monitor| monitor.shows(&all.front_ends));
         let start = Start {
             dir,

@@ -142,9 +142,10 @@ impl Cluster {
             origin: 0,
         };
         let mut out = Vec::new();
-        // A repeated request may reach a gateway that knows no split yet.
-        if self.splitter.is_some() && self.index.is_multiple_of(5) {
-            self.coordinator = Coordinator::of_client(self.layout.clone(), Arc::default());
+        // A repeated request may reach a gateway that knows no split yet. A ledger client's own coordinator
+        // cannot stand in for it, because from level 6 on it relies on beginning each request only once.
+        if self.splitter.is_some() && (self.number == 1 || self.index.is_multiple_of(5)) {
+            self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
         }
         (self.coordinator).request(from, envelope, request, body.into(), self.now, &mut out);
         for _ in 0..20_000 {

@@ -133,7 +133,7 @@ entries! {
     GROUPS_CHANGED { code: "E4045", title: "the group does not exist, or its ledgers have just changed", exit: Failed,
         fix: ["list the groups with  quorate cluster assign,  and run the command again"],
         explanation: "A command that reads several groups stops if one of them is split meanwhile, because it would miss the \
-            ledgers of the new group." }
+            ledgers of the new group. The next run finds the new group by itself." }
     MAP_NOT_EVERYWHERE { code: "E4060", title: "not every node is known to have this map of regions", exit: Failed,
         fix: ["copy the map to the node that the cause names, wait for `quorate status --bank --until same-map`, then run the same command again",
             "if that node is permanently lost, remove it from its cluster:  quorate cluster members --remove NODE"],
