@@ -162,7 +162,7 @@ fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
     let mut client = cluster.client(1);
     create_accounts(&mut client);
     (0..30).for_each(|batch| {
-        _ = create_transfers(&mut client, &large_transfers(1 + batch * BATCH, BATCH))
+        create_transfers(&mut client, &large_transfers(1 + batch * BATCH, BATCH))
     });
     cluster.kill(1);
     cluster.start(2, "");
