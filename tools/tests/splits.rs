@@ -188,7 +188,7 @@ fn check_store(cluster: &Cluster) {
     );
     let is_first_chapter = |path: &&std::path::PathBuf| {
         path.to_string_lossy()
-            .contains(&format!("/chapters/{:020}-", 0))
+            .contains(&format!("/chapters/{0:012x}/{0:020}-0-", 0))
     };
     assert_eq!(
         files_below(&cluster.path("cold"))
