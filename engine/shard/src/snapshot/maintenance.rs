@@ -194,6 +194,8 @@ impl Maintenance {
                 let replica = &mut replicas[slot as usize];
                 replica.files.wants_chapter = false;
                 self.next_chapter(slot, replica)
+            } else if self.awaits_chapters(replicas) {
+                return;
             } else if let Some(slot) = self.snapshots.pop_front() {
                 let replica = &mut replicas[slot as usize];
                 replica.files.wants_snapshot = false;
@@ -323,8 +325,8 @@ impl Maintenance {
                 self.begin(replicas);
             }
             let Some(making) = &mut self.making else {
-                let later = self.has_more().then_some(self.retry_at);
-                return NextRun::Wait(later);
+                let is_due = self.has_more() && !self.awaits_chapters(replicas);
+                return NextRun::Wait(is_due.then_some(self.retry_at));
             };
             making.hand_down(archive, began);
             if making.is_whole {

@@ -60,6 +60,15 @@ impl Maintenance {
         }
     }
 
+    /// Returns whether the next snapshot will be handed down, and chapters of its group are still being written.
+    /// It then waits, because their rows are much larger in a snapshot, and the new group would write them again.
+    pub(super) fn awaits_chapters<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
+        self.snapshots.front().is_some_and(|slot| {
+            replicas[*slot as usize].heir().is_some()
+                && self.handed.iter().any(|making| making.slot == *slot)
+        })
+    }
+
     /// Returns whether a group applies nothing until a snapshot is complete.
     pub(crate) fn stops_a_group<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
         let slots = self.making.iter().map(|making| &making.slot);
