@@ -23,8 +23,8 @@ pub struct RequestEvents {
     pub events: Vec<Transfer>,
     /// The group of each event.
     pub groups: Vec<u64>,
-    /// The same for each later version of the directory in which it differs. A *routing* is a position among
-    /// these lists, where 0 means `groups`.
+    /// The group of each event under each later version of the directory that changes one of them. A *routing* is a
+    /// position among these lists, where 0 means `groups`.
     pub later_groups: Vec<Vec<u64>>,
     /// The routing of first attempts, which is that of the last combined attempt.
     pub routing: usize,
@@ -73,7 +73,8 @@ impl RequestEvents {
             .unwrap_or(&self.groups)
     }
 
-    /// Routes an attempt of these chains anew if it waits for that, and notes whether its routing is the newest.
+    /// If a ledger has moved and the attempt waits for its new group, reassigns the attempt's events by a later
+    /// version of the directory. Also records whether the newest version would assign them differently.
     pub(crate) fn route(&self, attempt: &mut CommitAttempt, chains: &[ChainSpan]) {
         if self.later_groups.is_empty() {
             return;

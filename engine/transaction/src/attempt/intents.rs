@@ -60,7 +60,7 @@ pub(crate) struct IntentState {
     pub(crate) contended: Option<usize>,
     /// The local time at which a group first held the chain because of another request.
     pub(crate) waits_since: Option<u64>,
-    /// The routing from which the attempt has its groups; see [`crate::RequestEvents::later_groups`].
+    /// The routing from which the attempt has its groups; see [`crate::request_chains::RequestEvents::later_groups`].
     pub(crate) routing: usize,
     /// True if the last attempt has ended because a ledger has moved, and its new group is not known yet.
     pub(crate) is_unrouted: bool,

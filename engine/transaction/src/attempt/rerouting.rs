@@ -27,7 +27,8 @@ impl CommitAttempt {
         self.intents.map_or(0, |intents| intents.routing)
     }
 
-    /// Gives an unrouted attempt the next routing up to `newest` in which its events have other groups.
+    /// If the attempt waits for new groups, assigns its events by the first later routing that changes their
+    /// groups. `newest` is the last known routing.
     pub(crate) fn route(&mut self, groups_in: impl Fn(usize) -> Vec<u64>, newest: usize) {
         let (Some(mut intents), groups) = (self.intents, self.groups()) else {
             return;

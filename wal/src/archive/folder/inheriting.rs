@@ -125,7 +125,8 @@ fn share(path: &Path, link: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the groups with an offer. `seen` is the number of offers at which there last was none.
+/// Returns the groups with an offer. `seen` holds the value that `OFFERS` had when this archive was last
+/// found to have no offer. The folder is not listed again until that counter changes.
 pub(super) fn heirs(archive: &Path, seen: &mut Option<u64>) -> Vec<u64> {
     let offers = Some(OFFERS.load(Ordering::Acquire));
     if *seen == offers {
@@ -168,7 +169,7 @@ pub(super) fn inherit(archive: &Path, group: u64, accepts: bool) -> io::Result<(
             sync_dir(archive)?;
         }
     } else {
-        // What a crash leaves of the offer must not look complete.
+        // Delete the manifest first, so that a restart after a crash cannot accept a partly deleted offer.
         manifests
             .iter()
             .try_for_each(|(_, path)| fs::remove_file(path))?;
