@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
 use crate::cluster::Cluster;
 use crate::processes::{
-    create_accounts, create_transfers, files_below, large_transfers, results_of,
+    copy, create_accounts, create_transfers, files_below, large_transfers, results_of,
 };
 use crate::shell::Shell;
 
@@ -93,6 +93,25 @@ fn groups_split_under_chains_while_nodes_die_and_no_reader_misses_or_repeats_a_c
             .count(),
         paid as usize
     );
+    // The last group has inherited the first changes, but not the accounts of their other ledgers.
+    let mut again = Vec::new();
+    read_on(&shell, &format!("--ledger {last} --count 8"), &mut again);
+    let accounts = |lines: &[Value]| {
+        Vec::from_iter(
+            lines[..8]
+                .iter()
+                .map(|line| line["debit_account"].to_string()),
+        )
+    };
+    let mut original = Vec::new();
+    read_on(&shell, "--count 8", &mut original);
+    assert_eq!(accounts(&again), accounts(&original));
+    assert!(
+        original
+            .iter()
+            .any(|line| line["ledger"] != last && line["debit_account"]["code"] == 1),
+        "{original:?}"
+    );
     assert_eq!(crate::export::check(&cluster.path("lake")).len(), transfers);
     assert_paid(&ledger, &mut cluster.client(1), paid);
 }
@@ -170,6 +189,53 @@ fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
     assert!(cluster.status(2)["counters"]["installs"].as_u64() > Some(0));
 }
 
+#[test]
+fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
+    let mut cluster = Cluster::of(1)
+        .groups(3)
+        .cores(4)
+        .flags("--awake-us=0")
+        .started();
+    let lost_steps = [
+        (0, 4, "split"),
+        (0, 7, "assign --group 2"),
+        (1, 10, "assign --group 2"),
+        (2, 13, "assign --group 2"),
+        (1, 16, "split"),
+    ];
+    for (core, number, verb) in lost_steps {
+        let (folder, earlier) = (
+            cluster.folder_of(0).join(format!("core-00{core}")),
+            cluster.path("earlier"),
+        );
+        cluster.remote().await_health();
+        cluster.stop(&[0]);
+        copy(&folder, &earlier);
+        cluster.start(0, "");
+        cluster.remote().await_health();
+        let directory = cluster
+            .remote()
+            .json(&format!("cluster {verb} --ledgers {number}"));
+        cluster.stop(&[0]);
+        std::fs::remove_dir_all(&folder)
+            .and_then(|()| std::fs::rename(earlier, &folder))
+            .expect("it is ours");
+        cluster.start(0, "");
+        cluster
+            .remote()
+            .until("cluster assign", |_, now| *now == directory);
+        let ledger = client_of(&cluster);
+        assert!(
+            results_of(ledger.create_accounts(&[Account::new(number.into(), number, 1)]))[0]
+                .is_created()
+        );
+        assert_eq!(
+            results_of(ledger.lookup_accounts(&[number.into()])).len(),
+            1
+        );
+    }
+}
+
 /// Checks that the backup is intact and has no gap, and that it has the oldest chapter only once.
 fn check_store(cluster: &Cluster) {
     cluster
@@ -241,6 +307,10 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
     check(&ledger, 2);
     shell.status_when(|status| status["backup"]["newest_ns"].as_u64() >= after);
     check_store(&cluster);
+    // The restores must rebuild the shared chapter from the old group's log.
+    cluster.kill(0);
+    std::fs::remove_file(&files_below(&cluster.path("cold/v2/0000000000000000/chapters"))[0])
+        .expect("it is ours");
     let (store, keys) = (
         format!("file://{}", cluster.path("cold").display()),
         format!("--keys=file:{}", cluster.path("keys").display()),
@@ -271,9 +341,11 @@ fn the_benchmark_grows_and_shrinks_a_cluster_and_proves_every_transfer() {
         (&json!(0), &json!([]))
     );
     assert!(
-        report["shares"]["log_bytes"]
-            .as_f64()
-            .is_some_and(|share| share < 0.8),
+        ["log_bytes", "accounts"]
+            .iter()
+            .all(|name| report["shares"][name]
+                .as_f64()
+                .is_some_and(|share| share < 0.8)),
         "{report}"
     );
     assert!(

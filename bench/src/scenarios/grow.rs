@@ -50,7 +50,7 @@ pub struct GrowthReport {
 struct Shares {
     applying: f64,
     log_bytes: f64,
-    /// The accounts in memory, which include those that a group has given away.
+
     accounts: f64,
 }
 
@@ -324,7 +324,7 @@ impl fmt::Display for GrowthReport {
         writeln!(f, "longest wait {} ms", self.longest_ms)?;
         writeln!(
             f,
-            "six nodes    one has at most {applying:.0} % of the applying, {log_bytes:.0} % of the log's bytes, and {accounts:.0} % of the accounts in memory"
+            "six nodes    one has at most {applying:.0} % of the applying, {log_bytes:.0} % of the log's bytes, and {accounts:.0} % of the accounts"
         )
     }
 }

@@ -7,6 +7,7 @@ mod books;
 mod growth;
 mod lifecycle;
 mod site;
+mod splitting;
 mod store_trouble;
 
 use std::path::PathBuf;
@@ -84,6 +85,12 @@ pub const CHECKS: &[Check] = &[
         does: "A node with a new disk votes within 60 s, and answers from the first transfer on.",
         sizes: [100_000_000, 5_000_000],
         run: lifecycle::newcomer,
+    },
+    Check {
+        name: "split",
+        does: "A group with a hundred million transfers and evicted history splits in at most twice the time of one with a million, and copies no old row.",
+        sizes: [100_000_000, 5_000_000],
+        run: splitting::split,
     },
     Check {
         name: "upgrade",

@@ -106,12 +106,22 @@ impl Store {
             })
         };
         let listed = self.list_all(Kind::Split.row().place).await?;
-        self.learn_splits(&Vec::from_iter(listed.iter().filter_map(parse)));
+        // The names lack the times, which a split that is known already has.
+        let new = listed
+            .iter()
+            .filter_map(parse)
+            .filter(|split| self.split_of(split.child).is_none());
+        self.learn_splits(&Vec::from_iter(new));
         Ok(())
     }
 
+    /// Returns the split that has made a group.
+    pub(crate) fn split_of(&self, group: u64) -> Option<Split> {
+        self.splits.borrow().get(&group).copied()
+    }
+
     /// Returns the splits that have made a group, its parent and so on.
-    fn lineage(&self, group: u64) -> Vec<Split> {
+    pub(crate) fn lineage(&self, group: u64) -> Vec<Split> {
         let splits = self.splits.borrow();
         std::iter::successors(splits.get(&group), |split| splits.get(&split.parent))
             .copied()

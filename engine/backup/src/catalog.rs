@@ -21,6 +21,7 @@ pub(crate) mod restore_points;
 use std::collections::BTreeSet;
 
 use cold::name::Segment;
+use raft::ownership::Split;
 
 pub use self::error::{RouteError, utc};
 use self::group::{GroupObjects, Obstacle};
@@ -63,13 +64,15 @@ pub struct Route {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupRoute {
-    /// The stored snapshot from which the replay begins, or `None` for the empty ledger.
+    /// The stored snapshot from which the replay begins, or `None` for the group's first state.
     pub base: Option<StateName>,
     /// The entry at which the replay ends at the latest.
     pub mark: Mark,
     /// The segments that hold all entries after the base up to the barrier, in order. The first and
     /// the last may hold further entries.
     pub segments: Vec<Segment>,
+    /// For a group that was split off another and has no base, that split and the parent's route to it.
+    pub(crate) origin: Option<Box<(Split, GroupRoute)>>,
 }
 
 /// Returns the route to the time `at`, or to the newest restore point whose objects are all in the
@@ -225,12 +228,41 @@ impl<'a> Survey<'a> {
             restore_point.source().cluster,
         );
         let mut groups = Vec::new();
+        let splits = restore_point.splits();
         {
-            let objects = self.groups(barriers.len()).iter_mut().zip(barriers);
-            let routes = objects.map(|(group, barrier)| group.route(cluster, barrier, time));
+            let founding = restore_point.groups_at(0);
+            let objects = (0..).zip(self.groups(barriers.len())).zip(&barriers);
+            let routes = objects.map(|((number, group), barrier)| {
+                group.route(cluster, *barrier, time, number >= founding)
+            });
             let mut routes = InOrder::new(routes, GROUPS_AT_ONCE);
             while let Some(route) = routes.next_result().await {
                 groups.push(route?);
+            }
+        }
+        let split_of = |group: u64| splits.iter().find(|one| one.child == group);
+        for (mut group, mut route) in (0..).zip(&mut groups) {
+            while let Some(split) = split_of(group).filter(|_| route.base.is_none()) {
+                let (parent, defect) = (
+                    split.parent as usize,
+                    self.groups[group as usize].passed_over().next().cloned(),
+                );
+                let found = self.groups[parent]
+                    .route(
+                        cluster,
+                        barriers[parent],
+                        split.time,
+                        split_of(split.parent).is_some(),
+                    )
+                    .await;
+                let found = found.map_err(|obstacle| match (obstacle, defect) {
+                    (Obstacle::NotKept, Some(defect)) => defect.into(),
+                    (obstacle, _) => obstacle,
+                })?;
+                (group, route) = (
+                    split.parent,
+                    &mut route.origin.insert(Box::new((*split, found))).1,
+                );
             }
         }
         let others = self.groups.iter().flat_map(GroupObjects::passed_over);

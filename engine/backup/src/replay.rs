@@ -18,6 +18,7 @@ mod files;
 mod loading;
 mod old_history;
 mod rebuilding;
+mod splits;
 mod trimming;
 
 use cold::name::Segment;
@@ -188,6 +189,8 @@ pub async fn replay<M: Machine>(
 pub struct Replay<M> {
     group: u64,
     groups: u64,
+    /// The group whose state this is. It is an ancestor of `group` while the time before a split is replayed.
+    ancestor: u64,
     /// The state, which is `None` until it is needed.
     machine: Option<M>,
     /// The highest format level that was passed to `machine`.
@@ -215,6 +218,7 @@ impl<M: Machine> Replay<M> {
         Self {
             group,
             groups,
+            ancestor: group,
             machine: None,
             level: 0,
             applied: 0,
@@ -277,8 +281,12 @@ impl<M: Machine> Replay<M> {
 
     /// Returns true if the route's log leads from the current state to `time`.
     fn can_continue(&self, route: &GroupRoute, time: u64) -> bool {
-        let base = route.base.map_or(0, |base| base.index);
-        self.time <= time && (base..=route.mark.index).contains(&self.applied)
+        let base = route
+            .base
+            .map_or(route.origin.is_some().into(), |base| base.index);
+        self.ancestor == self.group
+            && self.time <= time
+            && (base..=route.mark.index).contains(&self.applied)
     }
 
     /// Returns the most bytes that [`Self::advance`] and [`Self::verify`] will report as progress.
@@ -293,7 +301,16 @@ impl<M: Machine> Replay<M> {
     ) -> Result<u64, ObjectError> {
         let (applied, bytes) = match route.base {
             _ if self.can_continue(route, time) => (self.applied, 0),
-            None => (0, 0),
+            None => match &route.origin {
+                Some(origin) => (
+                    0,
+                    Box::pin(
+                        Self::new(self.group, self.groups).bytes_ahead(store, &origin.1, time),
+                    )
+                    .await?,
+                ),
+                None => (0, 0),
+            },
             Some(name) => (name.index, loading::bytes(store, name).await?),
         };
         Ok(bytes + after(route, applied).map(|one| one.bytes).sum::<u64>())
@@ -315,7 +332,8 @@ impl<M: Machine> Replay<M> {
             if time < self.time {
                 self.forget_volumes(files);
             }
-            self.load_base(files, machine, route.base).await?;
+            self.load_base(files, machine, route).await?;
+            self.pass_splits(files, machine, route).await?;
         }
         self.load_saved(files, machine)?;
         self.time = time;
@@ -374,7 +392,7 @@ impl<M: Machine> Replay<M> {
     }
 
     const fn gap(&self) -> ReplayError {
-        let (group, index) = (self.group, self.applied + 1);
+        let (group, index) = (self.ancestor, self.applied + 1);
         ReplayError::Gap { group, index }
     }
 
@@ -407,7 +425,7 @@ impl<M: Machine> Replay<M> {
                 return Ok(true);
             }
             self.write_chapters(files).await?;
-            if is_barrier || self.chapters.end() > self.last_chapter {
+            if is_barrier || self.heir(files).is_some() || self.chapters.end() > self.last_chapter {
                 return Ok(true);
             }
         }
@@ -493,7 +511,10 @@ impl<M: Machine> Replay<M> {
         machine: &impl Fn(u64) -> M,
     ) -> Result<Manifest, ReplayError> {
         let saved = self.checkpoint(files, machine).await?;
-        *self = Self::resume(saved.clone(), self.groups, self.time);
+        *self = Self {
+            ancestor: self.ancestor,
+            ..Self::resume(saved.clone(), self.groups, self.time)
+        };
         Ok(saved)
     }
 

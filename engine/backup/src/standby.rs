@@ -100,6 +100,7 @@ async fn onward(
     let is_short = segments.iter().map(|one| one.bytes).sum::<u64>() <= LOG_BYTES_MAX;
     let is_whole = applied <= barrier.index && next > barrier.index;
     Ok((is_whole && is_short).then_some(GroupRoute {
+        origin: None,
         base: None,
         mark: barrier,
         segments,

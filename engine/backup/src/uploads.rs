@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cold::offload::Policy;
-use ledger::limits::LEAD_NS_MAX;
+use ledger::limits::{EVENTS_MAX, LANES_MAX};
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::{FileId, Manifest};
 use wal::archive::{FileKind, Name, PIECE_BYTES_MAX};
@@ -26,6 +26,9 @@ use crate::state::{self, BLOCK_BYTES, Block, File, State, StoredState};
 const BLOCKS_AT_ONCE: usize = 4;
 /// The number of concurrent reads of one block's pieces, and of concurrent requests for locks.
 const REQUESTS_AT_ONCE: usize = 8;
+/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports.
+/// That is 64 full batches when the number of timestamp lanes is at its maximum.
+const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;
 const DAY_SECONDS: u64 = 86_400;
 
 /// A procedure's access to the leader's files. A request has a file, an offset and a length, and its

@@ -8,6 +8,7 @@ pub(crate) mod common_values;
 pub(crate) mod cursors;
 pub(crate) mod digest;
 pub(crate) mod event_rows;
+pub(crate) mod former_accounts;
 pub(crate) mod horizon;
 pub(crate) mod intents;
 pub(crate) mod lane;

@@ -33,6 +33,7 @@ mod queries;
 mod rule_decisions;
 mod slices;
 mod sparse;
+mod splits;
 mod tables;
 mod transfers;
 mod two_phase;

@@ -3,6 +3,7 @@
 use ledger::account::AccountFlags;
 use ledger::customers::{MarkedFilter, TotalsFilter};
 use ledger::instruction::operation::{ADOPT_RULES, PUT_RULES};
+use ledger::instruction::operation::{PROPOSE_REASSIGNMENT, REASSIGN};
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::operations::{OPERATIONS, Operation};
@@ -118,7 +119,8 @@ fn a_row_decides_whether_an_operation_enters_the_log() {
     let mut ledger = Ledger::new(Limits::default()).expect("valid limits");
     ledger.raise(u8::MAX);
     // A version of the rules must be valid to be admitted, which `rule_decisions.rs` tests.
-    let versions = [PUT_RULES, ADOPT_RULES];
+    // So must a version of the directory, which `splits.rs` tests.
+    let versions = [PUT_RULES, ADOPT_RULES, PROPOSE_REASSIGNMENT, REASSIGN];
     for number in (0..=u8::MAX).filter(|number| !versions.contains(number)) {
         let admitted = |body: &[u8]| ledger.admit(number, body).ok();
         let (marked, totals) = (size_of::<MarkedFilter>(), size_of::<TotalsFilter>());

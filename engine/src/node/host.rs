@@ -339,7 +339,7 @@ impl<M: StateMachine + 'static> Host<M> {
         let (mut shard, opening) = opened.map_err(|source| EngineError::Open { core, source })?;
         recovery.ends(opening.records, opening.bytes);
         shard.set_addresses(addresses);
-        shard.make_machines_with(machine);
+        shard.make_machines_with(machine, Arc::clone(&self.skipped_splits));
         if self.path.with_file_name(POOL_FILE).exists() {
             shard.await_announcements(SystemClock.now());
         }
@@ -368,7 +368,7 @@ impl<M: StateMachine + 'static> Host<M> {
         let store = store.map(|store| cold::store::remote::effective_address(&store.address));
         shard.set_placement(&self.location, store.as_deref());
         shard.share_time(self.newest_time);
-        shard.share_skipped_splits(self.skipped_splits);
+
         let origin = self.origin.map(Origin::line).unwrap_or_default();
         shard.set_founding(origin + &self.founding.to_toml());
         let first = shard.replicas().first();
@@ -398,17 +398,6 @@ impl<M: StateMachine + 'static> Host<M> {
             .and_then(SecurityReport::region)
             .cloned()
         {
-            if shard
-                .replicas()
-                .iter()
-                .any(|one| one.machine.ownership().is_some())
-            {
-                let cause = "the cluster has split a group or assigned a ledger, and other regions could not find that ledger; start it without --map";
-                return Err(EngineError::Start {
-                    core,
-                    source: std::io::Error::other(cause),
-                });
-            }
             shard.set_status_annex(Box::new(move || {
                 let bank = region.findings().bank.clone();
                 bank.map(|bank| bank.to_reply()).unwrap_or_default()

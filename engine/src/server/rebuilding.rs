@@ -222,13 +222,7 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     fn run(&mut self, chapter: u64) -> Result<(), Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);
-        let splits = Vec::from_iter(
-            self.watch
-                .client
-                .with_directory(|_, directory| directory.clone())?
-                .splits(),
-        );
-        self.own.store().learn_splits(&splits);
+        self.own.store().learn_splits(&self.watch.splits()?);
         let listed = async |store: &Store| lost_chapters(store, group).await;
         let mut wanted = self.watch.run(&mut self.own, listed)??;
         wanted.insert(chapter);
@@ -273,6 +267,7 @@ impl Attempt<'_> {
     ) -> Result<BTreeMap<u64, String>, Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);
         let (node, machine) = (&rebuilding.node, |group| rebuilding.machine(group));
+        source.store().learn_splits(&self.watch.splits()?);
         let mut rebuilder = Rebuilder::new((group, node.layout.groups), cluster, until);
         let mut causes = BTreeMap::new();
         for number in wanted.clone() {
@@ -311,6 +306,12 @@ struct Watch<'a> {
 }
 
 impl Watch<'_> {
+    fn splits(&mut self) -> Result<Vec<raft::ownership::Split>, Failure> {
+        Ok(self
+            .client
+            .with_directory(|_, directory| directory.splits().collect())?)
+    }
+
     fn run<T>(
         &mut self,
         runner: &mut Runner<NodeStore>,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foundation::executor::{Clock, LocalProcedure, Port, poll};
+use ledger::directory::Directory;
 use ledger::transaction::{Answer, Resolve};
 use net::request::{Consistency, ReplyHead, Status};
 use raft::caller::Caller;
@@ -44,7 +45,7 @@ struct RunnerState {
     node_index: usize,
     clock: Clock,
     has_pool: Cell<bool>,
-    groups: Cell<u64>,
+    directory: RefCell<Rc<Directory>>,
     map: RefCell<Option<Arc<Regions>>>,
     /// The time until which each cluster is skipped.
     skipped: RefCell<BTreeMap<u32, Time>>,
@@ -65,11 +66,18 @@ impl Calls {
 
     /// Returns the number of groups, including those that are known to have been split off.
     pub(crate) fn groups(&self) -> u64 {
-        self.shared.groups.get()
+        self.shared.directory.borrow().groups()
     }
 
-    pub(crate) fn learn_groups(&self, groups: u64) {
-        self.shared.groups.set(self.groups().max(groups));
+    /// Returns the newest version of the directory that the service knows.
+    pub(crate) fn directory(&self) -> Rc<Directory> {
+        self.shared.directory.borrow().clone()
+    }
+
+    pub(crate) fn learn(&self, directory: &Directory) {
+        if directory.version() > self.directory().version() {
+            self.shared.directory.replace(Rc::new(directory.clone()));
+        }
     }
 
     /// Returns the index of the local node in the layout.
@@ -196,7 +204,7 @@ impl Runner {
             node_index,
             clock: Clock::default(),
             has_pool: Cell::new(false),
-            groups: Cell::new(layout.groups),
+            directory: RefCell::new(Directory::new(layout.groups).into()),
             map: RefCell::new(map.cloned()),
             skipped: RefCell::default(),
             spawned: RefCell::default(),

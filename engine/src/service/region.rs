@@ -17,6 +17,7 @@ pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;
 pub(crate) mod remote;
+mod settlement;
 pub(crate) mod survey;
 pub(crate) mod watch;
 

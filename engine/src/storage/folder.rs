@@ -395,7 +395,8 @@ impl Folder {
             Err(error) => error.kind() != io::ErrorKind::NotFound,
         };
         let is_founder = self.founding().address_of(self.node, 0).is_some();
-        self.origin.is_some() && is_founder && !has_state()
+        // A core may have had no group to restore, and get its first one by a split.
+        self.origin.is_some() && is_founder && u64::from(core) < self.layout.groups && !has_state()
     }
 
     /// Returns the identity that a core's log must carry.

@@ -20,7 +20,7 @@
 use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{
-    Answer, CONCEALED, Context, Reserve, Resolve, State, TELL, reserves, resolves,
+    Answer, CONCEALED, Context, MOVED, Reserve, Resolve, State, TELL, reserves, resolves,
 };
 use ledger::transfer::Transfer;
 use zerocopy::{FromBytes, IntoBytes};
@@ -132,7 +132,7 @@ impl Border<'_> {
         let decider = address::cluster(head.first_group.get());
         let decides = |region: &Region| {
             (region.decides || region.cluster == from.cluster)
-                && address::group(head.first_group.get()) < region.groups
+                && may_have(region, head.first_group.get())
         };
         if address::owner(head.number.get()) != from.cluster as u32 {
             Some(Reason::NotItsOwn)
@@ -203,6 +203,16 @@ impl Border<'_> {
     }
 }
 
+/// Returns whether a region may have the group at this address. The map does not count the groups from splits.
+const fn may_have(region: &Region, group: u64) -> bool {
+    let splits = if region.decides {
+        0
+    } else {
+        ledger::directory::REASSIGNMENTS_MAX as u64
+    };
+    address::group(group) < region.groups + splits
+}
+
 /// Returns the facts that a region may state about its chain: the fingerprint, the number of groups, a
 /// home group of its own, the order of the request, and the time since which it has waited.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
@@ -210,7 +220,7 @@ fn allowed_context(from: &Region, stated: &Context) -> Context {
     context.fingerprint = stated.fingerprint;
     context.groups = stated.groups;
     context.flags = stated.flags & (Context::FOLLOWS | Context::WAITING);
-    if address::cluster(gate) == from.cluster as u32 && address::group(gate) < from.groups {
+    if address::cluster(gate) == from.cluster as u32 && may_have(from, gate) {
         context.gate = stated.gate;
     }
     context
@@ -252,6 +262,13 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
+        // Another region cannot follow a ledger to its new group.
+        if answer.status == MOVED
+            && !decides
+            && matches!(verdict, Verdict::Passes(passed) if passed.len() > size_of::<Resolve>())
+        {
+            answer.status = CreateTransferStatus::DebitAccountNotFound.number().into();
+        }
         // Hide the cause of a failure, because any region may query a state. The group with the
         // failed event knows the cause anyway.
         let is_query =

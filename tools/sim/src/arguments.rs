@@ -71,7 +71,7 @@ pub struct Arguments {
     /// fifth.
     #[arg(long, requires = "campaign")]
     pub moving: bool,
-    /// Plant the exam's bug with this name in every run.
+    /// Plant the exam's bug with this name in every run. A campaign ignores it.
     #[arg(long, value_name = "NAME", conflicts_with = "exam")]
     pub plant: Option<String>,
     /// Let clients often send requests to a random node, even if they know the leader.

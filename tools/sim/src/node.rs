@@ -204,7 +204,10 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
-            shard.share_skipped_splits(std::sync::Arc::clone(&skipped));
+            shard.make_machines_with(
+                self.machines(plan, chronicle),
+                std::sync::Arc::clone(&skipped),
+            );
             if let Some(archived_log) = archived_log {
                 let opened = shard.open_history(archived_log);
                 opened.map_err(|error| Broken::CannotOpen {
@@ -272,7 +275,7 @@ impl Node {
         let setup = setup.accepting(self.flags.accepted());
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, &machine, Time(local))?;
-        shard.make_machines_with(machine);
+
         if plan.has_rules() {
             shard.set_placement(&crate::stack::officers::site(plan, self.id), None);
         }
@@ -327,7 +330,9 @@ impl Node {
     /// core as having a replaced disk.
     fn lacks_restored_state(&self, core: u16) -> bool {
         let names = || self.stores[usize::from(core)].names();
-        self.is_restored() && names().iter().all(|name| name.kind != FileKind::Manifest)
+        self.is_restored()
+            && u64::from(core) < self.founding_groups
+            && names().iter().all(|name| name.kind != FileKind::Manifest)
     }
 
     /// Connects the shard to the object store, if the run has one.

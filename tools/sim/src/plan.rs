@@ -348,6 +348,9 @@ fn swarm(seed: u64, options: &Asked) -> Swarm {
         swarm
             .kinds
             .extend(std::iter::repeat_n(Kind::MoveGroup, moves));
+    } else if splits::are_made_with(seed, options) {
+        // No command moves a single group without a pool, and groups on disjoint nodes could not find each other.
+        swarm.kinds.retain(|kind| *kind != Kind::MoveGroup);
     }
     swarm
 }

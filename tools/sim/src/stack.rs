@@ -141,6 +141,7 @@ impl World {
         }
         let bank = Bank::new(
             &self.plan.asked.topology,
+            self.plan.has_splits(),
             self.plan.has_backup(),
             officers::has_owners(self.plan.seed),
         );

@@ -11,11 +11,12 @@
 mod all;
 
 use std::io::{self, Write};
-use std::ops::Deref;
+
 use std::time::Duration;
 
 use clap::Args;
 use engine::changes::{Cursor, Position};
+use ledger::directory::Directory;
 
 use engine::{Client, ClientError, GroupId};
 use ledger::change::{Change, ChangedAccount, ChangesFilter};
@@ -244,20 +245,22 @@ impl Feed<'_> {
     }
 
     /// Sends a read to the group that has the ledger now. A new group continues its parent's numbers.
-    fn request(
-        &mut self,
-        mut filter: ChangesFilter,
-    ) -> Result<impl Deref<Target = [u8]> + use<>, ClientError> {
+    fn request(&mut self, mut filter: ChangesFilter) -> Result<Vec<u8>, ClientError> {
         let (ledger, group, known) = (self.arguments.ledger, &mut self.group, &mut self.version);
         self.client.with_directory(|client, directory| {
-let before = std::mem::replace(group, GroupId(directory.group_of(ledger.unwrap_or(0))));
-self.was_assigned |= known.is_some_and(|version| directory.ancestor_at(group.0, version) != before.0);
-let (groups, version) = (directory.groups(), directory.version_of(group.0));
-let is_new = known.replace(version).map_or(groups > 1 && ledger.is_none(), |known| known != version);
-if is_new { log::warn!("these are only the changes of group {group} of {groups}; --all prints those of all groups"); }
-filter.reserved[0] = u8::from(version > 0) * ChangesFilter::WITH_INHERITED_ROWS;
-client.request(*group, operation::GET_CHANGES, filter.as_bytes().to_vec())
-})?
+            let before = std::mem::replace(group, GroupId(directory.group_of(ledger.unwrap_or(0))));
+            self.was_assigned |=
+                known.is_some_and(|version| directory.ancestor_at(group.0, version) != before.0);
+            let (groups, version) = (directory.groups(), directory.version_of(group.0));
+            let is_new = known
+                .replace(version)
+                .map_or(groups > 1 && ledger.is_none(), |known| known != version);
+            if is_new {
+                warn_of_other_groups(*group, groups);
+            }
+            filter.reserved[0] = u8::from(version > 0) * ChangesFilter::WITH_INHERITED_ROWS;
+            read_with_ancestors(client, directory, *group, &filter)
+        })?
     }
 
     /// Checks that `last` is the change that the cursor was made for, and returns its anchor, which
@@ -377,4 +380,40 @@ fn account(account: &ChangedAccount, timestamp: u64) -> Value {
         "flags": account.flags.get(),
         "timestamp": number(timestamp),
     })
+}
+
+fn warn_of_other_groups(group: GroupId, groups: u64) {
+    log::warn!(
+        "these are only the changes of group {group} of {groups}; --all prints those of all groups"
+    );
+}
+
+/// Reads a group's changes. It lacks the accounts of those that it has inherited in other groups' ledgers, so its
+/// parent supplies them.
+fn read_with_ancestors(
+    client: &mut Client,
+    directory: &Directory,
+    group: GroupId,
+    filter: &ChangesFilter,
+) -> Result<Vec<u8>, ClientError> {
+    let mut reply = client
+        .request(group, operation::GET_CHANGES, filter.as_bytes().to_vec())?
+        .to_vec();
+    let lacks_accounts = |Change { event, .. }: &Change| {
+        event.transfer_timestamp != 0
+            && (event.debit_account_timestamp == 0 || event.credit_account_timestamp == 0)
+    };
+    let changes = <[Change]>::mut_from_bytes(&mut reply).unwrap_or_default();
+    if let Some(split) = directory.splits().find(|split| split.child == group.0)
+        && changes.iter().any(lacks_accounts)
+    {
+        let of_parent = read_with_ancestors(client, directory, GroupId(split.parent), filter)?;
+        let of_parent = <[Change]>::ref_from_bytes(&of_parent).unwrap_or_default();
+        for change in changes.iter_mut().filter(|one| lacks_accounts(one)) {
+            let at = of_parent.binary_search_by_key(&change.number, |one| one.number);
+            *change = of_parent
+                [at.map_err(|_| ClientError::Unavailable(net::request::Status::Unavailable))?];
+        }
+    }
+    Ok(reply)
 }

@@ -2,6 +2,7 @@
 //!
 //! A command only proposes the next version of the directory and waits, because the nodes carry it out.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -141,11 +142,75 @@ pub(super) fn check_cluster(survey: &Survey<'_>) -> Result<(), Failure> {
         );
         return Err(survey.failure(&cluster::NOT_UPGRADED, cause));
     }
-    if survey.is_region {
-        let cause = "the cluster is a region, and the other regions find a ledger's group only by the number of groups in their map";
-        return Err(survey.failure(&cluster::REASSIGNMENT_REFUSED, cause));
-    }
     Ok(())
+}
+
+/// Returns the ledgers that must stay in their groups, because other regions settle in them.
+pub(super) fn settlement_ledgers(
+    nodes: &Nodes,
+    survey: &Survey<'_>,
+) -> Result<BTreeSet<u32>, Failure> {
+    let mut ledgers = BTreeSet::new();
+    if !survey.is_region {
+        return Ok(ledgers);
+    }
+    let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
+    let bank = super::status::bank::fetch(nodes, Duration::from_secs(5))?.ok_or_else(|| {
+        refused("the nodes have no reports of the other regions yet; wait a few seconds")
+    })?;
+    for region in &bank.regions {
+        // Earlier versions reject the payments that a group from a split begins.
+        let reports = Option::<Vec<_>>::from_iter(
+            region
+                .nodes
+                .iter()
+                .map(|node| node.settlement_ledgers.as_deref()),
+        );
+        let Some(reports) = reports.filter(|all| !all.is_empty()) else {
+            return Err(refused(&format!(
+                "region {} is down, is starting or has a node of an earlier version; `quorate status --bank` shows which",
+                region.name
+            )));
+        };
+        if region.name == bank.seen_from {
+            if region.decides {
+                return Err(refused("a decision cluster has no ledgers to move"));
+            }
+            ledgers.extend(reports.concat());
+        }
+    }
+    Ok(ledgers)
+}
+
+/// Returns the next version of the directory, or the reason why it cannot be proposed.
+fn next_version(
+    nodes: &Nodes,
+    survey: &Survey<'_>,
+    directory: &Directory,
+    ledgers: &[u32],
+    to: Option<u64>,
+) -> Result<Directory, Failure> {
+    let refused = |cause: String| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
+    if let (1.., [open, ..]) = (survey.target().number, &survey.open(&survey.target())[..]) {
+        return Err(refused(format!(
+            "a change of the members is under way, or a group has no leader ({open}); wait for it"
+        )));
+    }
+    let elsewhere = Vec::from_iter(
+        ledgers
+            .iter()
+            .copied()
+            .filter(|one| Some(directory.group_of(*one)) != to),
+    );
+    let staying = settlement_ledgers(nodes, survey)?;
+    if let Some(ledger) = elsewhere.iter().find(|one| staying.contains(one)) {
+        return Err(refused(format!(
+            "the map names an account of ledger {ledger}, which other regions could not find in another group; split the group's other ledgers off instead"
+        )));
+    }
+    directory
+        .with(&elsewhere, to)
+        .map_err(|flaw| refused(flaw.to_string()))
 }
 
 /// Gives ascending ledgers to the group `to`, or to a new one, unless they are there already.
@@ -160,7 +225,14 @@ pub(super) fn reassign(
     let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
     let (mut client, began, mut accepted) = (nodes.client(timeout)?, SystemClock.now(), None);
     loop {
-        let listing = listing(nodes, &mut client)?;
+        let unfinished =
+            |one: Pending| survey.failure(&cluster::REASSIGNMENT_UNFINISHED, one.to_string());
+        let listing = listing(nodes, &mut client).map_err(|failure| {
+            accepted
+                .as_ref()
+                .and_then(Pending::of)
+                .map_or(failure, unfinished)
+        })?;
         let directory = &listing.published;
         if is_done(directory, ledgers, to)
             || accepted.as_ref().is_some_and(|next| directory.has(next))
@@ -173,21 +245,7 @@ pub(super) fn reassign(
                     "one of the ledgers has accounts, and only `quorate cluster split` moves those",
                 ));
             }
-            if let (1.., [open, ..]) = (survey.target().number, &survey.open(&survey.target())[..])
-            {
-                return Err(refused(&format!(
-                    "a change of the members is under way, or a group has no leader ({open}); wait for it"
-                )));
-            }
-            let elsewhere = Vec::from_iter(
-                ledgers
-                    .iter()
-                    .copied()
-                    .filter(|one| Some(directory.group_of(*one)) != to),
-            );
-            let next = directory
-                .with(&elsewhere, to)
-                .map_err(|flaw| refused(&flaw.to_string()))?;
+            let next = next_version(nodes, &survey, directory, ledgers, to)?;
             let reply = client.request(
                 GroupId(0),
                 PROPOSE_REASSIGNMENT,

@@ -105,7 +105,9 @@ fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, F
     let measured = Measurement::take(&arguments.nodes, survey, &voters, arguments.duration)?;
     let groups = Vec::from_iter(measured.groups.into_values());
     let splits = reassign::check_cluster(survey)
-        .map(|()| splits::plan(&measured.nodes, &groups, &measured.ledgers));
+        .and_then(|()| reassign::settlement_ledgers(&arguments.nodes, survey))
+        .inspect_err(|failure| log::info!("no group can be split: {}", failure.evidence()))
+        .map(|staying| splits::plan(&measured.nodes, &groups, &measured.ledgers, &staying));
     let moves = assignment
         .as_ref()
         .map(|_| planner::plan(&measured.nodes, groups));

@@ -105,6 +105,8 @@ const BATCH_ROWS: u128 = 8_000;
 pub(super) struct Memory {
     pub(super) source: Option<Source>,
     pub(super) export: Option<KillOnDrop>,
+    /// The group that has the ledger of euros, which is the last one after a split.
+    pub(super) group_of_euros: u64,
     /// The number of the open transaction.
     transaction: Option<u128>,
     /// The number of the newest version of the rules, and the cluster that it was signed for.
@@ -270,27 +272,38 @@ fn keep_a_secret(bank: &mut Bank) {
     bank.memory.secret = Some(transfer.user_data_128.to_bytes());
 }
 
-/// Voids the open transaction, and opens another. The test is its coordinator, and names the other
-/// region as its decider, so no resolver ends it within the map's timeout.
-fn renew_the_transaction(bank: &mut Bank) {
-    let mut client = bank.deployment.client(SHOP);
-    let mut query = |operation, body: &[u8]| {
-        let reply = client.request(GroupId(0), operation, body.to_vec());
-        let answer = Answer::read_from_prefix(&reply.expect("an answer"))
-            .map(|it| it.0)
-            .ok();
-        State::from_number(answer.expect("an answer").state.get())
-    };
+fn transact(bank: &Bank, operation: u8, body: &[u8]) -> Option<State> {
+    let reply = bank.deployment.client(SHOP).request(
+        GroupId(bank.memory.group_of_euros),
+        operation,
+        body.to_vec(),
+    );
+    State::from_number(
+        Answer::read_from_prefix(&reply.expect("an answer"))
+            .ok()?
+            .0
+            .state
+            .get(),
+    )
+}
+
+pub(super) fn void_the_transaction(bank: &mut Bank) {
     let open = bank.deployment.shell(SHOP).json("transactions");
     let expected = usize::from(bank.memory.transaction.is_some());
     assert_eq!(list(&open["transactions"]).count(), expected, "{open}");
-    if let Some(number) = bank.memory.transaction {
+    if let Some(number) = bank.memory.transaction.take() {
         let void = Resolve {
             number: number.into(),
             ..Resolve::default()
         };
-        assert_eq!(query(RESOLVE, void.as_bytes()), Some(State::Void));
+        assert_eq!(transact(bank, RESOLVE, void.as_bytes()), Some(State::Void));
     }
+}
+
+/// Voids the open transaction, and opens another. The test is its coordinator, and names the other
+/// region as its decider, so no resolver ends it within the map's timeout.
+fn renew_the_transaction(bank: &mut Bank) {
+    void_the_transaction(bank);
     let transfer = bank.model.transfer(CASH, MERCHANT, 8);
     let number = ledger::transaction::number(REMOTE, 1, transfer.id.get() as u32, 0);
     let head = Reserve {
@@ -303,7 +316,7 @@ fn renew_the_transaction(bank: &mut Bank) {
     context.fingerprint = 1.into();
     let head = head.with_context(context);
     let body = [head.as_bytes(), transfer.as_bytes()].concat();
-    assert_eq!(query(RESERVE, &body), Some(State::Reserved));
+    assert_eq!(transact(bank, RESERVE, &body), Some(State::Reserved));
     bank.memory.transaction = Some(number);
 }
 
@@ -485,7 +498,10 @@ fn follow_the_export(bank: &mut Bank) {
 }
 
 fn exported_accounts(lake: &Path) -> BTreeMap<u128, [u128; 4]> {
-    let files = [0, 1].map(|group| lake.join(format!("accounts/group={group}/accounts.parquet")));
+    let files = Vec::from_iter(
+        (0..2 + super::SEQUENCE_STEPS)
+            .map(|group| lake.join(format!("accounts/group={group}/accounts.parquet"))),
+    );
     let rows = files
         .iter()
         .filter(|file| file.exists())

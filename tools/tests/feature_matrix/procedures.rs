@@ -10,9 +10,11 @@ use super::Bank;
 use super::deployment::{
     AUDITOR, CORES_MAX, Deployment, KEYS, Node, OPERATOR, Release, SHOP, SITES, TELLER,
 };
-use super::features::{CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers, put_rules};
+use super::features::{
+    CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers, put_rules, void_the_transaction,
+};
 use super::interfaces::{Interface, list};
-use super::model::row_of;
+use super::model::{EUROS, row_of};
 use crate::ports::free_address;
 use crate::processes::{KillOnDrop, copy, eventually, files_below};
 use crate::shell::Shell;
@@ -30,9 +32,11 @@ pub(super) const PROCEDURES: &[Procedure] = &[
     Procedure { name: "a crash and a restart",               run: |bank| bank.deployment.start_all() },
     Procedure { name: "a clean stop",                        run: stop_cleanly },
     Procedure { name: "other numbers of cores",              run: change_cores },
+    Procedure { name: "a split",                             run: split },
     Procedure { name: "a new disk",                          run: replace_a_disk },
     Procedure { name: "a new member",                        run: replace_a_member },
     Procedure { name: "groups on some of the nodes",         run: grow_and_shrink },
+    Procedure { name: "a rebalance",                         run: rebalance },
     Procedure { name: "a restore in place, and one of that", run: restore_twice_in_place },
     Procedure { name: "a new version of the rules",          run: put_rules },
     Procedure { name: "a move to another store",             run: move_to_another_store },
@@ -92,6 +96,45 @@ fn change_cores(bank: &mut Bank) {
     }
 }
 
+/// Gives the ledger with all features to a new group. Fewer empty ledgers go with it each time, so that it can be split again.
+fn split(bank: &mut Bank) {
+    // A split waits for open transactions.
+    void_the_transaction(bank);
+    let (shell, group) = (
+        bank.deployment.shell(OPERATOR),
+        bank.memory.group_of_euros.max(1) + 1,
+    );
+    let ledgers =
+        Vec::from_iter((1..40 - group as u32).map(|nth| (nth * EUROS).to_string())).join(",");
+    // The command is refused until the regions have exchanged their reports.
+    let report = shell.until(
+        &format!("cluster split --ledgers {ledgers}"),
+        |is_done, _| is_done,
+    );
+    assert_eq!(report["groups"], group + 1);
+    bank.memory.group_of_euros = group;
+    let is_refused = |_, report: &Value| {
+        report
+            .to_string()
+            .contains("the map names an account of ledger 1000")
+    };
+    bank.deployment
+        .remote_shell()
+        .until("cluster split --ledgers 1000", is_refused);
+}
+
+fn rebalance(bank: &mut Bank) {
+    let report = bank
+        .deployment
+        .shell(OPERATOR)
+        .json("cluster rebalance --duration 6s --apply --timeout 2m");
+    assert_eq!(
+        list(&report["splits"]).count(),
+        0,
+        "an idle group is not split"
+    );
+}
+
 fn stop_cleanly(bank: &mut Bank) {
     bank.deployment
         .nodes
@@ -145,7 +188,7 @@ fn format_joining(deployment: &Deployment, at: usize) {
         node.folder, peer.listen, node.listen ));
 }
 
-/// Adds a second node at each site, so that every node has one of the two groups. Checks everything in
+/// Adds a second node at each site, so that every node has half of the groups. Checks everything in
 /// that state, and then removes the first three nodes.
 fn grow_and_shrink(bank: &mut Bank) {
     let deployment = &mut bank.deployment;
@@ -171,7 +214,13 @@ fn grow_and_shrink(bank: &mut Bank) {
         .shell(OPERATOR)
         .until(&line, |is_done, _| is_done);
     let nodes = report["nodes"].as_array().expect("a list");
-    assert!(nodes.iter().all(|node| node["votes"] == 1), "{report:#}");
+    let groups = bank.memory.group_of_euros.max(1) + 1;
+    assert!(
+        nodes.iter().all(|node| node["votes"]
+            .as_u64()
+            .is_some_and(|votes| (1..=groups.div_ceil(2)).contains(&votes))),
+        "{report:#}"
+    );
     bank.check_everything();
 
     let (deployment, old) = (

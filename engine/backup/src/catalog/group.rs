@@ -51,6 +51,8 @@ pub(super) struct Span {
     pub(super) last: u64,
     /// The time of the base, or 0 for the empty ledger.
     pub(super) since: u64,
+    /// True if the log is also unbroken from entry 2, which follows a split, up to the base.
+    pub(super) reaches_split: bool,
 }
 
 /// A base snapshot and the unbroken log after it, from which some chapters can be made again.
@@ -108,15 +110,18 @@ impl<'a> GroupObjects<'a> {
         cluster: u64,
         barrier: Mark,
         time: u64,
+        is_split_off: bool,
     ) -> Result<GroupRoute, Obstacle> {
         let (base, defect) = self.base(cluster, barrier, time).await?;
-        let after = base.map_or(0, |base| base.index);
+        // The state from a split takes the place of entry 1.
+        let after = base.map_or(is_split_off.into(), |base| base.index);
         match (self.log(after, barrier.index).await, defect) {
             (Err(Obstacle::NotKept), Some(defect)) => Err(defect.into()),
             (segments, _) => Ok(GroupRoute {
                 base,
                 mark: barrier,
                 segments: segments?,
+                origin: None,
             }),
         }
     }
@@ -166,7 +171,8 @@ impl<'a> GroupObjects<'a> {
                 break;
             }
         }
-        let after = base.map_or(0, |base| base.index);
+        let split = self.store.split_of(self.group).filter(|_| base.is_none());
+        let after = base.map_or(split.is_some().into(), |base| base.index);
         let ranges = self.ranges().await?;
         let mut unbroken = ranges.iter().filter(|(first, _)| *first <= after + 1);
         let last = unbroken.next_back().map_or(0, |(_, last)| bound.min(*last));
@@ -179,11 +185,21 @@ impl<'a> GroupObjects<'a> {
             index: u64::MAX,
             ..Mark::default()
         };
-        let route = GroupRoute {
+        let mut route = GroupRoute {
             base,
             mark: barrier,
             segments,
+            origin: None,
         };
+        if let Some(split) = split {
+            let mut parent = GroupObjects::new(self.store, self.lost, split.parent);
+            let found =
+                Box::pin(parent.route_to_chapter(cluster, time.min(split.time), number)).await?;
+            (chapters.end, route.origin) = (
+                chapters.end.min(found.chapters.end),
+                Some(Box::new((split, found.route))),
+            );
+        }
         Ok(ChapterRoute { route, chapters })
     }
 
@@ -231,7 +247,14 @@ impl<'a> GroupObjects<'a> {
             let next = ranges.get(ranges.partition_point(|range| range.1 <= first));
             let next = next.filter(|range| range.0 <= first.saturating_add(1));
             let last = next.map_or(first, |range| range.1);
-            Span { first, last, since }
+            Span {
+                first,
+                last,
+                since,
+                reaches_split: ranges
+                    .first()
+                    .is_some_and(|range| range.0 <= 2 && first <= range.1),
+            }
         };
         let mut spans = vec![span(0, 0)];
         for state in self.states().await? {

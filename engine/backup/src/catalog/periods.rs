@@ -148,22 +148,32 @@ impl Survey<'_> {
         while let Some(of_group) = found.next_result().await {
             spans.push(of_group?);
         }
-        let positions = barriers.iter().zip(spans.iter()).map(|(barrier, spans)| {
+        let (splits, mut positions) = (restore_point.splits(), Vec::<(usize, Option<u64>)>::new());
+        for ((group, barrier), spans) in (0..).zip(&barriers).zip(spans.iter()) {
             let begun = spans.partition_point(|span| span.first <= barrier.index);
             let span = spans[..begun]
                 .last()
                 .filter(|span| barrier.index <= span.last);
-            (begun, span.map(|span| span.since))
-        });
-        let splits = restore_point
-            .splits()
-            .iter()
-            .map(|split| split.time)
-            .collect();
+            // The times before a new group's first snapshot are restored through its parent.
+            let split = splits.iter().find(|one| {
+                one.child == group
+                    && positions[one.parent as usize]
+                        .1
+                        .is_some_and(|since| since <= one.time)
+            });
+            positions.push((
+                begun,
+                span.map(|span| {
+                    split
+                        .filter(|_| span.reaches_split)
+                        .map_or(span.since, |one| one.time)
+                }),
+            ));
+        }
         Ok(Some(Probe {
             time,
-            positions: Some(positions.collect()),
-            splits,
+            positions: Some(positions),
+            splits: splits.iter().map(|split| split.time).collect(),
         }))
     }
 }

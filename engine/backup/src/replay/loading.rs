@@ -9,6 +9,7 @@ use shard::snapshot::restoring::restore_one;
 use wal::archive::{FileKind, Name};
 
 use super::{FIRST_ENTRY, Files, Machine, Replay, ReplayError};
+use crate::catalog::GroupRoute;
 use crate::error::ObjectError;
 use crate::name::{Owner, StateName};
 use crate::runner::{InOrder, Store};
@@ -61,16 +62,18 @@ fn id(file: &ArchivedFile) -> FileId {
 }
 
 impl<M: Machine> Replay<M> {
-    /// Replaces the state by a base snapshot from the store, or by the empty state.
+    /// Replaces the state by the base snapshot of a route, which may be an ancestor's, or by the empty state.
     pub(super) async fn load_base(
         &mut self,
         files: &mut Files<'_>,
         machine: &impl Fn(u64) -> M,
-        name: Option<StateName>,
+        route: &GroupRoute,
     ) -> Result<(), ReplayError> {
         let old = std::mem::replace(self, Self::new(self.group, self.groups));
         drop(old.machine);
-        let Some(name) = name else {
+        let (ancestor, route) = route.root(self.group);
+        self.ancestor = ancestor;
+        let Some(name) = route.base else {
             return Ok(());
         };
         let stored = StoredState::get(files.store, name).await?;
@@ -84,8 +87,11 @@ impl<M: Machine> Replay<M> {
             ),
             ..manifest(self.group, name.index)
         };
-        let fetched = fetch(files, state, &manifest, &old.chapters).await?;
-        *self = Self::resume(manifest, self.groups, name.time);
+        let fetched = fetch(files, ancestor, state, &manifest, &old.chapters).await?;
+        *self = Self {
+            ancestor,
+            ..Self::resume(manifest, self.groups, name.time)
+        };
         match self.load_saved(files, machine) {
             // The file has the bytes that the cluster stored, so the stored snapshot itself is unusable.
             Err(ReplayError::File(fault)) if fetched.contains(&fault.name) => {
@@ -106,7 +112,7 @@ impl<M: Machine> Replay<M> {
             return Ok(());
         }
         let mut machine = machine(self.group);
-        machine.assign_group(self.group, self.groups);
+        machine.assign_group(self.ancestor, self.groups);
         if let Some(saved) = &self.saved
             && let Err(fault) = restore_one(files.archive, saved, &mut machine, &mut |_| {})
         {
@@ -130,6 +136,7 @@ fn discard(files: &mut Files<'_>, fault: Fault) -> ReplayError {
 /// `known` lists chapters that the archive has, which need not be read to find that out.
 async fn fetch(
     files: &mut Files<'_>,
+    group: u64,
     state: &ArchivedState,
     manifest: &Manifest,
     known: &[FileId],
@@ -148,7 +155,7 @@ async fn fetch(
             false => lacking.push((name, owner, stored)),
         }
     }
-    let (store, group) = (files.store, manifest.group);
+    let store = files.store;
     let downloads = lacking.iter().flat_map(|&(_, owner, stored)| {
         let get = move |block: Block| block.get(store, group, owner);
         stored.rows().map(get)

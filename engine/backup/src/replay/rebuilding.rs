@@ -123,21 +123,29 @@ impl<M: Machine> Rebuilder<M> {
             }
         };
         let route = &self.route.insert(route).route;
-        let base = route.base.map_or(0, |base| base.index);
-        if replay.applied < base || replay.chapters.end() > number {
+        let (root, base) = route.root(replay.group);
+        // A group has a higher number than its ancestors.
+        let is_behind = (replay.ancestor, replay.applied)
+            < (root, base.base.map_or(0, |base| base.index))
+            || replay.applied == 0 && root != replay.ancestor;
+        if is_behind || replay.chapters.end() > number {
             if self.has_own_archive {
                 *replay = Replay::new(replay.group, replay.groups);
                 remove_all_but(files.archive, &[])?;
             }
-            replay.load_base(files, machine, route.base).await?;
+            replay.load_base(files, machine, route).await?;
         }
         replay.load_saved(files, machine)?;
         let last = match self.has_own_archive {
             true => number.min(replay.chapters.end() + CHAPTERS_KEPT),
             false => number,
         };
-        (replay.time, replay.last_chapter) = (self.until, last);
+        replay.last_chapter = last;
         replay.write_chapters(files).await?;
+        if replay.chapters.end() <= last {
+            replay.pass_splits(files, machine, route).await?;
+        }
+        replay.time = self.until;
         if replay.chapters.end() <= last {
             replay.apply_log(files, route, false).await?;
         }

@@ -114,6 +114,7 @@ async fn base_of(
         let barrier = barriers.get(state.group as usize);
         if state.time <= cutoff.time
             && barrier.is_some_and(|barrier| state.index <= barrier.index)
+            && !is_past_a_needed_split(store, state, cutoff).await?
             && objects.is_whole(state).await?
             && has_old_history(store, objects, state).await?
         {
@@ -121,6 +122,31 @@ async fn base_of(
         }
     }
     Ok(None)
+}
+
+/// Returns whether a snapshot is later than the split of a descendant that has no snapshot for the oldest kept time.
+async fn is_past_a_needed_split(
+    store: &Store,
+    state: StateName,
+    cutoff: &Cutoff,
+) -> Result<bool, ObjectError> {
+    let mut family = BTreeSet::from([state.group]);
+    for split in cutoff.restore_point.splits() {
+        if split.time <= cutoff.time
+            && family.contains(&split.parent)
+            && (split.parent != state.group || split.time < state.time)
+        {
+            family.insert(split.child);
+            if crate::state::list(store, split.child)
+                .await?
+                .iter()
+                .all(|one| one.time > cutoff.time)
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether the store has those chapters of a stored snapshot's old history that the log before

@@ -119,10 +119,12 @@ impl<'a> AccountCreation<'a> {
     /// may not open accounts, the status does not say which field differs. The client could
     /// otherwise guess that account's fields one by one.
     fn disclosed(&self, event: &Account, status: CreateAccountStatus) -> CreateAccountStatus {
-        let (accounts, rules) = (&self.books.accounts, &self.books.rules);
-        let is_hidden = |row| !rules.allows(Right::Open, accounts.row(row).ledger);
+        let is_hidden = |one: AccountState| !self.books.rules.allows(Right::Open, one.ledger);
         match status.name().starts_with("exists_")
-            && accounts.find(event.id.get()).is_some_and(is_hidden)
+            && self
+                .books
+                .present_or_former(event.id.get())
+                .is_some_and(is_hidden)
         {
             true => CreateAccountStatus::ExistsWithDifferentLedger,
             false => status,
@@ -144,8 +146,7 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
     if books.holds_account(event) {
         return refuse(S::AccountsFull);
     }
-    if let Some(row) = books.accounts.find(id) {
-        let existing = books.accounts.row(row);
+    if let Some(existing) = &books.present_or_former(id) {
         let status = compare(books, event, existing);
         return Err((
             status,
@@ -166,7 +167,7 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
         return Ok(at);
     }
     let timestamp = event.timestamp.get();
-    let regresses = timestamp <= books.accounts.last_timestamp();
+    let regresses = timestamp <= books.last_account_timestamp();
     if regresses || books.transfers.has_timestamp(timestamp) {
         return refuse(S::ImportedEventTimestampMustNotRegress);
     }

@@ -19,7 +19,7 @@ use crate::records::status::{CreateResult, CreditLimitStatus};
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::limit_table::{LimitState, NO_CHANGE};
+use crate::tables::limit_table::{LimitState, NO_CHANGE, VACANT};
 
 /// The flags that restrict an account's balance. Only an account with one of them can have a credit
 /// limit.
@@ -45,6 +45,10 @@ impl Books {
             change: u64::from_le_bytes(*change),
             marks: u32::from_le_bytes(*marks),
         };
+        if limit == VACANT {
+            self.credit_limits.rows.push(limit);
+            return Ok(());
+        }
         let has_limit = (limit.change, limit.amount) != (NO_CHANGE, 0);
         if limit.account as usize >= self.accounts.len() || has_limit && limit.change >= rows {
             return Err(malformed);

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Every step can be repeated at any later time. The refusal to release needs no record, because accounts
-//! are never deleted.
+//! never leave their ledger.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,14 @@ use crate::records::directory::{Directory, Listing, Step, StepStatus};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
+use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
+use crate::tables::limit_table::VACANT;
 use crate::tables::ownership::{Inherited, OwnLedgers};
+use crate::tables::partners::Partners;
 use crate::volumes::inventory::VOLUME_CHILDREN;
+
+/// The age from which an open transaction is taken to wait for a group or a region that is down.
+const STALLED_NS: u64 = 1_000_000_000;
 
 fn omits_ledger(event: &Transfer) -> bool {
     event.ledger == 0 && event.flags().has(TransferFlags::RESOLVING)
@@ -96,8 +102,20 @@ impl Books {
         } else {
             0
         };
+        let open = &self.transactions;
+        // Accounts have their ledger at the same offset as transfers.
+        let oldest = open
+            .since
+            .keys()
+            .filter_map(|one| open.intents.get(*one))
+            .filter(|intent| intent.events.iter().any(|event| leaves(event.ledger.get())))
+            .map(|intent| intent.head.since.get())
+            .min();
         if last.is_split {
-            self.ownership.staying = Some(OwnLedgers::new(last.from, next.clone()));
+            // New writes in the ledgers wait from here on, which they must not do behind a stalled transaction.
+            if oldest.is_none_or(|since| now.saturating_sub(since) < STALLED_NS) {
+                self.ownership.staying = Some(OwnLedgers::new(last.from, next.clone()));
+            }
         } else if self
             .accounts
             .candidates(0..self.accounts.len(), only, 0)
@@ -105,11 +123,7 @@ impl Books {
         {
             return (StepStatus::HasAccounts, next.clone());
         }
-        let open = &self.transactions;
-        let intents = open.since.keys().filter_map(|one| open.intents.get(*one));
-        let mut events = intents.flat_map(|intent| &intent.events);
-        // Accounts have their ledger at the same offset.
-        if open.has_reservations() || events.any(|event| leaves(event.ledger.get())) {
+        if open.has_reservations() || oldest.is_some() {
             return (StepStatus::Busy, next.clone());
         }
         let table = self.transfers.rows();
@@ -119,12 +133,14 @@ impl Books {
             .dated(now, first_chapter, table.old().chapters() / VOLUME_CHILDREN);
         self.ownership.own = Some(OwnLedgers::new(last.from, next.clone()));
         self.ownership.staying = None;
+        self.ownership.has_foreign_accounts = last.is_split;
+        self.ownership.last_account = self.last_account_timestamp();
         self.freeze_foreign_pendings();
         (StepStatus::Done, next)
     }
 
     /// Completes the restore of a snapshot in this group. If the snapshot is that of its parent, the group
-    /// takes over its ledgers, and leaves the open transactions to the parent.
+    /// takes over its ledgers, and leaves the open transactions and the payments with other regions to the parent.
     pub(crate) fn restored_in(&mut self, group: u64) {
         let is_parent = |own: &Arc<OwnLedgers>| {
             let last = own.directory.last();
@@ -137,9 +153,11 @@ impl Books {
                 }
             }
             self.transactions.undelegated.clear();
+            self.partners = Partners::default();
+            self.former_accounts = FormerAccounts::new(Vec::new(), self.hasher);
             let counts = self.transfers.counts();
             self.ownership.inherited = Inherited {
-                accounts: self.accounts.len() as u64,
+                last_account: self.last_account_timestamp(),
                 rows: self.transfers.len() as u64,
                 transfers: counts.transfers,
                 spent: counts.spent,
@@ -147,9 +165,47 @@ impl Books {
             };
             self.ownership.own = Some(OwnLedgers::new(group, parent.directory.clone()));
             self.ownership.listing = None;
-            self.ownership.born_at = Some(parent.directory.last().time);
         }
         self.freeze_foreign_pendings();
+    }
+
+    /// Returns the timestamp of the newest account that the group has or had.
+    pub(crate) fn last_account_timestamp(&self) -> u64 {
+        self.accounts
+            .last_timestamp()
+            .max(self.ownership.last_account)
+    }
+
+    /// Removes the accounts of the other group of a split, if they are still there. The split itself cannot do that, because the state
+    /// after it is the new group's first state.
+    pub(crate) fn remove_foreign_accounts(&mut self) {
+        let is_due = std::mem::take(&mut self.ownership.has_foreign_accounts);
+        let Some(own) = self.ownership.own.as_ref().filter(|_| is_due) else {
+            return;
+        };
+        let is_parent = own.directory.last().from == own.group;
+        let (mut former, mut new_rows, mut kept) =
+            (self.former_accounts.rows().to_vec(), Vec::new(), 0);
+        self.accounts.retain(|account| {
+            // The other group's pending transfers get the row 0 for their accounts, so that row must exist.
+            let is_kept = own.contains(account.ledger)
+                || new_rows.is_empty() && self.ownership.foreign_pendings > 0;
+            if let Some(row) = account.credit_limit.checked_sub(1) {
+                let limit = self.credit_limits.rows.get_mut(row as usize);
+                match is_kept {
+                    true => limit.account = kept,
+                    false => *limit = VACANT,
+                }
+            }
+            former.extend((is_parent && !is_kept).then(|| FormerAccount::of(account)));
+            new_rows.push(if is_kept { kept } else { 0 });
+            kept += u32::from(is_kept);
+            is_kept
+        });
+        self.pendings
+            .renumber_accounts(|row| new_rows[row as usize]);
+        self.former_accounts = FormerAccounts::new(former, self.hasher);
+        self.ownership.renumberings += 1;
     }
 
     fn freeze_foreign_pendings(&mut self) {

@@ -64,6 +64,10 @@ impl Ledger {
     ) {
         let is_first = self.barriers.changed_at.get() < self.barriers.marked_at.get();
         let first = is_first.then(|| self.first_timestamp_of(request, command.time));
+        // A barrier records the digest from before its entry.
+        if !matches!(request, Write::MarkMoment(_)) {
+            self.books.remove_foreign_accounts();
+        }
         let rows = self.books.transfers.len();
         self.write(request, command, reply);
         let has_changed = match request {

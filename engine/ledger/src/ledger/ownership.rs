@@ -9,7 +9,7 @@ use crate::instruction::{Request, Write, operation};
 use crate::ledger::Ledger;
 use crate::records::credit_limit::CreditLimit;
 use crate::records::directory::{Directory, Listing, Step};
-use crate::records::limits::LEAD_NS_MAX;
+
 use crate::records::transfer::Transfer;
 
 const _: () = assert!(operation::REASSIGN == raft::ownership::SPLITTING_OPERATION);
@@ -105,11 +105,6 @@ impl Ownership for Ledger {
         self.last_split
             .filter(|(at, _)| *at == index)
             .map(|(_, child)| child)
-    }
-
-    fn born_at(&self) -> Option<u64> {
-        // A backup adds the lead to a reported time, and must date this snapshot exactly at the split.
-        Some(self.books.ownership.born_at?.saturating_sub(LEAD_NS_MAX))
     }
 
     fn splits(&self) -> Vec<Split> {

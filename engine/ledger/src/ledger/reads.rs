@@ -32,7 +32,8 @@ use crate::volumes::loader::Missed;
 /// The state of a read between two time slices. `Index` is the applied log index at its first
 /// slice.
 enum Paused {
-    Cursor(Index, Box<dyn Cursor>),
+    /// The number says how often the accounts had been renumbered. After another time, the read starts again.
+    Cursor(Index, u32, Box<dyn Cursor>),
     Parked(Index, Table, Ticket),
     /// The read needs several slices, but this table has its maximum of paused cursors. The read
     /// starts again when one leaves.
@@ -242,7 +243,11 @@ impl Ledger {
         slice: &mut QuerySlice<'_>,
     ) -> Result<(Index, Box<dyn Cursor>), Paused> {
         match paused {
-            Some(Paused::Cursor(began, cursor)) => return Ok((began, cursor)),
+            Some(Paused::Cursor(began, renumberings, cursor))
+                if renumberings == self.books.ownership.renumberings =>
+            {
+                return Ok((began, cursor));
+            }
             Some(Paused::Parked(began, table, ticket)) => {
                 if let Some(cursor) = self.books.parked(table).take(&ticket) {
                     return Ok((began, cursor));
@@ -251,7 +256,7 @@ impl Ledger {
             Some(Paused::Waits(table)) if !self.books.parked(table).has_room() => {
                 return Err(Paused::Waits(table));
             }
-            Some(Paused::Waits(_) | Paused::Unbegun) | None => {}
+            Some(Paused::Waits(_) | Paused::Cursor(..) | Paused::Unbegun) | None => {}
         }
         slice.reply.clear();
         let (caller, operation, body) = caller::split(slice.operation, slice.payload);
@@ -280,7 +285,9 @@ impl Ledger {
         Err(match cursor.view() {
             View::Latest if is_done => return Ok(slice.applied),
             _ if is_done => return Ok(began),
-            View::History | View::Latest => Paused::Cursor(began, cursor),
+            View::History | View::Latest => {
+                Paused::Cursor(began, self.books.ownership.renumberings, cursor)
+            }
             View::Parked(table) if self.books.parked(table).has_room() => {
                 Paused::Parked(began, table, self.books.parked(table).park(cursor))
             }

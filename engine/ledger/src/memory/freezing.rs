@@ -47,6 +47,8 @@ pub(crate) struct Freezing<T> {
     copies: Vec<u32>,
     narrow: Pages<Narrow>,
     whole: Pages<T>,
+    /// The table as it was before [`Self::retain`], while the snapshot still reads it.
+    replaced: Option<Box<Self>>,
 }
 
 impl<T: Freeze> Freezing<T> {
@@ -58,6 +60,7 @@ impl<T: Freeze> Freezing<T> {
             copies: Vec::new(),
             narrow: Pages::new(),
             whole: Pages::new(),
+            replaced: None,
         }
     }
 
@@ -119,6 +122,26 @@ impl<T: Freeze> Freezing<T> {
         self.rows.pop()
     }
 
+    /// Removes the rows for which `keep` is false, which renumbers the others.
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
+        let (rows, replaced) = (self.rows.another(), self.replaced.take());
+        let old = core::mem::replace(
+            self,
+            Self {
+                rows,
+                replaced,
+                ..Self::new()
+            },
+        );
+        (0..old.len())
+            .map(|row| old.get(row))
+            .filter(|row| keep(row))
+            .for_each(|row| self.push(*row));
+        if old.taken < old.frozen {
+            self.replaced = Some(Box::new(old));
+        }
+    }
+
     pub(crate) fn last(&self) -> Option<&T> {
         self.rows.last()
     }
@@ -142,6 +165,7 @@ impl<T: Freeze> Freezing<T> {
         self.copies = Vec::new();
         self.narrow = Pages::new();
         self.whole = Pages::new();
+        self.replaced = None;
     }
 
     /// Asks the operating system to page in the `count` rows that follow the next batch of
@@ -154,6 +178,9 @@ impl<T: Freeze> Freezing<T> {
     /// Passes up to `count` further rows to `take`, as they were when the snapshot began. Returns
     /// false if none were left.
     pub(crate) fn take_frozen(&mut self, count: usize, mut take: impl FnMut(&T)) -> bool {
+        if let Some(replaced) = &mut self.replaced {
+            return replaced.take_frozen(count, take);
+        }
         let end = self.frozen.min(self.taken + count);
         let copies = &self.copies[self.taken..end];
         for copy in copies.iter().filter(|copy| *copy % 2 == 1) {

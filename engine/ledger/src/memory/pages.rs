@@ -80,6 +80,15 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         }
     }
 
+    /// Returns an empty table that takes its chunks from the same spill files, if there are any.
+    pub(crate) fn another(&self) -> Self {
+        let mut other = Self::new();
+        self.source
+            .iter()
+            .for_each(|source| other.draw_from(Arc::clone(source)));
+        other
+    }
+
     /// Allocates all further chunks from `source`, which provides memory-mapped spill files.
     pub(crate) fn draw_from(&mut self, source: ChunkSource) {
         self.source = Some(source);

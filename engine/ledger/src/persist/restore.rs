@@ -7,6 +7,7 @@
 //! - The chapters may arrive before, between or after the pieces of the snapshot, in any order.
 
 use std::collections::BTreeMap;
+use std::slice::ChunksExact;
 use std::sync::Arc;
 
 use raft::state_machine::RestoreError;
@@ -32,6 +33,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
 use crate::tables::horizon::{Origin, PrefetchedRow};
 use crate::tables::intents::IntentHead;
 use crate::tables::ownership::OwnershipTable;
@@ -56,6 +58,7 @@ pub(crate) struct Restore {
     /// The section of the intents, which can be checked only when all other tables are complete.
     intents: Vec<u8>,
     ownership: Vec<u8>,
+    former_accounts: Vec<FormerAccount>,
     /// The bytes of the rules section received so far, and their decoded form once it is complete.
     rules_archive: Vec<u8>,
     rules: Option<SavedRules>,
@@ -78,6 +81,7 @@ impl Restore {
             chapters: BTreeMap::new(),
             intents: Vec::new(),
             ownership: Vec::new(),
+            former_accounts: Vec::new(),
             rules_archive: Vec::new(),
             rules: None,
             next_sum: (0, 0),
@@ -221,14 +225,23 @@ impl Restore {
                 return Err(malformed);
             }
             Section::Ownership => self.ownership.extend_from_slice(elements),
-            Section::Rows => {
-                for row in each {
-                    let (row, both) = parse_row(row).ok_or(malformed)?;
-                    books.restore_row(&row, &both, malformed)?;
-                }
-            }
+            Section::FormerAccounts => self
+                .former_accounts
+                .extend(each.flat_map(FormerAccount::read_from_bytes)),
+            Section::Rows => return self.take_rows(books, each),
         }
         Ok(())
+    }
+
+    fn take_rows(
+        &self,
+        books: &mut Books,
+        mut rows: ChunksExact<'_, u8>,
+    ) -> Result<(), RestoreError> {
+        rows.try_for_each(|row| {
+            let (row, both) = parse_row(row).ok_or(self.malformed())?;
+            books.restore_row(&row, &both, self.ownership.is_empty(), self.malformed())
+        })
     }
 
     /// Restores the last frame. Returns `None` if it is malformed, or if other frames are missing.
@@ -382,6 +395,7 @@ impl Restore {
             return Err(malformed);
         }
         restore_intents(books, &self.intents).ok_or(malformed)?;
+        books.former_accounts = FormerAccounts::new(self.former_accounts, books.hasher);
         books.ownership = OwnershipTable::decode(&self.ownership).ok_or(malformed)?;
         if books.features.sparse_indexes {
             books.transfers.thin_out_from(end.sparse_from.get());

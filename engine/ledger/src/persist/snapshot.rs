@@ -20,6 +20,7 @@
 //! origin          16 bytes, if the history has one; from version 7 on
 //! lost rows       136 bytes for each accepted loss; from version 7 on
 //! ownership       an archive of the group's ledgers, if some were reassigned; from version 7 on
+//! former accounts 60 bytes for each account that was given to another group; from version 7 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -33,6 +34,7 @@
 //! - Commands continue while a snapshot is written. Copy-on-write preserves the state from its
 //!   beginning.
 
+use std::sync::Arc;
 use std::vec::IntoIter;
 
 use raft::levels::{
@@ -50,6 +52,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::former_accounts::FormerAccount;
 use crate::tables::horizon::{Horizon, Origin, PrefetchedRow};
 use crate::tables::intents::IntentHead;
 use crate::tables::limit_table::LIMIT_BYTES;
@@ -122,11 +125,12 @@ pub(crate) enum Section {
     Waiters = 22,
     OwnerMarks = 23,
     Ownership = 24,
+    FormerAccounts = 25,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 25] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -149,6 +153,7 @@ impl Section {
         Self::Origin,
         Self::LostRows,
         Self::Ownership,
+        Self::FormerAccounts,
         Self::Rows,
         Self::End,
     ];
@@ -171,6 +176,7 @@ impl Section {
             Self::PackedAccounts | Self::Rules | Self::Ownership => 1,
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
+            Self::FormerAccounts => size_of::<FormerAccount>(),
             Self::Prefetched => size_of::<PrefetchedRow>(),
             Self::Origin => size_of::<Origin>(),
             Self::LostRows => size_of::<LostRows>(),
@@ -309,6 +315,8 @@ pub(crate) struct Snapshot {
     waiters: IntoIter<Waiter>,
     rules: IntoIter<u8>,
     ownership: IntoIter<u8>,
+    /// The former accounts, and the rows of those that are still to be written.
+    former_accounts: (Arc<Vec<FormerAccount>>, core::ops::RangeFrom<usize>),
     /// The ledger's digest when the snapshot began.
     digest: u128,
     /// The checksum of the last chapter that was attached when the snapshot began.
@@ -371,6 +379,7 @@ impl Snapshot {
             waiters: Vec::from(books.transactions.waiters.all()).into_iter(),
             rules: SavedRules::encode(books).into_iter(),
             ownership: books.ownership.encode().into_iter(),
+            former_accounts: (Arc::clone(books.former_accounts.rows()), 0..),
             digest,
             chain,
             section: Some(Section::Head),
@@ -443,6 +452,10 @@ impl Snapshot {
             Section::LostRows => take(&mut self.losses, count, out),
             Section::Rules => take(&mut self.rules, count, out),
             Section::Ownership => take(&mut self.ownership, count, out),
+            Section::FormerAccounts => {
+                let (all, rows) = &mut self.former_accounts;
+                take(&mut rows.map_while(|row| all.get(row).copied()), count, out)
+            }
             Section::Sums => books.rules.totals.take_frozen_sums(count, out),
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::OwnerMarks => books.rules.owner_marks.take_frozen(count, out),

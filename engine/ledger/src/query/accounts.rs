@@ -31,7 +31,7 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
 /// Begins `check_account_ids`. It shows no more than any client learns by trying to create the accounts.
 pub(crate) fn check_ids() -> Box<dyn Cursor> {
     crate::query::each_id(|books, id| {
-        Some(match books.accounts.find(id) {
+        Some(match books.present_or_former(id) {
             Some(_) => ID_EXISTS,
             None if books.transactions.intents.escrow(id).is_some() => ID_INTENDED,
             None => 0,
@@ -87,14 +87,11 @@ impl Cursor for Lookup {
 
 /// Begins `query_accounts`. Ledger and code are indexed, but a search by user data scans the
 /// accounts.
-pub(crate) fn query(books: &Books, filter: &QueryFilter, mut permit: Permit) -> Box<dyn Cursor> {
-    let (mut filter, mut first) = (*filter, 0);
-    if filter.flags & QueryFilter::CREATED_HERE != 0 && books.ownership.own.is_some() {
-        filter.flags &= !QueryFilter::CREATED_HERE;
-        (permit, first) = (
-            permit.within(None),
-            books.ownership.inherited.accounts as usize,
-        );
+pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
+    let mut filter = *filter;
+    if filter.flags == QueryFilter::CREATED_HERE && books.ownership.own.is_some() {
+        filter.flags = 0.into();
+        return created_here(books, filter, permit.within(None));
     }
     let Some(period) = filter.period() else {
         return known(Vec::new());
@@ -104,11 +101,51 @@ pub(crate) fn query(books: &Books, filter: &QueryFilter, mut permit: Permit) -> 
         filter,
         permit,
         walk: Walk {
-            rows: rows.start.max(first)..rows.end,
+            rows,
             reversed: filter.reversed(),
         },
         left: RESULTS_MAX.min(filter.limit.get() as usize),
         copies: BTreeMap::new(),
+    })
+}
+
+/// Begins a query for the accounts that this group has created, wherever they are now. Their balances mean nothing.
+fn created_here(books: &Books, filter: QueryFilter, permit: Permit) -> Box<dyn Cursor> {
+    let Some(mut period) = filter.period() else {
+        return known(Vec::new());
+    };
+    period.first = period.first.max(books.ownership.inherited.last_account + 1);
+    period.last = period.last.min(books.last_account_timestamp());
+    let mut left = RESULTS_MAX.min(filter.limit.get() as usize);
+    crate::query::cursor(move |slice| {
+        loop {
+            let accounts = &slice.books.accounts;
+            let present = accounts
+                .range_within(period)
+                .map(|row| *accounts.row(AccountRow(row as u32)));
+            let mut step = Vec::from_iter(
+                present
+                    .take(STEP_ROWS)
+                    .chain(slice.books.former_accounts.within(period).take(STEP_ROWS)),
+            );
+            step.sort_by_key(|one| one.timestamp);
+            step.truncate(STEP_ROWS);
+            for one in step
+                .iter()
+                .filter(|one| filter.selects_account(one) && permit.shows(one.ledger))
+                .take(left)
+            {
+                slice.reply.extend_from_slice(one.to_wire().as_bytes());
+                left -= 1;
+            }
+            match step.last().filter(|_| left > 0) {
+                Some(last) => period.first = last.timestamp + 1,
+                None => return true,
+            }
+            if !(slice.spend)(2 * STEP_ROWS) {
+                return false;
+            }
+        }
     })
 }
 

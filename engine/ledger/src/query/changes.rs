@@ -190,10 +190,12 @@ fn account(books: &Books, event: &EventRow, both: &Both, side: Side) -> (Changed
             TransferFlags::CREDIT_CLOSED,
         ),
     };
-    // The account can be missing if the row comes from a chapter that was corrupted after its
-    // verification.
-    let row = books.accounts.find(id.get());
-    let account = row.map_or_else(AccountState::new_zeroed, |row| *books.accounts.row(row));
+    // The account is missing if an inherited row is in another group's ledger, or if the row comes from a
+    // chapter that was corrupted after its verification.
+    let account = books.present_or_former(id.get()).unwrap_or(AccountState {
+        id: id.get(),
+        ..AccountState::new_zeroed()
+    });
     (
         changed(&account, both.side(side), event.has(closed)),
         account.timestamp,

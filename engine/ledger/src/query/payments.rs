@@ -27,6 +27,7 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
         first: filter.since.get().min(TIMESTAMP_MAX),
         last: TIMESTAMP_MAX,
     });
+    rows.start = rows.start.max(books.ownership.inherited.rows as usize);
     if let page @ 1.. = filter.page.get() {
         rows.end = rows.end.min(page as usize);
     }
@@ -107,6 +108,14 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
 fn trace_of(books: &Books, number: u128, end: usize) -> Option<PaymentTrace> {
     let answer = books.state_before(number, end, 0);
     let state = Some(answer.state.get()).filter(|state| *state != State::Unknown as u32)?;
+    // The parent reports the parts from before a split.
+    if books
+        .transfers
+        .row_of(number)
+        .is_some_and(|row| row.0 < books.ownership.inherited.rows)
+    {
+        return None;
+    }
     let record = books.record_of(number).unwrap_or_default();
     let since = match (books.transactions.intents.get(number), record.ending) {
         (Some(intent), _) => Some(intent.head.since.get()),

@@ -193,8 +193,3 @@ impl Default for Limits {
         }
     }
 }
-
-/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports.
-/// That is 64 full batches when the number of timestamp lanes is at its maximum.
-#[doc(hidden)]
-pub const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;

@@ -1,6 +1,6 @@
 //! The table of accounts, with one row of two cache lines for each account, in order of creation.
 //!
-//! - Rows keep their numbers and are never removed, except that a failed chain removes the rows that it added.
+//! - Rows keep their numbers, except at a split. Otherwise only a failed chain removes rows, namely those that it added.
 //! - Timestamps increase strictly from row to row.
 //! - The sum of an account's pending and posted debits never overflows, and neither does that of
 //!   its credits. Each transfer checks this first.
@@ -263,6 +263,25 @@ impl AccountTable {
         }
         self.push(account);
         Ok(())
+    }
+
+    /// Removes the accounts for which `keep` is false, which renumbers the others. Parked reads must begin again.
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&AccountState) -> bool) {
+        (self.index, self.blocks, self.parked) = (
+            IdIndex::new(self.rows_max),
+            AccountBlocks::default(),
+            Parked::default(),
+        );
+        let mut row = 0;
+        self.rows.retain(|account| {
+            let is_kept = keep(account);
+            if is_kept {
+                self.index.insert(self.hasher.hash(account.id), row);
+                self.blocks.add(row as usize, account.ledger, account.code);
+                row += 1;
+            }
+            is_kept
+        });
     }
 
     pub(crate) fn freeze(&mut self) {

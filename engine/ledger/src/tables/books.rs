@@ -14,6 +14,7 @@ use crate::chapter::chapter_order::Shape;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{BLOCK, FindBlocks, Key};
+use crate::memory::account_state::AccountState;
 use crate::memory::id_index::IdHasher;
 use crate::records::account::AccountFlags;
 use crate::records::limits::{EXPIRIES_MAX, Limits};
@@ -22,6 +23,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountTable;
 use crate::tables::active_rules::ActiveRules;
 use crate::tables::cursors::{Parked, Table};
+use crate::tables::former_accounts::FormerAccounts;
 use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
 use crate::tables::open_transactions::OpenTransactions;
@@ -34,6 +36,7 @@ use crate::tables::transfer_table::{Counts, TransferTable};
 /// All replicated state of a ledger except its clock and its digest.
 pub(crate) struct Books {
     pub(crate) accounts: AccountTable,
+    pub(crate) former_accounts: FormerAccounts,
     pub(crate) transfers: TransferTable,
     pub(crate) pendings: Pendings,
     pub(crate) credit_limits: CreditLimits,
@@ -54,6 +57,7 @@ impl Books {
     pub(crate) fn new(limits: &Limits, hasher: IdHasher) -> Self {
         Self {
             accounts: AccountTable::new(limits.accounts_max, hasher),
+            former_accounts: FormerAccounts::new(Vec::new(), hasher),
             transfers: TransferTable::new(limits.transfers_max, limits.chapter_row_bits(), hasher),
             pendings: Pendings::new(limits.pendings_max),
             credit_limits: CreditLimits::new(),
@@ -65,6 +69,13 @@ impl Books {
             blocks: FindBlocks::default(),
             features: Features::default(),
         }
+    }
+
+    /// Returns an account that the group has, or else the constant fields of one that it has given away.
+    #[inline]
+    pub(crate) fn present_or_former(&self, id: u128) -> Option<AccountState> {
+        let present = self.accounts.find(id).map(|row| *self.accounts.row(row));
+        present.or_else(|| self.former_accounts.find(id))
     }
 
     /// Returns whether this cluster still has to be recorded as the origin of the group's history.
@@ -287,15 +298,16 @@ impl Books {
         Ok(())
     }
 
-    /// Validates the next transfer-table row of a snapshot and appends it.
+    /// Validates the next transfer-table row of a snapshot and appends it. After a split, its accounts may be in another group.
     pub(crate) fn restore_row(
         &mut self,
         row: &EventRow,
         both: &Both,
+        has_all_accounts: bool,
         malformed: RestoreError,
     ) -> Result<(), RestoreError> {
         let fields = row.fields();
-        let known = |id: u128| self.accounts.find(id).is_some();
+        let known = |id: u128| !has_all_accounts || self.accounts.find(id).is_some();
         let sound = row.kind() == RowKind::Spent
             || (known(fields.debit_account_id.get()) && known(fields.credit_account_id.get()));
         if !sound || !self.transfers.restore(row, both) {
@@ -351,6 +363,10 @@ impl Books {
     pub(crate) fn bytes(&self) -> usize {
         let state = self.accounts.bytes() + self.transfers.bytes() + self.pendings.bytes();
         let rules = self.rules.totals.bytes() + self.rules.owner_marks.bytes();
-        state + self.credit_limits.bytes() + self.blocks.bytes() + rules
+        state
+            + self.credit_limits.bytes()
+            + self.blocks.bytes()
+            + rules
+            + self.former_accounts.bytes()
     }
 }

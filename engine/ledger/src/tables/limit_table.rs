@@ -21,6 +21,14 @@ pub(crate) struct LimitState {
 /// The value of [`LimitState::change`] for an account that has only ever had marks.
 pub(crate) const NO_CHANGE: u64 = u64::MAX;
 
+/// The row of an account that has left the group. It stays, because lists of marks are paged by row.
+pub(crate) const VACANT: LimitState = LimitState {
+    amount: 0,
+    change: NO_CHANGE,
+    account: u32::MAX,
+    marks: 0,
+};
+
 impl Freeze for LimitState {}
 
 /// The size of one credit limit in a snapshot, in bytes.

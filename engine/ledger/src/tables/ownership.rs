@@ -1,6 +1,6 @@
 //! A group's record of the ledgers that it has received and given away.
 //!
-//! After a split, both groups have all rows from before it. Those of the other group's ledgers never
+//! After a split, both groups have all transfers from before it. Those of the other group's ledgers never
 //! change again, and only the stream of changes and the checks of ids still see them.
 
 use std::sync::Arc;
@@ -53,7 +53,8 @@ impl OwnLedgers {
 /// The sizes that the tables had when the group was split off its parent.
 #[derive(Clone, Copy, Default, Archive, Serialize, Deserialize)]
 pub(crate) struct Inherited {
-    pub(crate) accounts: u64,
+    /// The timestamp of the newest account.
+    pub(crate) last_account: u64,
     pub(crate) rows: u64,
     pub(crate) transfers: u64,
     pub(crate) spent: u64,
@@ -69,10 +70,14 @@ pub(crate) struct OwnershipTable {
     /// In group 0, the cluster's directory, once a version was proposed.
     pub(crate) listing: Option<Listing>,
     pub(crate) inherited: Inherited,
+    /// True from a split until the next write, which removes the other group's accounts.
+    pub(crate) has_foreign_accounts: bool,
+    /// The timestamp of the newest account at the last split. Imported accounts must be later, wherever that one is now.
+    pub(crate) last_account: u64,
+    /// The number of times that this instance has renumbered its accounts. No snapshot has it.
+    pub(crate) renumberings: u32,
     /// The number of open pending transfers in other groups' ledgers, which follows from the tables.
     pub(crate) foreign_pendings: u64,
-    /// The time of the split, if the tables were restored from the parent's snapshot. No snapshot has it.
-    pub(crate) born_at: Option<u64>,
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -80,6 +85,8 @@ struct Saved {
     own: Option<(u64, Vec<u8>)>,
     staying: Option<(u64, Vec<u8>)>,
     listing: Option<Vec<u8>>,
+    has_foreign_accounts: bool,
+    last_account: u64,
     inherited: Inherited,
 }
 
@@ -101,6 +108,8 @@ impl OwnershipTable {
             staying: self.staying.as_deref().map(encode),
             listing: self.listing.as_ref().map(Listing::encode),
             inherited: self.inherited,
+            has_foreign_accounts: self.has_foreign_accounts,
+            last_account: self.last_account,
         };
         rkyv::to_bytes::<Failure>(&saved)
             .expect("it is far below 2 GiB")
@@ -123,6 +132,8 @@ impl OwnershipTable {
                 .listing
                 .map_or(Some(None), |one| Listing::decode(&one).map(Some))?,
             inherited: saved.inherited,
+            has_foreign_accounts: saved.has_foreign_accounts,
+            last_account: saved.last_account,
             ..Self::default()
         })
     }

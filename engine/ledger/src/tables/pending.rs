@@ -382,6 +382,18 @@ impl Pendings {
         count
     }
 
+    /// Gives the accounts of all open pending transfers their new rows.
+    pub(crate) fn renumber_accounts(&mut self, new_row: impl Fn(u32) -> u32) {
+        for slot in 0..self.slot_rows.len() {
+            let rows = self.slot_rows.get_mut(slot);
+            (rows.debit, rows.credit) = if rows.is_taken() {
+                (new_row(rows.debit), new_row(rows.credit))
+            } else {
+                (0, 0)
+            };
+        }
+    }
+
     /// Sifts a heap entry up to its correct position.
     fn rise(&mut self, mut position: usize) {
         let entry = self.heap[position];

@@ -27,9 +27,6 @@ pub trait Ownership {
     /// that entry itself. The state after the entry is the new group's first state.
     fn child_at(&self, index: Index) -> Option<u64>;
 
-    /// Returns the time to report for the parent's snapshot, if the state machine was restored from it.
-    fn born_at(&self) -> Option<u64>;
-
     /// Returns the splits that this group knows, which include its own origin and those of its ancestors.
     fn splits(&self) -> Vec<Split>;
 }

@@ -67,10 +67,4 @@ impl<M: StateMachine> Replica<M> {
             .map(|one| one.child)
             .collect()
     }
-
-    /// Returns the time of the split that has made this group, if its newest snapshot is still its parent's.
-    pub(crate) fn inherited_at(&self) -> Option<u64> {
-        let born_at = self.machine.ownership()?.born_at();
-        born_at.filter(|_| self.files.snapshot_index() == FIRST_ENTRY.index)
-    }
 }

@@ -63,23 +63,14 @@ impl ArchivedLogs {
         };
         let barrier = replica.machine.backup_mark();
         let earlier = std::mem::replace(&mut led.barrier, barrier.map(|barrier| barrier.index));
-        let waiting_state = led.waiting_state;
-        // Only the inherited snapshot lets the times directly after a split be restored. It is
-        // pinned even before the first barrier, because a further split would replace it.
-        let inherited = replica
-            .inherited_at()
-            .map(|_| replica.files.snapshot_index());
-        let snapshot_at = inherited
-            .into_iter()
-            .chain(barrier.and_then(|barrier| barrier.snapshot_at))
-            .find(|at| at.0 > led.newest_state);
-        if let Some(at) = snapshot_at.filter(|_| offloading.takes_commands()) {
-            offloading.states_due.entry(slot).or_insert(at);
-        }
         let Some(barrier) = barrier else {
             return;
         };
-        let wanted = barrier.index.0.max(waiting_state);
+        let wanted = barrier.index.0.max(led.waiting_state);
+        let snapshot_at = barrier.snapshot_at.filter(|at| at.0 > led.newest_state);
+        if let Some(at) = snapshot_at.filter(|_| offloading.takes_commands()) {
+            offloading.states_due.entry(slot).or_insert(at);
+        }
         if earlier.is_none() {
             offloading.send_command(replica.group.0, Order::KeepForBackup);
         }

@@ -52,6 +52,7 @@ kinds! {
     REGION_SILENT = "region_silent", Everybody, "Another region takes no payments";
     DECIDER_DOWN = "decider_down", Everybody, "A decision cluster takes no decisions";
     REGION_WENT_BACK = "region_went_back", Engine, "Another region has lost payments";
+    SETTLEMENT_MOVED = "settlement_moved", Engine, "Other regions cannot reach an account that the map names";
     TRANSACTION_STUCK = "transaction_stuck", Engine, "Money stays reserved for another region";
     BACKUP_OLD = "backup_old", Everybody, "The backup is old";
     CERTIFICATE_ENDS = "certificate_ends", Engine, "A certificate or its authority expires soon";

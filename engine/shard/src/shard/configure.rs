@@ -36,12 +36,6 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.status_annex = Some(annex);
     }
 
-    /// Sets the set through which the cores of a node tell each other of the splits that a snapshot has skipped.
-    #[doc(hidden)]
-    pub fn share_skipped_splits(&mut self, groups: Arc<Mutex<BTreeSet<u64>>>) {
-        self.splits.skipped = groups;
-    }
-
     /// Sets the callback whose encoded histograms follow the core's own in an inspection.
     #[doc(hidden)]
     pub fn set_other_histograms(&mut self, encode: crate::metrics::StatusAnnex) {
@@ -130,8 +124,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Sets the function that makes a group's empty state machine, which replaces that of a group that
     /// has moved to other nodes.
+    /// All cores of a node need the same `skipped_splits`, through which they tell each other of the splits that a snapshot has skipped.
     #[doc(hidden)]
-    pub fn make_machines_with(&mut self, make: impl FnMut(GroupId) -> M + 'static) {
+    pub fn make_machines_with(
+        &mut self,
+        make: impl FnMut(GroupId) -> M + 'static,
+        skipped_splits: Arc<Mutex<BTreeSet<u64>>>,
+    ) {
+        self.splits.skipped = skipped_splits;
         self.copies.make_machine = Some(Box::new(make));
     }
 

@@ -180,7 +180,8 @@ impl<M: StateMachine> Splits<M> {
     pub(super) fn receive(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
-        (node, connection): (NodeId, ConnectionId),
+        node: NodeId,
+        connection: ConnectionId,
         head: &FetchHead,
         now: Time,
     ) {

@@ -23,7 +23,6 @@ use wal::archive::{ArchiveError, Name};
 use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::Manifest;
-use crate::group::splitting::FIRST_ENTRY;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Event, Order};
 use crate::limits;
@@ -32,10 +31,6 @@ use crate::snapshot::Snapshots;
 /// The bit that marks the token of an archive read as belonging to the upload of a snapshot. The
 /// other bits are the store client's token.
 pub(crate) const READ_BIT: u64 = 1 << 58;
-
-/// The time for which the snapshot that a group has inherited at its split is not replaced by a newer one. Only it
-/// lets the times directly after the split be restored.
-const INHERITED_WAIT_NS: u64 = 120_000_000_000;
 
 /// A snapshot that is being uploaded, or that waits for the log or for another attempt.
 struct StateUpload {
@@ -98,10 +93,6 @@ fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
 /// history to reach the store. The newer one replaces it, because an operator may end the wait by
 /// accepting the loss of that history, which the older snapshot does not record.
 fn replacement(machine: &impl StateMachine, upload: &StateUpload) -> Option<Index> {
-    let is_inherited = upload.manifest.last == FIRST_ENTRY && machine.ownership().is_some();
-    if is_inherited && machine.time().saturating_sub(upload.time) < INHERITED_WAIT_NS {
-        return None;
-    }
     let newer =
         (machine.backup_mark()?.snapshot_at).filter(|at| *at > upload.manifest.last.index)?;
     (upload.due.is_some() && !has_old_history(machine, &upload.manifest)).then_some(newer)
@@ -195,9 +186,7 @@ impl Snapshots {
             let upload = StateUpload {
                 term: led.term,
                 manifest: manifest.clone(),
-                time: replica
-                    .inherited_at()
-                    .unwrap_or_else(|| replica.machine.time()),
+                time: replica.machine.time(),
                 due: Some(Time(0)),
             };
             self.state_uploads.by_slot.insert(slot, upload);

@@ -3,7 +3,7 @@
 //! Every node runs it, and all steps are idempotent. So a split is completed whichever process fails.
 
 use ledger::directory::{Directory, Listing, Step, StepStatus};
-use ledger::instruction::operation::{GET_DIRECTORY, REASSIGN};
+use ledger::instruction::operation::{GET_DIRECTORY, PROPOSE_REASSIGNMENT, REASSIGN};
 use net::request::Status;
 
 use crate::service::background::Calls;
@@ -18,7 +18,7 @@ const RETRY_NS: u64 = 10_000_000;
 const TRIES: u64 = 50;
 
 pub(super) async fn carry_out(calls: Calls) {
-    loop {
+    for round in 0.. {
         let reply = match calls.read_local(0, GET_DIRECTORY, Vec::new()).await {
             Err(Status::UnknownGroup) => calls.request(0, GET_DIRECTORY, Vec::new()).await,
             reply => reply,
@@ -28,13 +28,53 @@ pub(super) async fn carry_out(calls: Calls) {
             proposed,
         }) = reply.ok().as_deref().and_then(Listing::decode)
         {
-            calls.learn_groups(published.groups());
+            calls.learn(&published);
             if let Some(proposed) = proposed {
                 reassign(&calls, &proposed).await;
+            } else {
+                // Group 0 may have forgotten the group after its last one.
+                repair(&calls, &published, 1 + round % published.groups()).await;
             }
         }
         calls.pause(EVERY_NS).await;
     }
+}
+
+/// Repeats a step that group 0 or this group has forgotten, because an operator has accepted a loss.
+async fn repair(calls: &Calls, published: &Directory, group: u64) -> Option<()> {
+    let version = |listing: &Listing| listing.published.version();
+    let local = calls
+        .read_local(group, GET_DIRECTORY, Vec::new())
+        .await
+        .ok()?;
+    (version(&Listing::decode(&local)?) != published.version_of(group)).then_some(())?;
+    // Most likely a local replica only lags.
+    let read =
+        async |group| Listing::decode(&calls.request(group, GET_DIRECTORY, Vec::new()).await.ok()?);
+    let (all, own) = (read(0).await?, read(group).await?);
+    if version(&own) > version(&all) {
+        let next = own
+            .published
+            .at(version(&all) + 1)
+            .encode(Step::Propose as u8);
+        return calls
+            .request(0, PROPOSE_REASSIGNMENT, next)
+            .await
+            .ok()
+            .map(drop);
+    }
+    let mut later = (1..)
+        .zip(all.published.reassignments())
+        .skip(version(&own) as usize);
+    let (forgotten, one) = later.find(|(_, one)| [one.from, one.to].contains(&group))?;
+    let step = if one.from == group {
+        Step::Release
+    } else {
+        Step::Adopt
+    };
+    take(calls, group, step, &all.published.at(forgotten))
+        .await
+        .map(drop)
 }
 
 async fn reassign(calls: &Calls, proposed: &Directory) -> Option<(StepStatus, Directory)> {

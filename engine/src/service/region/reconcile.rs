@@ -240,19 +240,27 @@ pub fn reconcile(
         return Err(ReconcileError::PeriodNeeded);
     }
     let (mut links, expected) = (BTreeMap::new(), lineage(map));
-    for region in &map.all {
+    let mut map = map.clone();
+    for region in &mut map.all {
         let cluster = clusters.iter().find(|one| {
             let layout = one.client.layout();
             (layout.cluster, layout.groups) == (region.cluster, region.groups)
         });
         let cluster = cluster.ok_or_else(|| ReconcileError::NotGiven(region.name.clone()))?;
         cluster.check_nodes(&region.name, &expected, timeout)?;
-        let [client, operator] = [&cluster.client, &cluster.operator].map(|discovery| {
+        let [mut client, operator] = [&cluster.client, &cluster.operator].map(|discovery| {
             let mut client =
                 Client::discovered(discovery.clone(), u128::from(SystemClock.wall()) << 64);
             client.set_patience(timeout);
             client
         });
+        // With the directory, a split interrupts the run, which would otherwise miss the new group's parts.
+        let silent = |error| ReconcileError::GroupSilent {
+            region: region.name.clone(),
+            group: 0,
+            source: Some(error),
+        };
+        region.groups = client.directory().map_err(silent)?.groups();
         links.insert(
             region.cluster as u32,
             Link {
@@ -262,7 +270,7 @@ pub fn reconcile(
             },
         );
     }
-    let result = Reconciler::new(map, options).run(|requests| round(&mut links, requests));
+    let result = Reconciler::new(&map, options).run(|requests| round(&mut links, requests));
     result.map_err(|Interrupted { group, .. }| {
         let cluster = address::cluster(group);
         ReconcileError::GroupSilent {

@@ -21,6 +21,7 @@ use transaction::regions::Regions;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::background::Calls;
+use crate::service::region::settlement::SettlementLedgers;
 use crate::service::region::{Region, Source, name_of};
 use crate::telemetry::trouble::Trouble;
 
@@ -38,6 +39,7 @@ pub(crate) enum Finding {
     /// The deciding cluster and the age of each open payment between regions.
     OpenPayments(Vec<(u32, u64)>),
     Troubles(Vec<Trouble>),
+    SettlementLedgers(Option<Vec<u32>>),
 }
 
 impl Finding {
@@ -45,6 +47,9 @@ impl Finding {
     pub(crate) fn publish(&self, region: &Region) {
         let open = match self {
             Self::Troubles(troubles) => return region.report(Source::Watch, troubles),
+            Self::SettlementLedgers(ledgers) => {
+                return region.findings().own.settlement_ledgers.clone_from(ledgers);
+            }
             Self::OpenPayments(open) => open,
         };
         let mut shared = region.findings();
@@ -65,13 +70,20 @@ pub(crate) async fn count(calls: Calls, report: Rc<dyn Fn(Finding)>) {
 /// Keeps checking for payments that other regions have lost, and for stuck reservations. A request
 /// that fails is repeated in the next round.
 pub(crate) async fn check(calls: Calls, report: Rc<dyn Fn(Finding)>) {
-    let (cluster, groups) = (calls.layout().cluster as u32, calls.layout().groups);
-    let mut all = Vec::from_iter((0..groups).map(|group| Partners {
-        group,
-        check: HistoryCheck::new(cluster, group),
-        went_back: BTreeSet::new(),
-    }));
+    let (cluster, mut all, mut settlement) = (
+        calls.layout().cluster as u32,
+        Vec::new(),
+        SettlementLedgers::default(),
+    );
     while let Some(map) = calls.map() {
+        report(Finding::SettlementLedgers(
+            settlement.look_up(&calls, &map).await,
+        ));
+        all.extend((all.len() as u64..calls.groups()).map(|group| Partners {
+            group,
+            check: HistoryCheck::new(cluster, group),
+            went_back: BTreeSet::new(),
+        }));
         for partners in &mut all {
             partners.check(&calls, &map).await;
         }
@@ -79,6 +91,7 @@ pub(crate) async fn check(calls: Calls, report: Rc<dyn Fn(Finding)>) {
         let mut troubles = Vec::from_iter(clusters.into_iter().map(|one| went_back(&map, *one)));
         let deciders = stuck_deciders(&calls, &map).await;
         troubles.extend(deciders.into_iter().map(|one| stuck(&map, one)));
+        troubles.extend(settlement.trouble(&calls));
         report(Finding::Troubles(troubles));
         calls.pause(EVERY_NS).await;
     }

@@ -363,14 +363,13 @@ impl ReconciliationRun {
         for &group in &self.groups {
             let list = operation::GET_PARTNER_PAYMENTS;
             let mut recent: Vec<PartnerPayment> = self.exchange.one(group, list, &[]).await?;
-            let partner = |one: &PartnerPayment| {
-                let current = self.map.current_address(one.partner.get());
-                current.filter(|current| self.groups.contains(current))
-            };
+            let partner = |one: &PartnerPayment| self.map.current_address(one.partner.get());
             let mut queries = ByGroup::new();
             for (partner, one) in recent.iter().filter_map(|one| Some((partner(one)?, one))) {
                 queries.entry(partner).or_default().push(one.number.get());
             }
+            // A restore may have undone the split that had made a partner.
+            queries.retain(|partner, _| self.groups.contains(partner));
             let payments = self.look_up(queries).await?;
             recent.retain(|one| {
                 let Some(partner) = partner(one) else {

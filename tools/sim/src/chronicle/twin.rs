@@ -82,6 +82,13 @@ impl Twin {
         }
     }
 
+    fn splits(&self) -> usize {
+        self.machine
+            .kept()
+            .and_then(|kept| kept.ownership())
+            .map_or(0, |own| own.splits().len())
+    }
+
     /// Returns the twin of the group that the entry at this index has split off.
     fn child_at(&mut self, index: Index) -> Option<Self> {
         let (kept, mut base) = (self.machine.kept_mut()?, Vec::new());
@@ -174,6 +181,7 @@ impl Chronicle {
         let Some(twin) = twin.filter(|twin| twin.last() < command.index && !twin.has_ended) else {
             return;
         };
+        let splits = twin.splits();
         let own = twin.apply(TwinEntry {
             index: command.index,
             requester: Some(requester),
@@ -188,7 +196,10 @@ impl Chronicle {
             let index = command.index.0;
             (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
         }
-        if let Some(child) = twin.child_at(command.index) {
+        // After a restore, the twin still remembers the index of a split in the old cluster's log.
+        if twin.splits() > splits
+            && let Some(child) = twin.child_at(command.index)
+        {
             inner
                 .twins
                 .insert(Scope::new(scope.cluster, child.origin.group), child);

@@ -419,8 +419,17 @@ impl StateMachine for Watched {
             .kept_mut()
             .ok_or(RestoreError::Unsupported)?
             .end_restore()?;
-        let is_inherited =
-            self.notes_books && self.ownership().is_some_and(|own| own.born_at().is_some());
+        let is_birth = |split: &raft::ownership::Split| {
+            split.child == self.scope.group
+                && self
+                    .machine
+                    .ledger()
+                    .is_some_and(|ledger| ledger.audit().timestamp == split.time)
+        };
+        let is_inherited = self.notes_books
+            && self
+                .ownership()
+                .is_some_and(|own| own.splits().iter().any(is_birth));
         if let Some(ledger) = self.machine.ledger().filter(|_| is_inherited) {
             self.chronicle.note_books(self.scope, Index(1), ledger);
         }

@@ -53,6 +53,8 @@ pub(super) struct Bank {
     settles: bool,
     /// True if each account is its own owner.
     has_owners: bool,
+    /// True if the first region splits its only group, so that it settles only in the ledger that stays there.
+    has_splits: bool,
     /// The map with all clusters; `None` if there is only one.
     map: Option<Arc<Regions>>,
     /// The map before the last region with ledgers and the decision clusters were added.
@@ -60,7 +62,12 @@ pub(super) struct Bank {
 }
 
 impl Bank {
-    pub(super) fn new(topology: &Topology, settles: bool, has_owners: bool) -> Self {
+    pub(super) fn new(
+        topology: &Topology,
+        has_splits: bool,
+        settles: bool,
+        has_owners: bool,
+    ) -> Self {
         let count = topology.clusters.len();
         let cluster = |(at, one): (usize, &Cluster)| {
             let is_global = count > CLUSTER_NODES && at + GLOBAL_CLUSTERS >= count;
@@ -75,6 +82,7 @@ impl Bank {
                 .collect(),
             settles,
             has_owners,
+            has_splits,
             map: None,
             old_map: None,
         };
@@ -117,10 +125,10 @@ impl Bank {
             let ports = (1..=topology.clusters[cluster].sites.len())
                 .map(|port| format!("r{cluster}:{port}"));
             let (id, former) = self.numbers[cluster].split_last().expect("it has a number");
-            let ports = Vec::from_iter(ports);
+            let (ports, founding) = (Vec::from_iter(ports), self.founding_groups(cluster));
             _ = writeln!(
                 text,
-                "[[region]]\nname = 'r{cluster}'\ncluster = {id}\nsucceeds = {former:?}\ngroups = {groups}\npeering = {ports:?}"
+                "[[region]]\nname = 'r{cluster}'\ncluster = {id}\nsucceeds = {former:?}\ngroups = {founding}\npeering = {ports:?}"
             );
             if decides {
                 text += "decides = true\n";
@@ -140,7 +148,7 @@ impl Bank {
     /// Returns the lines of a map of this many regions that name the accounts of `cluster`.
     fn account_lines(&self, cluster: usize, regions: usize) -> String {
         let ids = |first: u64, count: u64| {
-            let groups = 0..self.clusters[cluster].0.min(OPEN_GROUPS);
+            let groups = 0..self.founding_groups(cluster).min(OPEN_GROUPS);
             let ids = groups
                 .flat_map(|group| (first..first + count).map(move |at| account_id(group, at)));
             format!("{:?}", Vec::from_iter(ids.map(|id| id.to_string())))
@@ -299,6 +307,18 @@ impl Bank {
         }
     }
 
+    fn founding_groups(&self, cluster: usize) -> u64 {
+        if self.has_splits && cluster == 0 {
+            1
+        } else {
+            self.clusters[cluster].0
+        }
+    }
+
+    fn settling_group_in(&self, cluster: usize, chance: &mut Chance) -> Scope {
+        Scope::new(cluster, chance.below(self.founding_groups(cluster)))
+    }
+
     fn group_in(&self, cluster: usize, chance: &mut Chance) -> Scope {
         let group = chance.below(self.clusters[cluster].0);
         Scope { cluster, group }
@@ -306,8 +326,16 @@ impl Bank {
 
     /// Returns the two transfers by which a customer pays one in another region.
     fn settled_transfers(&self, local_cluster: usize, other: usize, chance: &mut Chance) -> Events {
-        let (here, mut paid) = self.transfer(local_cluster, local_cluster, chance);
-        let (there, mut received) = self.transfer(other, other, chance);
+        let (here, mut paid) = self.drawn_in(
+            self.settling_group_in(local_cluster, chance),
+            CLOSED_ACCOUNT,
+            chance,
+        );
+        let (there, mut received) = self.drawn_in(
+            self.settling_group_in(other, chance),
+            CLOSED_ACCOUNT,
+            chance,
+        );
         paid.credit_account_id = account_id(here.group, OWED_TO + other as u64).into();
         received.debit_account_id = account_id(there.group, OWED_BY + local_cluster as u64).into();
         received.amount = paid.amount;
@@ -320,12 +348,18 @@ impl Bank {
         cluster: usize,
         chance: &mut Chance,
     ) -> (Scope, Transfer) {
-        let scope = self.group_in(cluster, chance);
-        let payers = if cluster == local_cluster {
-            CLOSED_ACCOUNT
-        } else {
-            OPEN_ACCOUNTS
-        };
+        match cluster == local_cluster {
+            true => self.drawn_in(self.group_in(cluster, chance), CLOSED_ACCOUNT, chance),
+            false => self.drawn_in(
+                self.settling_group_in(cluster, chance),
+                OPEN_ACCOUNTS,
+                chance,
+            ),
+        }
+    }
+
+    /// Draws a transfer from one of the first `payers` accounts of a group.
+    fn drawn_in(&self, scope: Scope, payers: u64, chance: &mut Chance) -> (Scope, Transfer) {
         // Most transfers debit the account without a limit, so that the others have money to spend.
         let from = u64::from(chance.permille(250)) * chance.below(payers);
         let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;

@@ -33,8 +33,11 @@ impl Reconciliation {
             }
             (one.cluster as u32, caller)
         });
+        // A group that does not exist yet interrupts the run, so no split makes it miss a part.
+        let mut with_splits = map.clone();
+        with_splits.all[0].groups = world.plan.asked.topology.clusters[0].groups;
         Self {
-            reconciler: Reconciler::new(map, Options::new(WALL_START_NS + world.now)),
+            reconciler: Reconciler::new(&with_splits, Options::new(WALL_START_NS + world.now)),
             callers: callers.collect(),
             answers: Vec::new(),
             first_token: 1,

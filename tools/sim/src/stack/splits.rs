@@ -10,7 +10,7 @@ use raft::state_machine::StateMachine;
 use transaction::Ask;
 
 use super::bank::ledger;
-use super::{FIRST_RULES_SEED, FIRST_SEED, MILLISECOND, Stack};
+use super::{FIRST_SEED, MILLISECOND, Stack};
 use crate::chance::Chance;
 use crate::ledger_reads::{changes, changes_with, read};
 use crate::machine::Workload;
@@ -22,12 +22,13 @@ use crate::world::World;
 /// The number of groups after the last split.
 pub(crate) const GROUPS: u64 = 4;
 
-/// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do.
+/// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do. From 95,000 on, the cluster
+/// is the first of several regions.
 pub(crate) fn are_made_with(seed: u64, options: &Asked) -> bool {
-    (FIRST_SEED..FIRST_RULES_SEED).contains(&seed)
+    seed >= FIRST_SEED
         && seed / 10_000 % 10 == 9
         && options.workload == Workload::Chains
-        && options.topology.clusters.len() == 1
+        && (options.topology.clusters.len() > 1) == (seed % 10_000 >= 5_000)
 }
 
 impl Plan {
@@ -36,7 +37,7 @@ impl Plan {
     }
 
     pub(crate) fn founding_groups(&self, cluster: usize) -> u64 {
-        if self.has_splits() {
+        if self.has_splits() && cluster == 0 {
             1
         } else {
             self.asked.topology.clusters[cluster].groups
@@ -51,8 +52,10 @@ impl Plan {
 
     /// Returns a group, its parent and so on.
     pub(crate) fn lineage(&self, scope: Scope) -> impl Iterator<Item = Scope> {
-        std::iter::successors(Some(scope.group), |group| self.parent_of(*group))
-            .map(move |group| Scope { group, ..scope })
+        std::iter::successors(Some(scope.group), move |group| {
+            self.parent_of(*group).filter(|_| scope.cluster == 0)
+        })
+        .map(move |group| Scope { group, ..scope })
     }
 }
 
@@ -76,6 +79,7 @@ impl Stack {
         let ledgers = Vec::from_iter(
             world
                 .scopes()
+                .filter(|scope| scope.cluster == 0)
                 .filter(descends)
                 .map(|scope| ledger(scope, GROUPS)),
         );
@@ -83,7 +87,9 @@ impl Stack {
             .with(&ledgers, None)
             .expect("their common ancestor has them")
             .encode(Step::Propose as u8);
-        let node = self.chance.place(self.processes.len());
+        let node = self
+            .chance
+            .place(world.nodes.partition_point(|node| node.cluster == 0));
         if let Some(process) = &mut self.processes[node] {
             process.services.officers.submit(Ask {
                 group: 0,
@@ -106,11 +112,12 @@ impl World {
         let replicas = self
             .nodes
             .iter()
-            .filter(|_| self.plan.has_splits())
+            .filter(|node| self.plan.has_splits() && node.cluster == 0)
             .flat_map(|node| node.replicas());
         for group in self.nodes[0].groups..replicas.map(|one| one.group.0 + 1).max().unwrap_or(0) {
             self.nodes
                 .iter_mut()
+                .filter(|node| node.cluster == 0)
                 .for_each(|node| node.groups = group + 1);
             self.inherit_roster(Scope::new(0, group));
             self.note_action(0, "group-split");
@@ -147,7 +154,7 @@ impl World {
 
     /// Returns false for a ledger that shares the group of `scope` only until a split.
     pub(super) fn is_ledger_of(&self, scope: Scope, number: u32) -> bool {
-        !self.plan.has_splits() || number == ledger(scope, GROUPS)
+        !self.plan.has_splits() || scope.cluster > 0 || number == ledger(scope, GROUPS)
     }
 
     /// Waits until all splits are published, and all members run their groups.
@@ -164,7 +171,10 @@ impl World {
                         .members_of(*scope)
                         .is_some_and(|members| members.iter().all(has_it))
             };
-            let Some(scope) = self.scopes().find(|scope| !runs(scope)) else {
+            let Some(scope) = self
+                .scopes()
+                .find(|scope| scope.cluster == 0 && !runs(scope))
+            else {
                 break;
             };
             if self.now - began > within_ns {
@@ -183,7 +193,7 @@ impl World {
         let Some(directory) = self.directory().filter(|_| self.plan.has_splits()) else {
             return Ok(());
         };
-        for scope in self.scopes() {
+        for scope in self.scopes().filter(|scope| scope.cluster == 0) {
             let is_foreign = |Change { event, .. }: &Change| {
                 let mut given = directory
                     .reassignments()

@@ -3,7 +3,7 @@
 //! A split cannot be undone, and a chain over two groups costs more than one within a group. So a group is split
 //! only if it is busy throughout the measurement, and if each new copy can get a core without a busy group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin::load::ClusterLoad;
 
@@ -37,11 +37,12 @@ pub(super) struct Split {
     pub(super) transfers_ratio: f64,
 }
 
-/// Returns the splits, with that of the busiest group first.
+/// Returns the splits, with that of the busiest group first. None of them moves a ledger that is `staying`.
 pub(super) fn plan(
     nodes: &[MeasuredNode],
     groups: &[MeasuredGroup],
     ledgers: &MeasuredLedgers,
+    staying: &BTreeSet<u32>,
 ) -> Vec<Split> {
     let mut groups = Vec::from_iter(
         groups
@@ -53,7 +54,9 @@ pub(super) fn plan(
     let mut free = cores.saturating_sub(groups.iter().map(|group| group.voters.len()).sum());
     let split = |group: &MeasuredGroup| {
         let is_busy = group.load_on(0).iter().all(|ratio| *ratio >= BUSY_MIN);
-        let (ledgers, transfers_ratio) = ledgers.smaller_half(group.id).filter(|_| is_busy)?;
+        let (ledgers, transfers_ratio) = ledgers
+            .leaving_half(group.id, staying)
+            .filter(|_| is_busy)?;
         free = free.checked_sub(group.voters.len())?;
         Some(Split {
             group: group.id,
@@ -80,16 +83,22 @@ impl MeasuredLedgers {
         }
     }
 
-    /// Divides a group's ledgers as equally as their chains allow. Returns the smaller part, and its share.
-    fn smaller_half(&self, group: u64) -> Option<(Vec<u32>, f64)> {
+    /// Divides a group's ledgers as equally as their chains allow. Returns the part that leaves, and its share.
+    fn leaving_half(&self, group: u64, staying: &BTreeSet<u32>) -> Option<(Vec<u32>, f64)> {
         let mut sets = self.chained_sets(self.rates.get(&group)?);
         sets.sort_by(|one, other| mean(other.1).total_cmp(&mean(one.1)));
         let mut halves = <[(Vec<u32>, Load); 2]>::default();
+        let stays = |ledgers: &[u32]| ledgers.iter().any(|one| staying.contains(one));
+        for (ledgers, rate) in sets.extract_if(.., |set| stays(&set.0)) {
+            halves[1].0.extend(ledgers);
+            halves[1].1 = sum(halves[1].1, rate);
+        }
         for (ledgers, rate) in sets {
             halves[0].0.extend(ledgers);
             halves[0].1 = sum(halves[0].1, rate);
             halves.sort_by(|one, other| mean(one.1).total_cmp(&mean(other.1)));
         }
+        halves.sort_by_key(|half| stays(&half.0));
         let [(mut ledgers, rate), (_, other)] = halves;
         let total = sum(rate, other);
         ledgers.sort_unstable();
@@ -125,7 +134,12 @@ mod tests {
     use super::*;
 
     /// Plans for one node with one group, whose four ledgers have 400, 300, 200 and 50 transfers a second.
-    fn planned(cores: usize, applying: Load, chains: &[([u32; 2], f64)]) -> Vec<Vec<u32>> {
+    fn planned(
+        cores: usize,
+        applying: Load,
+        chains: &[([u32; 2], f64)],
+        staying: &[u32],
+    ) -> Vec<Vec<u32>> {
         let node = MeasuredNode {
             id: raft::ids::NodeId(1),
             site: String::new(),
@@ -147,23 +161,30 @@ mod tests {
             rates: [(0, rates)].into(),
             chains: chains.iter().copied().collect(),
         };
-        plan(&[node], &[group], &ledgers)
-            .into_iter()
-            .map(|split| split.ledgers)
-            .collect()
+        plan(
+            &[node],
+            &[group],
+            &ledgers,
+            &staying.iter().copied().collect(),
+        )
+        .into_iter()
+        .map(|split| split.ledgers)
+        .collect()
     }
 
     #[test]
     fn a_busy_group_is_halved_without_parting_ledgers_that_often_share_a_chain() {
         let busy = [0.5; PERIODS];
-        assert_eq!(planned(2, busy, &[([1, 2], 5.0)]), [[1, 4]]);
-        assert_eq!(planned(2, busy, &[([1, 2], 50.0)]), [[3, 4]]);
-        assert!(planned(2, busy, &[([1, 2], 50.0), ([2, 3], 50.0)]).is_empty());
+        assert_eq!(planned(2, busy, &[([1, 2], 5.0)], &[]), [[1, 4]]);
+        assert_eq!(planned(2, busy, &[], &[1]), [[2, 3]]);
+        assert!(planned(2, busy, &[], &[1, 2, 3]).is_empty());
+        assert_eq!(planned(2, busy, &[([1, 2], 50.0)], &[]), [[3, 4]]);
+        assert!(planned(2, busy, &[([1, 2], 50.0), ([2, 3], 50.0)], &[]).is_empty());
     }
 
     #[test]
     fn no_group_is_split_for_a_burst_or_without_a_free_core() {
-        assert!(planned(2, [0.9, 0.01, 0.9], &[]).is_empty());
-        assert!(planned(1, [0.9; PERIODS], &[]).is_empty());
+        assert!(planned(2, [0.9, 0.01, 0.9], &[], &[]).is_empty());
+        assert!(planned(1, [0.9; PERIODS], &[], &[]).is_empty());
     }
 }

@@ -237,7 +237,8 @@ impl ClientRequest {
     }
 
     /// Enters a planned phase. The parts of a request with suspended transactions were executed before.
-    pub(super) fn follow(&self, (phase, mut planned): (Phase, Vec<PlannedRequest>)) -> RequestStep {
+    pub(super) fn follow(&self, plan: (Phase, Vec<PlannedRequest>)) -> RequestStep {
+        let (phase, mut planned) = plan;
         if self.rerouting.suspended.is_some() && phase.is_write() {
             planned.clear();
         }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ledger::capacity::Reserved;
+use ledger::directory::Listing;
 use ledger::instruction::operation;
-use ledger::transaction::{Answer, State, reserves};
+use ledger::transaction::{Answer, Resolve, State, reserves};
 use net::request::{RequestHead, Status};
 use raft::ids::Time;
 use transaction::border::{self, Verdict};
@@ -92,6 +93,13 @@ impl<C> Forwarder<C> {
             Err(Status::UnknownOperation) if operation != head.operation => {
                 send(head.operation).await
             }
+            // A restore has undone the split, and with it all transactions of the group.
+            Err(Status::UnknownGroup) if self.lacks_group(head.group).await => {
+                Ok(Answer::default()
+                    .as_bytes()
+                    .repeat(body.len() / size_of::<Resolve>())
+                    .into())
+            }
             answered => answered,
         };
         let mut answers = answered.as_deref().map_err(|status| *status);
@@ -102,6 +110,18 @@ impl<C> Forwarder<C> {
             };
             self.done.borrow_mut().push((request, reply));
         }
+    }
+
+    async fn lacks_group(&self, group: u64) -> bool {
+        let reply = self
+            .calls
+            .request(0, operation::GET_DIRECTORY, Vec::new())
+            .await;
+        reply
+            .ok()
+            .as_deref()
+            .and_then(Listing::decode)
+            .is_some_and(|listing| listing.newest().groups() <= group)
     }
 
     /// Charges `events` more reservations to a remote cluster's quota in a group.

@@ -309,7 +309,13 @@ impl<C: Copy + 'static> PeeringService<C> {
         let (from, own) = ends.ok_or(Status::Unavailable)?;
         let (region, group) = (&from.name, head.group);
         let mut warn = |text| self.outputs.push(Output::Warning(text));
-        if group >= self.runner.calls.layout().groups {
+        // A group from a split takes no reservations of other regions, but reports the states of its own payments.
+        let splits = if head.operation == operation::RESOLVE {
+            raft::ownership::SPLITS_MAX
+        } else {
+            0
+        };
+        if group >= self.runner.calls.layout().groups + splits {
             warn(format!(
                 "region {region} asks for group {group}, which does not exist: the maps differ"
             ));

@@ -8,9 +8,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::clock::SystemClock;
-
 use engine::{Account, Transfer};
 use ledger::account::AccountFlags;
+use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::transfer::TransferFlags;
 use zerocopy::FromZeros;
@@ -257,6 +257,7 @@ fn misplaced_imports<T: Booked>(
     pendings: &Pendings,
     ledger: &Ledger,
 ) -> Result<Vec<Found>, Failure> {
+    let directory = ledger.directory()?;
     let mut groups: BTreeMap<u64, BTreeMap<u64, usize>> = BTreeMap::new();
     let imports = events
         .iter()
@@ -266,37 +267,64 @@ fn misplaced_imports<T: Booked>(
         imports.filter(|(_, event)| (1..u32::MAX).contains(&pendings.ledger_of(*event)))
     {
         let rows = groups
-            .entry(ledger.directory()?.group_of(pendings.ledger_of(event)))
+            .entry(directory.group_of(pendings.ledger_of(event)))
             .or_default();
         rows.insert(event.timestamp(), at);
     }
     let mut found = Vec::new();
-    for rows in groups.values() {
-        let Some(((first, row), (last, _))) = rows.first_key_value().zip(rows.last_key_value())
+    for (group, rows) in &groups {
+        let Some(((first, _), (last, _))) = rows.first_key_value().zip(rows.last_key_value())
         else {
             continue;
         };
-        let own = pendings.ledger_of(&events[*row]);
+        let (relatives, mut newest) = (relatives(directory, *group), 0);
         let mut filter = QueryFilter::new_zeroed();
         (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
-        let newest = timestamps::<T>(ledger, own, &filter)?
-            .first()
-            .copied()
-            .unwrap_or(0);
+        for &(own, until) in &relatives {
+            filter.timestamp_max = until.into();
+            newest = timestamps::<T>(ledger, own, &filter)?
+                .into_iter()
+                .fold(newest, u64::max);
+        }
         found.extend(
             rows.range(..=newest)
                 .map(|(_, at)| (*at, Rejection::NotAfterNewest(newest))),
         );
         (filter.limit, filter.flags) = (u32::MAX.into(), 0.into());
-        (filter.timestamp_min, filter.timestamp_max) =
-            ((newest + 1).max(*first).into(), (*last).into());
-        while let page @ [.., end] = &timestamps::<T::Other>(ledger, own, &filter)?[..] {
-            let taken = page.iter().filter_map(|time| rows.get(time));
-            found.extend(taken.map(|at| (*at, Rejection::TimestampTaken)));
-            filter.timestamp_min = (end + 1).into();
+        for (own, until) in relatives {
+            (filter.timestamp_min, filter.timestamp_max) =
+                ((newest + 1).max(*first).into(), until.min(*last).into());
+            while let page @ [.., end] = &timestamps::<T::Other>(ledger, own, &filter)?[..] {
+                let taken = page.iter().filter_map(|time| rows.get(time));
+                found.extend(taken.map(|at| (*at, Rejection::TimestampTaken)));
+                filter.timestamp_min = (end + 1).into();
+            }
         }
     }
     Ok(found)
+}
+
+/// Returns a ledger of each group that shares a past with this one, and the last timestamp of that past.
+fn relatives(directory: &Directory, group: u64) -> Vec<(u32, u64)> {
+    let founding = directory.founding_groups();
+    let relative = |other: u64| {
+        let differs = |version| {
+            directory.ancestor_at(other, version) != directory.ancestor_at(group, version)
+        };
+        (!differs(0)).then_some(())?;
+        let parted = (1..)
+            .zip(directory.reassignments())
+            .find(|(version, _)| differs(*version));
+        let by_formula = (other as u32..)
+            .step_by(founding as usize)
+            .take_while(|_| other < founding);
+        let mut ledgers = directory.reassigned_to(other).into_iter().chain(by_formula);
+        Some((
+            ledgers.find(|one| *one != 0 && directory.group_of(*one) == other)?,
+            parted.map_or(ledger::limits::TIMESTAMP_MAX, |(_, one)| one.time),
+        ))
+    };
+    (0..directory.groups()).filter_map(relative).collect()
 }
 
 /// Returns the timestamps of the stored events that a filter selects in the group of the ledger `own`.

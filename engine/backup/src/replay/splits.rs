@@ -1,0 +1,65 @@
+//! Replays the time before a group's first stored snapshot, by replaying its ancestors and splitting them again.
+
+use raft::ids::Index;
+use raft::state_machine::StateMachine;
+use shard::group::chapter_list::ChapterList;
+
+use super::{FIRST_ENTRY, Files, Machine, Replay, ReplayError};
+use crate::catalog::GroupRoute;
+
+impl GroupRoute {
+    /// Returns the group with whose base the replay of `group` begins, and its route.
+    pub(super) fn root(&self, group: u64) -> (u64, &Self) {
+        self.origin
+            .as_deref()
+            .map_or((group, self), |(split, route)| route.root(split.parent))
+    }
+}
+
+impl<M: Machine> Replay<M> {
+    /// Replays the ancestors on a route until the state is the group's own, or has the last chapter that is wanted.
+    pub(super) async fn pass_splits(
+        &mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+        route: &GroupRoute,
+    ) -> Result<(), ReplayError> {
+        let origins =
+            || std::iter::successors(route.origin.as_deref(), |one| one.1.origin.as_deref());
+        let last_chapter = self.last_chapter;
+        while let Some((split, route)) = origins().find(|one| one.0.parent == self.ancestor) {
+            self.load_saved(files, machine)?;
+            self.time = split.time;
+            self.apply_log(files, route, false).await?;
+            if self.heir(files).is_none() {
+                return (self.chapters.end() > last_chapter)
+                    .then_some(())
+                    .ok_or_else(|| self.gap());
+            }
+            (self.ancestor, self.applied, self.saved) = (split.child, FIRST_ENTRY.index.0, None);
+            if let Err(error) = self.reload(files, machine).await {
+                *self = Self::new(self.group, self.groups);
+                return Err(error);
+            }
+            self.last_chapter = last_chapter;
+        }
+        self.load_saved(files, machine)
+    }
+
+    /// Returns the group that the last entry has split off, if it is the replayed group or one of its ancestors.
+    pub(super) fn heir(&self, files: &Files<'_>) -> Option<u64> {
+        let child = self
+            .machine
+            .as_ref()?
+            .sessions()
+            .inner()
+            .ownership()?
+            .child_at(Index(self.applied))?;
+        files
+            .store
+            .lineage(self.group)
+            .iter()
+            .any(|split| split.child == child)
+            .then_some(child)
+    }
+}

@@ -1,0 +1,163 @@
+//! Tests that a split divides the accounts, and leaves the old group's stream as it was.
+
+use ledger::account::{Account, AccountFlags};
+use ledger::change::ChangesFilter;
+use ledger::credit_limit::CreditLimit;
+use ledger::directory::{Directory, Step};
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation as op;
+use ledger::ledger::Ledger;
+use ledger::limits::Limits;
+use ledger::status::CreateResult;
+use ledger::transfer::Transfer;
+use raft::state_machine::{Admission, StateMachine};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use crate::commands::{command, execute, reply_to};
+
+/// The accounts have the ids from 1 to this one, and belong to the ledgers 1 and 2 in turn.
+const ACCOUNTS: u128 = 4_000;
+
+const fn ledger_of(account: u128) -> u32 {
+    2 - account as u32 % 2
+}
+
+fn empty(group: u64) -> Ledger {
+    let mut ledger = Ledger::new(Limits::default()).expect("valid limits");
+    ledger.assign_group(group, 1);
+    ledger.raise(u8::MAX);
+    ledger
+}
+
+fn apply(ledger: &mut Ledger, operation: u8, body: &[u8]) -> Vec<u8> {
+    assert_eq!(ledger.admit(operation, body).ok(), Some(Admission::Write));
+    execute(ledger, command(1, 1_000_000_000, operation, body))
+}
+
+fn is_created(ledger: &mut Ledger, operation: u8, event: &[u8]) -> bool {
+    CreateResult::read_from_bytes(&apply(ledger, operation, event))
+        .expect("one result")
+        .is_created()
+}
+
+/// Completes the snapshot that `ledger` has begun, and loads it in a group.
+fn loaded(ledger: &mut Ledger, group: u64) -> Ledger {
+    let (mut bytes, mut copy) = (Vec::new(), empty(group));
+    while !ledger.next_snapshot_piece(1 << 20, &mut bytes) {}
+    copy.begin_restore();
+    copy.restore_piece(&bytes)
+        .and_then(|()| copy.end_restore())
+        .expect("it is valid");
+    copy
+}
+
+fn payment(id: u128, payer: u128, amount: u128) -> Transfer {
+    Transfer::new(id, ledger_of(payer), 1)
+        .between(payer, payer + 2)
+        .with_amount(amount)
+}
+
+/// Returns a group in which the accounts 11 and 12 each have a credit limit of 10, and a hold of 4 with their own id.
+fn before_the_split() -> Ledger {
+    let mut ledger = empty(0);
+    let account = |id: u128| Account {
+        user_data_128: (7 * id).into(),
+        ..Account::new(id, ledger_of(id), 3)
+            .with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)
+    };
+    apply(
+        &mut ledger,
+        op::CREATE_ACCOUNTS,
+        Vec::from_iter((1..=ACCOUNTS).map(account)).as_bytes(),
+    );
+    for payer in [11, 12] {
+        let limit = CreditLimit {
+            id: (100 + payer).into(),
+            account_id: payer.into(),
+            amount: 10.into(),
+            ledger: ledger_of(payer).into(),
+            ..CreditLimit::default()
+        };
+        assert!(is_created(
+            &mut ledger,
+            op::SET_CREDIT_LIMITS,
+            limit.as_bytes()
+        ));
+        assert!(is_created(
+            &mut ledger,
+            op::CREATE_TRANSFERS,
+            payment(payer, payer, 4).pending(0).as_bytes()
+        ));
+    }
+    ledger
+}
+
+/// Returns the first changes, and the id and the user data of each account that the group has created.
+fn stream(ledger: &Ledger, flags: u32) -> (Vec<u8>, Vec<[u128; 2]>) {
+    let (mut changes, mut accounts) = (ChangesFilter::new_zeroed(), QueryFilter::new_zeroed());
+    (changes.limit, accounts.limit, accounts.flags) = (4.into(), 8_000.into(), flags.into());
+    let accounts = reply_to(ledger, op::QUERY_ACCOUNTS, accounts.as_bytes());
+    let accounts = <[Account]>::ref_from_bytes(&accounts)
+        .expect("accounts")
+        .iter();
+    (
+        reply_to(ledger, op::GET_CHANGES, changes.as_bytes()),
+        accounts
+            .map(|one| [one.id.get(), one.user_data_128.get()])
+            .collect(),
+    )
+}
+
+#[test]
+fn each_group_keeps_its_own_accounts_with_their_holds_and_limits() {
+    let (mut parent, next) = (
+        before_the_split(),
+        Directory::new(1).with(&[2], None).expect("a split"),
+    );
+    let before = stream(&parent, 0);
+    apply(
+        &mut parent,
+        op::PROPOSE_REASSIGNMENT,
+        &next.encode(Step::Propose as u8),
+    );
+    apply(&mut parent, op::REASSIGN, &next.encode(Step::Release as u8));
+    // The snapshot must not notice that the accounts are removed meanwhile.
+    parent.begin_snapshot();
+    apply(&mut parent, op::PULSE, &[]);
+    let mut child = loaded(&mut parent, 1);
+    apply(&mut child, op::REASSIGN, &next.encode(Step::Adopt as u8));
+    for (group, mut running, payer) in [(0, parent, 11), (1, child, 12)] {
+        running.begin_snapshot();
+        for mut ledger in [loaded(&mut running, group), running] {
+            assert!(
+                (2..=ACCOUNTS)
+                    .all(|id| ledger.account(id).is_some() == (ledger_of(id) == ledger_of(payer)))
+            );
+            assert!(
+                stream(&ledger, QueryFilter::CREATED_HERE)
+                    == if group == 0 {
+                        before.clone()
+                    } else {
+                        Default::default()
+                    }
+            );
+            let transfers = [
+                payment(21, payer, 4).posting(payer),
+                payment(22, payer, 7),
+                payment(23, payer, 6),
+                payment(24, payer, 4).posting(23 - payer),
+            ];
+            assert_eq!(
+                transfers.map(|one| is_created(&mut ledger, op::CREATE_TRANSFERS, one.as_bytes())),
+                [true, false, true, false]
+            );
+            assert_eq!(
+                ledger
+                    .account(payer + 2)
+                    .map(|one| one.credits_posted.get()),
+                Some(10)
+            );
+            assert_eq!(u128::from(ledger.audit().accounts.get()), ACCOUNTS / 2);
+        }
+    }
+}
