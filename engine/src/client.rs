@@ -330,7 +330,7 @@ impl Client {
         )?;
         connection.flush()?;
         let mut wait = slow_reads::Wait::new(head, deadline, latest);
-        let reply = loop {
+        let mut reply = loop {
             let left = wait.left(&mut connection)?;
             let frame = match connection.receive(left.min(LOOK)) {
                 // If the node has moved, its old machine may never close the connection.
@@ -354,6 +354,10 @@ impl Client {
             }
             wait.handle_other_reply(&reply, &frame.bulk);
         };
+        // A core does not know the groups that splits have added to other cores.
+        if reply.0.status == Status::UnknownGroup && core != self.core_of(node, head.group) {
+            reply.0.status = Status::WrongCore;
+        }
         // The connection is reused only after a complete exchange. Every error above drops it.
         self.connections.insert((node, core), connection);
         Ok(reply)

@@ -170,6 +170,27 @@ fn a_client_that_knows_no_split_posts_a_hold_of_the_new_group_without_its_ledger
 }
 
 #[test]
+fn an_export_has_the_moved_ledgers_and_is_refused_by_a_cluster_without_their_group() {
+    let (split, other) = (Cluster::of(1).started(), Cluster::of(1).started());
+    let (ledger, line) = (
+        client_of(&split),
+        format!("export --out {}", split.path("lake").display()),
+    );
+    let pay = |ids: std::ops::Range<u128>| {
+        results_of(ledger.create_transfers(&Vec::from_iter(
+            ids.map(|id| Transfer::new(id, 2, 1).between(1, 2)),
+        )))
+    };
+    results_of(ledger.create_accounts(&[1, 2].map(|id| Account::new(id, 2, 1))));
+    pay(1..BATCH);
+    split.remote().text("cluster split --ledgers 2");
+    pay(BATCH..BATCH + 1);
+    assert_eq!(split.remote().json(&line)["transfers"], BATCH as u64);
+    std::fs::remove_dir_all(split.path("lake/transfers/group=0")).expect("it is ours");
+    assert_eq!(other.remote().report(&line).1["error"]["code"], "E3014");
+}
+
+#[test]
 fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
     let mut cluster = Cluster::of(3)
         .cores(2)

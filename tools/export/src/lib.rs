@@ -53,6 +53,37 @@ impl Export {
         Folder::open(dir).map(Self)
     }
 
+    /// Removes the accounts of the groups from this number on, whose splits a restore has undone.
+    ///
+    /// # Errors
+    /// Fails if transfers of such a group were exported, or if a file cannot be used.
+    #[doc(hidden)]
+    pub fn truncate(&self, groups: u64) -> Result<(), ExportError> {
+        let later = |kind| -> Result<Vec<_>, ExportError> {
+            let all = folder::newest_first(&self.0.path.join(kind), "group=", "")?;
+            let group_of = |dir: &Path| {
+                dir.file_name()?
+                    .to_str()?
+                    .strip_prefix("group=")?
+                    .parse::<u64>()
+                    .ok()
+            };
+            Ok(all
+                .into_iter()
+                .filter_map(|dir| Some((group_of(&dir).filter(|group| *group >= groups)?, dir)))
+                .collect())
+        };
+        if let Some((group, _)) = later("transfers")?.first() {
+            return Err(engine::changes::ChangesError::UnknownPosition(GroupId(*group)).into());
+        }
+        let files = later("accounts")?
+            .into_iter()
+            .map(|(_, dir)| dir.join("accounts.parquet"));
+        files
+            .filter(|file| file.exists())
+            .try_for_each(|file| std::fs::remove_file(&file).map_err(ExportError::at(&file)))
+    }
+
     /// Brings the files of one group up to date. `progress` is called with each number of rows that
     /// were read.
     ///
@@ -66,10 +97,14 @@ impl Export {
         progress: &dyn Fn(u64),
     ) -> Result<Written, ExportError> {
         let directory = source.reassignments(group)?;
+        let split_at = directory
+            .as_ref()
+            .and_then(|it| it.splits().filter(|one| one.parent == group.0).last())
+            .map_or(0, |split| split.time);
         let (version, born_at) =
             directory.map_or((0, 0), |it| (it.version_of(group.0), it.born_at(group.0)));
         let source = &mut Remains::of(source, group)?;
-        let (transfers, time) = transfers::update(&self.0, source, group, progress)?;
+        let (transfers, time) = transfers::update(&self.0, source, group, split_at, progress)?;
         let time = if time == 0 { born_at } else { time };
         let accounts = accounts::update(&self.0, source, group, version, time, progress)?;
         Ok(Written {

@@ -154,6 +154,7 @@ pub(crate) fn update(
     folder: &Folder,
     source: &mut impl Source,
     group: GroupId,
+    split_at: u64,
     progress: &dyn Fn(u64),
 ) -> Result<(u64, u64), ExportError> {
     let dir = folder.path.join(format!("transfers/group={}", group.0));
@@ -164,7 +165,11 @@ pub(crate) fn update(
         source,
         group,
         progress,
-        newest: newest.first().map_or(0, |newest| newest.timestamp.get()),
+        // The query leaves out the ledgers that the group has given away.
+        newest: newest
+            .first()
+            .map_or(0, |newest| newest.timestamp.get())
+            .max(split_at),
         page: VecDeque::new(),
         after: end.last,
         has_ended: false,

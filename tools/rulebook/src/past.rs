@@ -154,7 +154,7 @@ pub(crate) fn replay(
     let mut each = |one: &Happening| {
         if directory
             .as_ref()
-            .is_none_or(|it| it.group_of(one.facts.ledger) == group)
+            .is_none_or(|it| it.group_of(one.facts.debit.ledger) == group)
         {
             each(one)
         }

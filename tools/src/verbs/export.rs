@@ -137,7 +137,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 run.check_residency(&mut client)?;
                 client
                     .with_directory(|client, directory| {
-                        (0..directory.groups()).try_for_each(|group| run.update(client, group))
+                        (0..directory.groups()).try_for_each(|group| run.update(client, group))?;
+                        run.truncate(directory.groups())
                     })
                     .map_err(|error| unanswered(&error, arguments.nodes.addresses_text()))?
             })?
@@ -229,6 +230,12 @@ impl ExportRun<'_> {
         Ok(())
     }
 
+    fn truncate(&self, groups: u64) -> Result<(), Failure> {
+        self.export
+            .truncate(groups)
+            .map_err(|error| failure(&error, self.arguments))
+    }
+
     fn update(&mut self, source: &mut impl Source, group: u64) -> Result<(), Failure> {
         self.bar.set_message(format!("group {group}"));
         let written = self
@@ -315,7 +322,7 @@ impl Backup {
                 fs::remove_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
             }
         }
-        Ok(())
+        run.truncate(route.groups.len() as u64)
     }
 }
 

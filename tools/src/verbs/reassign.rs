@@ -159,14 +159,16 @@ pub(super) fn settlement_ledgers(
         refused("the nodes have no reports of the other regions yet; wait a few seconds")
     })?;
     for region in &bank.regions {
-        // Earlier versions reject the payments that a group from a split begins.
+        // Earlier versions reject the payments that a group from a split begins. A payment to a region that is
+        // down would make the split wait, and with it all writes in its ledgers.
         let reports = Option::<Vec<_>>::from_iter(
             region
                 .nodes
                 .iter()
                 .map(|node| node.settlement_ledgers.as_deref()),
         );
-        let Some(reports) = reports.filter(|all| !all.is_empty()) else {
+        let Some(reports) = reports.filter(|all| !all.is_empty() && !region.health.is_down())
+        else {
             return Err(refused(&format!(
                 "region {} is down, is starting or has a node of an earlier version; `quorate status --bank` shows which",
                 region.name

@@ -104,18 +104,26 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
     })
 }
 
+fn is_inherited(books: &Books, number: u128) -> bool {
+    let rows = books.ownership.inherited.rows;
+    rows > 0
+        && books
+            .transfers
+            .row_of(number)
+            .is_some_and(|row| row.0 < rows)
+}
+
 /// Returns the group's part of a transaction as it was when the table had `end` rows.
 fn trace_of(books: &Books, number: u128, end: usize) -> Option<PaymentTrace> {
     let answer = books.state_before(number, end, 0);
     let state = Some(answer.state.get()).filter(|state| *state != State::Unknown as u32)?;
-    // The parent reports the parts from before a split.
-    if books
-        .transfers
-        .row_of(number)
-        .is_some_and(|row| row.0 < books.ownership.inherited.rows)
-    {
-        return None;
-    }
+    // The parent reports a part from before a split. Here its record only keeps the number from being used.
+    let state = if is_inherited(books, number) {
+        State::Void as u32
+    } else {
+        state
+    };
+
     let record = books.record_of(number).unwrap_or_default();
     let since = match (books.transactions.intents.get(number), record.ending) {
         (Some(intent), _) => Some(intent.head.since.get()),
@@ -169,7 +177,10 @@ pub(crate) fn trace(books: &Books, id: u128) -> Box<dyn Cursor> {
                 }
             }
         }
-        if let Some(trace) = number.and_then(|number| trace_of(books, number, end)) {
+        if let Some(trace) = number
+            .filter(|number| !is_inherited(books, *number))
+            .and_then(|number| trace_of(books, number, end))
+        {
             slice.reply.extend_from_slice(trace.as_bytes());
         }
         true

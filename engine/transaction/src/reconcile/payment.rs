@@ -101,7 +101,11 @@ impl Payment {
     pub(super) fn voids(&self, map: &Regions) -> Vec<(u64, Resolve)> {
         let next = |(group, part): (u64, &PaymentPart)| {
             let decider = map.current_address(part.decider.get())?;
-            let is_decided = (self.0.get(&decider)).is_some_and(|at| !at.is(State::Reserved));
+            // A restore may have undone the split that had made the decider.
+            let is_gone =
+                address::group(decider) >= map.of_cluster(address::cluster(decider))?.groups;
+            let is_decided =
+                is_gone || (self.0.get(&decider)).is_some_and(|at| !at.is(State::Reserved));
             Some((
                 if is_decided { group } else { decider },
                 void(part.number.get()),

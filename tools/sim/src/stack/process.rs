@@ -169,7 +169,7 @@ impl Process {
             mail.wake_by(self.actor(), due.clamp(now.0 + 1, self.sweep_at));
         }
         if let Some(reconciliation) = &mut self.reconciliation {
-            reconciliation.turn(now.0);
+            reconciliation.turn(world, now.0);
         }
         if let Some(resolver) = &mut self.early_resolver {
             resolver.turn(world);

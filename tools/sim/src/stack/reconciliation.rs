@@ -17,6 +17,8 @@ pub(super) struct Reconciliation {
     answers: Vec<Option<Vec<u8>>>,
     first_token: u64,
     open: usize,
+    /// The number of groups that the first cluster had at the beginning.
+    groups: u64,
     /// The result, once the run has ended.
     pub(super) result: Option<Result<Report, Interrupted>>,
 }
@@ -33,21 +35,21 @@ impl Reconciliation {
             }
             (one.cluster as u32, caller)
         });
-        // A group that does not exist yet interrupts the run, so no split makes it miss a part.
-        let mut with_splits = map.clone();
-        with_splits.all[0].groups = world.plan.asked.topology.clusters[0].groups;
+        let (mut with_splits, groups) = (map.clone(), world.groups_after_splits());
+        with_splits.all[0].groups = groups;
         Self {
             reconciler: Reconciler::new(&with_splits, Options::new(WALL_START_NS + world.now)),
             callers: callers.collect(),
             answers: Vec::new(),
             first_token: 1,
             open: 0,
+            groups,
             result: None,
         }
     }
 
     /// Collects answers, and sends the next round of requests when the last has ended.
-    pub(super) fn turn(&mut self, now: u64) {
+    pub(super) fn turn(&mut self, world: &World, now: u64) {
         for (_, caller) in &mut self.callers {
             for (token, answer) in caller.drive(now) {
                 self.answers[(token - self.first_token) as usize] = answer.map(Vec::from);
@@ -55,6 +57,10 @@ impl Reconciliation {
             }
         }
         while self.open == 0 && self.result.is_none() {
+            // The command's client would have its reads refused after a split.
+            if world.groups_after_splits() > self.groups {
+                self.answers.fill(None);
+            }
             self.first_token += self.answers.len() as u64;
             let requests = match self.reconciler.step(std::mem::take(&mut self.answers)) {
                 Step::Ask(requests) => requests,

@@ -10,7 +10,7 @@ use raft::state_machine::StateMachine;
 use transaction::Ask;
 
 use super::bank::ledger;
-use super::{FIRST_SEED, MILLISECOND, Stack};
+use super::{FIRST_SEED, FIRST_STORE_SEED, MILLISECOND, Stack};
 use crate::chance::Chance;
 use crate::ledger_reads::{changes, changes_with, read};
 use crate::machine::Workload;
@@ -25,7 +25,7 @@ pub(crate) const GROUPS: u64 = 4;
 /// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do. From 95,000 on, the cluster
 /// is the first of several regions.
 pub(crate) fn are_made_with(seed: u64, options: &Asked) -> bool {
-    seed >= FIRST_SEED
+    (FIRST_SEED..FIRST_STORE_SEED).contains(&seed)
         && seed / 10_000 % 10 == 9
         && options.workload == Workload::Chains
         && (options.topology.clusters.len() > 1) == (seed % 10_000 >= 5_000)
@@ -105,6 +105,18 @@ impl World {
         let reply: Vec<u8> =
             self.newest(Scope::new(0, 0), |ledger| read(ledger, GET_DIRECTORY, &[]))?;
         Some(Listing::decode(&reply)?.published)
+    }
+
+    /// Returns the number of groups that the first cluster has, according to the splits that any replica has applied.
+    pub(super) fn groups_after_splits(&self) -> u64 {
+        let replicas = self
+            .nodes
+            .iter()
+            .filter(|node| node.cluster == 0)
+            .flat_map(Node::replicas);
+        let last = replicas.filter_map(|one| one.machine.ownership()?.splits().pop());
+        last.map(|split| split.child + 1)
+            .fold(self.plan.founding_groups(0), u64::max)
     }
 
     /// Lets faults and membership changes include the groups that some node has added.
