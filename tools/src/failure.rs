@@ -110,6 +110,10 @@ impl Failure {
         format!("{}\n{}", self.cause, self.location)
     }
 
+    pub(crate) fn cause(&self) -> &str {
+        &self.cause
+    }
+
     /// Returns the title and the first line of the location, without the cause.
     pub(crate) fn brief(&self) -> String {
         format!(

@@ -2,13 +2,14 @@
 //!
 //! A command only proposes the next version of the directory and waits, because the nodes carry it out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::Args;
 use engine::clock::SystemClock;
+use engine::region::bank::Bank;
 use engine::{Client, GroupId};
 use ledger::directory::{Directory, LEDGERS_MAX, Listing, Step, StepStatus};
 use ledger::instruction::operation::PROPOSE_REASSIGNMENT;
@@ -38,6 +39,7 @@ Examples:
   quorate cluster assign --addresses 10.0.0.1:4000
   quorate cluster assign --addresses 10.0.0.1:4000 --ledgers 756 --group 2";
 
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The time for which a command waits unless it is given another.
@@ -145,6 +147,26 @@ pub(super) fn check_cluster(survey: &Survey<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Waits for a view of the bank in which a node has begun and completed a new lookup of the map's accounts.
+fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
+    let (began, mut first) = (SystemClock.now(), BTreeMap::new());
+    while Duration::from_nanos(SystemClock.now().since(began)) < REPORT_TIMEOUT {
+        let bank = super::status::bank::fetch(nodes, REPORT_TIMEOUT)?;
+        let mut own = bank
+            .iter()
+            .filter_map(|bank| bank.region(&bank.seen_from))
+            .flat_map(|region| &region.nodes);
+        // The first report may be one lookup old, and another may have been under way.
+        if own.any(|one| {
+            one.settlement_lookups > *first.entry(one.node).or_insert(one.settlement_lookups) + 2
+        }) {
+            return Ok(bank);
+        }
+        polling::pause(10 * PAUSE);
+    }
+    Ok(None)
+}
+
 /// Returns the ledgers that must stay in their groups, because other regions settle in them.
 pub(super) fn settlement_ledgers(
     nodes: &Nodes,
@@ -155,8 +177,8 @@ pub(super) fn settlement_ledgers(
         return Ok(ledgers);
     }
     let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
-    let bank = super::status::bank::fetch(nodes, Duration::from_secs(5))?.ok_or_else(|| {
-        refused("the nodes have no reports of the other regions yet; wait a few seconds")
+    let bank = fresh_view(nodes)?.ok_or_else(|| {
+        refused("the nodes have no recent reports of the regions; see `quorate status --bank`")
     })?;
     for region in &bank.regions {
         // Earlier versions reject the payments that a group from a split begins. A payment to a region that is

@@ -8,6 +8,7 @@ mod measurement;
 mod planner;
 mod splits;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,12 @@ use serde::Serialize;
 
 use self::measurement::Measurement;
 use self::planner::{CoreChange, MOVES_MAX, Move, MoveKind};
-use self::splits::Split;
+use self::splits::{MeasuredLedgers, Split};
 use super::reassign;
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
+use crate::client::rules_if_readable;
 use crate::failure::Failure;
 use crate::membership_change::{Plan, Survey};
 use crate::nodes::Nodes;
@@ -105,8 +107,8 @@ fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, F
     let measured = Measurement::take(&arguments.nodes, survey, &voters, arguments.duration)?;
     let groups = Vec::from_iter(measured.groups.into_values());
     let splits = reassign::check_cluster(survey)
-        .and_then(|()| reassign::settlement_ledgers(&arguments.nodes, survey))
-        .inspect_err(|failure| log::info!("no group can be split: {}", failure.evidence()))
+        .and_then(|()| staying_ledgers(&arguments.nodes, survey, &measured.ledgers))
+        .inspect_err(|failure| log::info!("no group can be split: {}", failure.cause()))
         .map(|staying| splits::plan(&measured.nodes, &groups, &measured.ledgers, &staying));
     let moves = assignment
         .as_ref()
@@ -116,6 +118,28 @@ fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, F
         splits.unwrap_or_default(),
         moves.unwrap_or_default(),
     ))
+}
+
+/// Returns the ledgers into which other regions pay, and those that share an owner's total with others.
+fn staying_ledgers(
+    nodes: &Nodes,
+    survey: &Survey<'_>,
+    measured: &MeasuredLedgers,
+) -> Result<BTreeSet<u32>, Failure> {
+    let policies = rules_if_readable(
+        rulebook::stored::current(&mut nodes.client(Duration::from_secs(30))?),
+        nodes,
+    )?;
+    let shares_total = |ledger: &u32| {
+        policies.iter().any(|policy| {
+            policy
+                .total_over(|all| all.contains(*ledger) && all.ranges().flatten().nth(1).is_some())
+                .is_some()
+        })
+    };
+    let mut staying = reassign::settlement_ledgers(nodes, survey)?;
+    staying.extend(measured.numbers().filter(shares_total));
+    Ok(staying)
 }
 
 /// Returns the splits that were made. The rules may forbid some, which must not prevent the moves.
@@ -131,7 +155,7 @@ fn make_splits(arguments: &Arguments, splits: Vec<Split>) -> Result<Vec<Split>, 
         ) {
             Ok(_) => made.push(split),
             Err(failure) if failure.is(&cluster::REASSIGNMENT_REFUSED) => {
-                log::warn!("it is left out: {}", failure.evidence())
+                log::warn!("it is left out: {}", failure.cause())
             }
             Err(failure) => return Err(failure),
         }

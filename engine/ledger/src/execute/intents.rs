@@ -127,9 +127,9 @@ impl Transacting<'_> {
     /// group records that cause, so that all coordinators of the chain route its next attempt alike.
     pub(super) fn intend_moved(&mut self, request: &Reserve, own: &[Transfer]) -> Answer {
         let (context, number, now) = (request.context(), request.number.get(), self.at.first);
-        if !self.books.has_rows_for(&context, OBJECTION_ROWS)
-            || self.books.transactions.has_promised(number)
-        {
+        if !self.books.has_rows_for(&context, OBJECTION_ROWS) {
+            return self.without_room(number, &context, own);
+        } else if self.books.transactions.has_promised(number) {
             return Answer::new(State::Busy, now);
         }
         let head = IntentHead {

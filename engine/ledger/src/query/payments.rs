@@ -117,14 +117,11 @@ fn is_inherited(books: &Books, number: u128) -> bool {
 fn trace_of(books: &Books, number: u128, end: usize) -> Option<PaymentTrace> {
     let answer = books.state_before(number, end, 0);
     let state = Some(answer.state.get()).filter(|state| *state != State::Unknown as u32)?;
-    // The parent reports a part from before a split. Here its record only keeps the number from being used.
-    let state = if is_inherited(books, number) {
-        State::Void as u32
-    } else {
-        state
+    // The parent reports a part from before a split. Here its record is only a tombstone.
+    let (state, record) = match is_inherited(books, number) {
+        true => (State::Void as u32, Record::default()),
+        false => (state, books.record_of(number).unwrap_or_default()),
     };
-
-    let record = books.record_of(number).unwrap_or_default();
     let since = match (books.transactions.intents.get(number), record.ending) {
         (Some(intent), _) => Some(intent.head.since.get()),
         (None, Some(ending)) => Some(ending.since),

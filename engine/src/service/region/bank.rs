@@ -76,10 +76,13 @@ pub struct NodeReport {
     pub open_payments: u64,
     /// The age of the oldest open payment.
     pub oldest_open_ns: u64,
-    /// The ledgers of the accounts that the map names in its region, which must stay in their groups. It is `None`
+    /// The ledgers of its region's `accounts_of`, which must stay in their groups. It is `None`
     /// until the node has looked them up, and in earlier versions.
     #[doc(hidden)]
     pub settlement_ledgers: Option<Vec<u32>>,
+    /// The number of times that it has looked those accounts up.
+    #[doc(hidden)]
+    pub settlement_lookups: u64,
 }
 
 /// A region's link to another one.

@@ -1,4 +1,4 @@
-//! Finds the ledgers of the accounts that the map names in this region.
+//! Finds the ledgers of the accounts that the map lets other regions debit.
 //!
 //! Other regions find a ledger's group by the map alone, so no split or assignment may move these ledgers.
 
@@ -24,11 +24,7 @@ impl SettlementLedgers {
     /// Returns the ledgers in ascending order, unless a group does not answer.
     pub(super) async fn look_up(&mut self, calls: &Calls, map: &Regions) -> Option<Vec<u32>> {
         let own = map.of_cluster(calls.layout().cluster as u32)?;
-        let lists = own
-            .accounts_of
-            .values()
-            .chain(map.recovery(own).settlement.values());
-        let ids = BTreeSet::from_iter(lists.flatten().copied());
+        let ids = BTreeSet::from_iter(own.accounts_of.values().flatten().copied());
         self.by_account.retain(|id, _| ids.contains(id));
         for group in 0..calls.groups() {
             let missing = Vec::from_iter(

@@ -48,7 +48,9 @@ impl Finding {
         let open = match self {
             Self::Troubles(troubles) => return region.report(Source::Watch, troubles),
             Self::SettlementLedgers(ledgers) => {
-                return region.findings().own.settlement_ledgers.clone_from(ledgers);
+                let own = &mut region.findings().own;
+                own.settlement_lookups += 1;
+                return own.settlement_ledgers.clone_from(ledgers);
             }
             Self::OpenPayments(open) => open,
         };

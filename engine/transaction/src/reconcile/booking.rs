@@ -38,25 +38,41 @@ pub(super) struct Bookkeeper {
     is_dry_run: bool,
     /// The suspense account of each group and ledger.
     suspense: BTreeMap<(u64, u32), u128>,
+    /// The ledger and the group of each account that the map names.
+    ledgers: BTreeSet<(u32, u64)>,
 }
 
 impl Bookkeeper {
-    /// Looks the map's suspense accounts up, to learn their ledgers.
+    /// Looks the map's accounts up, to learn their ledgers and groups.
     pub(super) async fn new(
         map: &Regions,
         exchange: &Exchange,
         is_dry_run: bool,
     ) -> Result<Self, Interrupted> {
         let queries = map.all.iter().flat_map(|region| {
-            let ids = &map.recovery(region).suspense;
+            let recovery = map.recovery(region);
+            let ids = Vec::from_iter(
+                recovery
+                    .suspense
+                    .iter()
+                    .chain(recovery.settlement.values().flatten())
+                    .copied(),
+            );
             (0..region.groups).map(move |group| (address::of(region.cluster, group), ids.clone()))
         });
         let found: ByGroup<Account> = exchange
             .look_up(operation::LOOKUP_ACCOUNTS, queries.collect())
             .await?;
-        let mut suspense = BTreeMap::new();
+        let (mut suspense, mut ledgers) = (BTreeMap::new(), BTreeSet::new());
         for (group, accounts) in found {
-            for account in accounts {
+            ledgers.extend(accounts.iter().map(|one| (one.ledger.get(), group)));
+            let region = map
+                .of_cluster(address::cluster(group))
+                .ok_or(Interrupted { group })?;
+            for account in accounts
+                .iter()
+                .filter(|one| map.recovery(region).suspense.contains(&one.id.get()))
+            {
                 suspense
                     .entry((group, account.ledger.get()))
                     .or_insert(account.id.get());
@@ -67,7 +83,18 @@ impl Bookkeeper {
             exchange: exchange.clone(),
             is_dry_run,
             suspense,
+            ledgers,
         })
+    }
+
+    /// Returns the group that has a leg's ledger now. A split may have given it to a later group.
+    fn group_of(&self, leg: &Leg) -> u64 {
+        let ledger = leg.transfer.ledger.get();
+        let found = self
+            .ledgers
+            .range((ledger, leg.group)..=(ledger, leg.group | u64::from(u32::MAX)))
+            .next();
+        found.map_or(leg.group, |(_, group)| *group)
     }
 
     fn region_of(&self, leg: &Leg) -> &Region {
@@ -175,7 +202,7 @@ impl Bookkeeper {
         let leg = &case.legs[due.leg];
         let (original, ledger) = (&leg.transfer, leg.transfer.ledger.get());
         let account = |is_cleared: bool, id: u128| {
-            let suspense = self.suspense.get(&(leg.group, ledger)).copied();
+            let suspense = self.suspense.get(&(self.group_of(leg), ledger)).copied();
             let lacks = || Obstacle::NoSuspenseAccount(self.region_of(leg).name.clone(), ledger);
             is_cleared.then_some(id).or(suspense).ok_or_else(lacks)
         };
@@ -234,8 +261,8 @@ impl Bookkeeper {
             let (number, leg) = (cases[due.case].number, &cases[due.case].legs[due.leg]);
             for attempt in 0..ATTEMPTS_LOOKED_UP {
                 let id = numbers::counter_entry(number, leg.transfer.id.get(), attempt);
-                queries.entry(leg.group).or_default().push(id);
-                positions.insert((leg.group, id), (at, attempt));
+                queries.entry(self.group_of(leg)).or_default().push(id);
+                positions.insert((self.group_of(leg), id), (at, attempt));
             }
         }
         let found: ByGroup<Transfer> = self
@@ -273,7 +300,7 @@ impl Bookkeeper {
         let (mut entries, mut sent) = (ByGroup::new(), ByGroup::new());
         for due in dues {
             let case = &mut *cases[due.case];
-            let group = case.legs[due.leg].group;
+            let group = self.group_of(&case.legs[due.leg]);
             match self.entry(case, &due) {
                 Ok(transfer) if self.is_dry_run => {
                     case.legs[due.leg].entry = Some(Entry {

@@ -53,7 +53,7 @@ pub(super) struct Bank {
     settles: bool,
     /// True if each account is its own owner.
     has_owners: bool,
-    /// True if the first region splits its only group, so that it settles only in the ledger that stays there.
+    /// True if the first region splits its only group, so that others pay only into the ledger that stays there.
     has_splits: bool,
     /// The map with all clusters; `None` if there is only one.
     map: Option<Arc<Regions>>,
@@ -148,7 +148,12 @@ impl Bank {
     /// Returns the lines of a map of this many regions that name the accounts of `cluster`.
     fn account_lines(&self, cluster: usize, regions: usize) -> String {
         let ids = |first: u64, count: u64| {
-            let groups = 0..self.founding_groups(cluster).min(OPEN_GROUPS);
+            let is_own = (SUSPENSE..OWED_BY).contains(&first);
+            let groups = 0..OPEN_GROUPS.min(if is_own {
+                self.clusters[cluster].0
+            } else {
+                self.founding_groups(cluster)
+            });
             let ids = groups
                 .flat_map(|group| (first..first + count).map(move |at| account_id(group, at)));
             format!("{:?}", Vec::from_iter(ids.map(|id| id.to_string())))
@@ -326,11 +331,7 @@ impl Bank {
 
     /// Returns the two transfers by which a customer pays one in another region.
     fn settled_transfers(&self, local_cluster: usize, other: usize, chance: &mut Chance) -> Events {
-        let (here, mut paid) = self.drawn_in(
-            self.settling_group_in(local_cluster, chance),
-            CLOSED_ACCOUNT,
-            chance,
-        );
+        let (here, mut paid) = self.transfer(local_cluster, local_cluster, chance);
         let (there, mut received) = self.drawn_in(
             self.settling_group_in(other, chance),
             CLOSED_ACCOUNT,

@@ -69,6 +69,10 @@ pub(super) fn plan(
 }
 
 impl MeasuredLedgers {
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u32> {
+        self.rates.values().flat_map(BTreeMap::keys).copied()
+    }
+
     /// Adds one of the `polls` results of a period.
     pub(super) fn add(&mut self, load: &ClusterLoad, period: usize, polls: f64) {
         for one in &load.ledgers {
