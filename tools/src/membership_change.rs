@@ -388,6 +388,13 @@ impl<'a> Survey<'a> {
             if knowledge(&first.progress) >= knowledge(&self.newest) {
                 self.newest = first.progress.clone();
                 self.pool = Pool::decode(&first.pool).ok();
+                // A node that has left the groups of core 0 may still have the only copies of others.
+                let members = &mut self.newest.nodes.nodes;
+                for node in cores.iter().flat_map(|core| &core.progress.nodes.nodes) {
+                    if self.pool.is_some() && members.iter().all(|one| one.id != node.id) {
+                        members.push(node.clone());
+                    }
+                }
             }
         }
         let cores = Vec::from_iter(cores.into_iter().map(|core| core.progress));

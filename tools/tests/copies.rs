@@ -219,6 +219,27 @@ fn a_sole_founder_with_a_new_disk_does_not_found_its_former_groups_again() {
 }
 
 #[test]
+fn a_node_with_the_only_copy_of_a_group_on_its_second_core_is_removed() {
+    let cluster = Cluster::of(3)
+        .groups(3)
+        .cores(2)
+        .flags("--awake-us=0")
+        .started();
+    operator(&cluster).await_health();
+    assert_eq!(
+        holders(&change(&cluster, "--copies 1"))[1],
+        BTreeSet::from([1])
+    );
+    let after = holders(&change(&cluster, "--remove 2"));
+    assert!(
+        after
+            .iter()
+            .all(|nodes| nodes.len() == 1 && !nodes.contains(&1)),
+        "{after:?}"
+    );
+}
+
+#[test]
 fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
     let mut cluster = founded(4);
     let ledger = LedgerClient::new(cluster.layout()).expect("a client");

@@ -182,7 +182,7 @@ pub(super) fn settlement_ledgers(
     })?;
     for region in &bank.regions {
         // Earlier versions reject the payments that a group from a split begins. A payment to a region that is
-        // down would make the split wait, and with it all writes in its ledgers.
+        // down would make the split wait.
         let reports = Option::<Vec<_>>::from_iter(
             region
                 .nodes

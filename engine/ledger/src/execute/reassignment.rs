@@ -12,6 +12,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rules::rights::Right;
+
 use crate::records::directory::{Directory, Listing, Step, StepStatus};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -104,17 +106,22 @@ impl Books {
         };
         let open = &self.transactions;
         // Accounts have their ledger at the same offset as transfers.
-        let oldest = open
-            .since
-            .keys()
-            .filter_map(|one| open.intents.get(*one))
-            .filter(|intent| intent.events.iter().any(|event| leaves(event.ledger.get())))
-            .map(|intent| intent.head.since.get())
-            .min();
+        let intents = open.since.keys().filter_map(|one| open.intents.get(*one));
+        let intents = Vec::from_iter(
+            intents.filter(|intent| intent.events.iter().any(|event| leaves(event.ledger.get()))),
+        );
         if last.is_split {
-            // New writes in the ledgers wait from here on, which they must not do behind a stalled transaction.
-            if oldest.is_none_or(|since| now.saturating_sub(since) < STALLED_NS) {
-                self.ownership.staying = Some(OwnLedgers::new(last.from, next.clone()));
+            // Local writes must not wait for another region, and no write for a transaction that is stalled.
+            let is_stalled = intents
+                .iter()
+                .any(|one| now.saturating_sub(one.head.since.get()) >= STALLED_NS);
+            let kept = (!is_stalled).then(|| OwnLedgers::new(last.from, next.clone()));
+            let is_local = intents
+                .iter()
+                .all(|one| one.head.first_group.get() >> 32 == 0);
+            self.ownership.paying_abroad = kept.clone().filter(|_| !is_local);
+            if is_local && !is_stalled {
+                self.ownership.staying = kept;
             }
         } else if self
             .accounts
@@ -123,7 +130,7 @@ impl Books {
         {
             return (StepStatus::HasAccounts, next.clone());
         }
-        if open.has_reservations() || oldest.is_some() {
+        if open.has_reservations() || !intents.is_empty() {
             return (StepStatus::Busy, next.clone());
         }
         let table = self.transfers.rows();
@@ -234,7 +241,10 @@ impl Books {
     pub(crate) fn has_moved(&self, events: &[Transfer]) -> bool {
         let ledger = |event: &Transfer| match omits_ledger(event) {
             true if self.transfers.find(event.id.get()).is_none() => {
-                self.ledger_of_pending(event).unwrap_or(0)
+                // A client without the right must not learn that the pending transfer exists.
+                self.ledger_of_pending(event)
+                    .filter(|ledger| self.rules.allows(Right::Pay, *ledger))
+                    .unwrap_or(0)
             }
             _ => event.ledger.get(),
         };

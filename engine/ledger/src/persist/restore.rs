@@ -221,7 +221,7 @@ impl Restore {
                 (books.transactions.undelegated).extend(numbers.iter().map(|one| one.get()));
             }
             Section::Intents => self.intents.extend_from_slice(elements),
-            Section::Ownership if self.ownership.len() > 3 * ENCODED_BYTES_MAX => {
+            Section::Ownership if self.ownership.len() > 4 * ENCODED_BYTES_MAX => {
                 return Err(malformed);
             }
             Section::Ownership => self.ownership.extend_from_slice(elements),

@@ -302,8 +302,7 @@ impl Stack {
         cluster: usize,
     ) -> Result<Option<u64>, Broken> {
         let may_be_erased = world.plan.has_backup();
-        // A split holds new writes back until the open payments with other regions have ended.
-        let may_be_held = cluster == 0 && world.plan.has_splits() && self.bank.map(false).is_some();
+
         let (now, (since, call)) = (world.now, &mut client.bystander);
         if call.as_mut().and_then(result_of).is_some() {
             (*since, *call) = (now, None);
@@ -311,7 +310,6 @@ impl Stack {
             && now - *since > BYSTANDER_NS
             && !self.payments.is_excused(world, *since)
             && !may_be_erased
-            && !may_be_held
         {
             let text = format!(
                 "requests are isolated: cluster {cluster}: a transfer that depends on nothing has waited for {} ms",
