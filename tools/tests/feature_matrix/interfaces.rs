@@ -60,7 +60,9 @@ pub(super) fn connect(deployment: &Deployment, random: &mut Dice) -> Vec<Box<dyn
     if deployment.release >= Release::Third {
         let tls = deployment.path(&deployment.certificates());
         let host = format!("node-{}.bank.example", node.id);
-        let http = crate::http::roles::connect_to(&host, node.http, &tls, Some(SHOP));
+        let mut http = crate::http::roles::connect_to(&host, node.http, &tls, Some(SHOP));
+        // A connection has less time for its first request than for later ones.
+        http.accounts(&[super::features::CASH]);
         all.push(Box::new(http));
         all.push(Box::new(deployment.shell(SHOP)));
     }

@@ -157,7 +157,24 @@ fn search(
         rows: books.transfers.range_within(period),
         reversed: filter.reversed(),
     };
-    let wanted = Wanted::new(filter.ledger.get(), filter.code.get(), &amounts);
+    let mut wanted = Wanted::new(filter.ledger.get(), filter.code.get(), &amounts);
+    // After a split, the index skips the other group's rows, which may be nearly all of the history.
+    if let (Some(own), Some(ledgers), 0) = (
+        &books.ownership.own,
+        books.accounts.ledgers(),
+        filter.ledger.get(),
+    ) {
+        let keys = Vec::from_iter(
+            ledgers
+                .iter()
+                .filter(|one| own.contains(**one))
+                .map(|one| Key::new(Field::Ledger, (*one).into())),
+        );
+        if keys.is_empty() {
+            return known(Vec::new());
+        }
+        wanted.0.push(keys);
+    }
     let mut left = Left::of(filter.limit);
     let mut take = move |event: &EventRow, reply: &mut Vec<u8>| match transfer_in(event) {
         Some(one)

@@ -9,6 +9,7 @@
 //!   pages.
 
 use core::ops::Range;
+use std::collections::BTreeSet;
 
 use raft::state_machine::RestoreError;
 use zerocopy::little_endian::U128;
@@ -28,6 +29,9 @@ use crate::tables::cursors::Parked;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccountRow(pub(crate) u32);
 
+/// The most ledgers that the table lists.
+const LEDGERS_LISTED: usize = 256;
+
 pub(crate) struct AccountTable {
     rows: Freezing<AccountState>,
     rows_max: usize,
@@ -36,6 +40,8 @@ pub(crate) struct AccountTable {
     index: IdIndex,
     hasher: IdHasher,
     blocks: AccountBlocks,
+    /// The ledgers that have had accounts, up to one more than [`LEDGERS_LISTED`].
+    ledgers: BTreeSet<u32>,
     /// The pages that were used recently and are probably resident. It is `Some` only if rows may
     /// be in spill files.
     touched: Option<Touched>,
@@ -52,6 +58,7 @@ impl AccountTable {
             index: IdIndex::new(rows_max),
             hasher,
             blocks: AccountBlocks::default(),
+            ledgers: BTreeSet::new(),
             touched: None,
             parked: Parked::default(),
         }
@@ -138,6 +145,11 @@ impl AccountTable {
     /// Returns all accounts in order of creation, which is also the order of their timestamps.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &AccountState> {
         (0..self.rows.len()).map(|row| self.rows.get(row))
+    }
+
+    /// Returns at least the ledgers that have accounts, unless they are many.
+    pub(crate) fn ledgers(&self) -> Option<&BTreeSet<u32>> {
+        Some(&self.ledgers).filter(|all| all.len() <= LEDGERS_LISTED)
     }
 
     /// Returns the rows of the accounts that were created within `period`.
@@ -241,6 +253,7 @@ impl AccountTable {
         let row = u32::try_from(self.rows.len()).expect("limits keep row numbers in 31 bits");
         self.index.insert(self.hasher.hash(account.id), row);
         self.blocks.add(row as usize, account.ledger, account.code);
+        list(&mut self.ledgers, account.ledger);
         self.rows.push(account);
     }
 
@@ -272,12 +285,14 @@ impl AccountTable {
             AccountBlocks::default(),
             Parked::default(),
         );
+        self.ledgers.clear();
         let mut row = 0;
         self.rows.retain(|account| {
             let is_kept = keep(account);
             if is_kept {
                 self.index.insert(self.hasher.hash(account.id), row);
                 self.blocks.add(row as usize, account.ledger, account.code);
+                list(&mut self.ledgers, account.ledger);
                 row += 1;
             }
             is_kept
@@ -330,5 +345,11 @@ impl AccountTable {
             Some(touched) => self.rows.copied_bytes() + touched.bytes(),
         };
         rows + self.index.bytes() + self.blocks.bytes()
+    }
+}
+
+fn list(ledgers: &mut BTreeSet<u32>, ledger: u32) {
+    if ledgers.len() <= LEDGERS_LISTED {
+        ledgers.insert(ledger);
     }
 }
