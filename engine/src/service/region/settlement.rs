@@ -54,11 +54,14 @@ impl SettlementLedgers {
             .by_account
             .iter()
             .find(|(_, one)| directory.group_of(**one) != directory.group_at(**one, 0))?;
+        let what_to_do = "replace it in the map by an account in a ledger that has never moved";
         Some(Trouble {
-   what: kinds::SETTLEMENT_MOVED,
-   is_failure: true,
-   text: format!("the map names account {account}, but its ledger {ledger} was given to another group, where payments from other regions cannot reach it"),
-   what_to_do: "replace it in the map by an account in a ledger that quorate cluster assign does not list".to_owned(),
-  })
+            what: kinds::SETTLEMENT_MOVED,
+            is_failure: true,
+            text: format!(
+                "the map names account {account}, but its ledger {ledger} was given to another group, where payments from other regions cannot reach it"
+            ),
+            what_to_do: what_to_do.to_owned(),
+        })
     }
 }

@@ -159,7 +159,31 @@ impl Payments {
             }
             self.judge_spent_ids(scope, &journal)?;
         }
-        Ok(())
+        self.judge_accounts_found(world, bank)
+    }
+
+    /// Checks that no split has hidden an account. Rules, other regions and restores may do that rightly.
+    fn judge_accounts_found(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
+        if !world.plan.has_splits()
+            || world.plan.has_rules()
+            || bank.map(false).is_some()
+            || !self.restored.is_empty()
+        {
+            return Ok(());
+        }
+        let mut all = self
+            .requests
+            .all
+            .iter()
+            .flat_map(|request| self.judged(request));
+        let refused = all.find(|one| one.status == CreateTransferStatus::DebitAccountNotFound);
+        refused.map_or(Ok(()), |one| {
+            Err(broken(
+                one.scope,
+                one.event.id.get(),
+                "its account was not found",
+            ))
+        })
     }
 
     /// Returns a request's transfers with their statuses, or nothing if it was not answered.
