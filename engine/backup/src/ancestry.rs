@@ -106,7 +106,7 @@ impl Store {
             })
         };
         let listed = self.list_all(Kind::Split.row().place).await?;
-        // The names lack the times, which a split that is known already has.
+        // An object's name lacks the time of its split, so it must not replace a known split.
         let new = listed
             .iter()
             .filter_map(parse)

@@ -388,8 +388,8 @@ fn warn_of_other_groups(group: GroupId, groups: u64) {
     );
 }
 
-/// Reads a group's changes. It lacks the accounts of those that it has inherited in other groups' ledgers, so its
-/// parent supplies them.
+/// Reads a group's changes. An inherited change may name accounts that the group does not have. Such a
+/// change is read from the parent group instead.
 fn read_with_ancestors(
     client: &mut Client,
     directory: &Directory,

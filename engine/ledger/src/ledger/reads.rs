@@ -32,7 +32,7 @@ use crate::volumes::loader::Missed;
 /// The state of a read between two time slices. `Index` is the applied log index at its first
 /// slice.
 enum Paused {
-    /// The number says how often the accounts had been renumbered. After another time, the read starts again.
+    /// The `u32` counts the renumberings of the accounts. If it has changed, the read starts again.
     Cursor(Index, u32, Box<dyn Cursor>),
     Parked(Index, Table, Ticket),
     /// The read needs several slices, but this table has its maximum of paused cursors. The read

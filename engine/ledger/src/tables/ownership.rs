@@ -67,7 +67,8 @@ pub(crate) struct OwnershipTable {
     pub(crate) own: Option<Arc<OwnLedgers>>,
     /// The ledgers that the group will keep, while a split waits for the open transactions of the others.
     pub(crate) staying: Option<Arc<OwnLedgers>>,
-    /// The same ledgers at an earlier stage, in which only new payments with other regions wait.
+    /// The ledgers that the group will keep, while a split waits for open payments with other regions.
+    /// Only these ledgers may begin such payments meanwhile.
     pub(crate) paying_abroad: Option<Arc<OwnLedgers>>,
     /// In group 0, the cluster's directory, once a version was proposed.
     pub(crate) listing: Option<Listing>,
