@@ -380,14 +380,18 @@ impl IntentCoordinator {
         if !self.yielding.is_empty() {
             return self.yielding.clone();
         }
-        let mut due = Vec::new();
+        let (mut due, mut outdated_routing) = (Vec::new(), usize::MAX);
         let calm = self
             .contended_at
             .map_or(usize::MAX, |at| (self.first - at) / CHAINS_PER_INTENT);
         for at in (self.first..self.chains.len()).take(self.window.min(calm.max(1))) {
             let chain = &mut self.chains[at];
-            if chain.is_blocked() || chain.is_unrouted() {
+            // A chain must not reach a ledger's new group before an earlier one that still goes to the old group.
+            if chain.is_blocked() || chain.is_unrouted() || chain.routing() > outdated_routing {
                 break;
+            }
+            if chain.is_outdated() && !chain.is_done() {
+                outdated_routing = chain.routing();
             }
             chain.unblock(at == self.first);
             due.push(at);

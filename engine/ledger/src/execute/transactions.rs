@@ -14,7 +14,7 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record};
 use crate::records::status::CreateTransferStatus;
 use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, hash_of, id};
-use crate::records::transaction::{Context, DELEGATE, NUMBER_TAKEN, QUEUED, TELL, WITHDRAW};
+use crate::records::transaction::{Context, DELEGATE, MOVED, NUMBER_TAKEN, QUEUED, TELL, WITHDRAW};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -65,14 +65,19 @@ impl Transacting<'_> {
         }
         let answer = self.with_sites(head.number.get(), |this| match record {
             Some(record) => this.reserve_again(head, own, &record),
-            None if this.is_queued => Answer::new(State::Busy, this.at.first).because(0, QUEUED),
             None if has_intent && has_moved => this.intend_moved(head, own),
+            None if this.is_queued => Answer::new(State::Busy, this.at.first).because(0, QUEUED),
+
             None if has_intent => this.intend(head, all),
             None if has_moved => Answer::new(State::Refused, this.at.first)
                 .because(0, CreateTransferStatus::DebitAccountNotFound.number()),
             None => this.store_reservations(head, own),
         });
-        self.is_queued |= answer.state == State::Busy as u32;
+        // Such a chain may get another attempt, whose effects the later chains must see. Their intents
+        // would keep a result without those effects, and another coordinator of the request could use it.
+        let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
+        self.is_queued |= answer.state == State::Busy as u32
+            || may_restart && self.books.features.ordered_restarts;
         answer
     }
 

@@ -195,7 +195,8 @@ impl Context {
     /// The first event of the client's batch has the flag `imported`, so all events need it.
     pub const IMPORTS: u16 = 1 << 3;
     /// The previous part in the request comes earlier in the client's batch. If that part must
-    /// wait, this one is answered "busy" too, so that it cannot overtake it.
+    /// wait, this one is answered "busy" too, so that it cannot overtake it. From level 6 on, that also
+    /// holds if that part was voided, or its ledger has moved.
     pub const FOLLOWS: u16 = 1 << 4;
 
     /// All other groups have reserved, and this one decides. From level 6 on, it may then post its

@@ -109,6 +109,8 @@ pub struct Features {
     pub unique_account_ids: bool,
     /// The deciding group of a transaction can vote last, and post its events without an intent.
     pub last_agent: bool,
+    /// A group does not validate a chain behind one of the same request that may get another attempt.
+    pub ordered_restarts: bool,
 }
 
 impl Features {
@@ -144,6 +146,7 @@ impl Features {
             sessionless_chains: level >= ORIGINS_LEVEL,
             unique_account_ids: level >= ORIGINS_LEVEL,
             last_agent: level >= ORIGINS_LEVEL,
+            ordered_restarts: level >= ORIGINS_LEVEL,
         }
     }
 }

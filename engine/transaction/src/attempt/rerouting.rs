@@ -19,7 +19,7 @@ impl CommitAttempt {
         self.intents.is_some_and(|intents| intents.is_unrouted)
     }
 
-    pub(super) fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         self.intents.is_some_and(|intents| intents.is_outdated)
     }
 
