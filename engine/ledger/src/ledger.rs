@@ -14,6 +14,7 @@
 mod barriers;
 mod callers;
 mod lost_rows;
+mod memory_share;
 mod old_history;
 mod ownership;
 mod reads;
@@ -22,6 +23,7 @@ mod row_prefetch;
 mod transfer_rows;
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use raft::caller::{self, Caller};
@@ -108,6 +110,8 @@ pub struct Ledger {
     prefaulted: Option<ChunkSource>,
     /// The limits to which the tables grow automatically; see [`Self::grow_to`].
     growth: Option<TableRows>,
+    /// The number of groups that the node knows; see [`Self::share_memory_among`].
+    node_groups: Option<Arc<AtomicU64>>,
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.
     cache: Option<PageCache>,
@@ -169,6 +173,7 @@ impl Ledger {
             source: None,
             prefaulted: None,
             growth: None,
+            node_groups: None,
             barriers: Marks::default(),
             cache: None,
             maintenance: None,
@@ -512,6 +517,7 @@ impl Ledger {
             cluster: self.cluster,
             founding_groups: self.founding_groups,
             growth: self.growth,
+            node_groups: self.node_groups.take(),
             ..Self::empty(self.limits, self.hasher)
         };
         if let Some(source) = source {
@@ -560,7 +566,11 @@ impl Ledger {
     /// Returns the limits that the tables will have after automatic growth.
     fn grown(&self) -> TableRows {
         let wanted = self.growth.filter(|_| self.books.features.growing_tables);
-        self.books.grown(&self.limits, &wanted.unwrap_or_default())
+        let mut wanted = wanted.unwrap_or_default();
+        for rows in [&mut wanted.accounts, &mut wanted.pendings] {
+            rows.set(self.share_of(rows.get()));
+        }
+        self.books.grown(&self.limits, &wanted)
     }
 }
 
@@ -662,7 +672,8 @@ impl StateMachine for Ledger {
         if self.refuses_all(&request) {
             return Err(Refusal::Full);
         }
-        if adds && self.limits.chapter_rows > 0 && self.unattached() >= self.limits.unshelved_max {
+        if adds && self.limits.chapter_rows > 0 && self.unattached() as u64 >= self.unattached_max()
+        {
             return Err(Refusal::Busy);
         }
         Ok(Admission::Write)
@@ -931,7 +942,7 @@ impl StateMachine for Ledger {
         if self.limits.chapter_rows == 0 {
             return (0, 0);
         }
-        (self.unattached() as u64, self.limits.unshelved_max as u64)
+        (self.unattached() as u64, self.unattached_max())
     }
 
     fn due_chapter(&self) -> Option<u64> {

@@ -1,5 +1,8 @@
 //! Tests that a split divides the accounts, and leaves the old group's stream as it was.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use ledger::account::{Account, AccountFlags};
 use ledger::change::ChangesFilter;
 use ledger::credit_limit::CreditLimit;
@@ -9,6 +12,7 @@ use ledger::instruction::operation as op;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::status::CreateResult;
+use ledger::transaction::{Answer, Context, RESTARTED, Reserve, Resolve, State};
 use ledger::transfer::Transfer;
 use raft::state_machine::{Admission, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
@@ -160,4 +164,69 @@ fn each_group_keeps_its_own_accounts_with_their_holds_and_limits() {
             assert_eq!(u128::from(ledger.audit().accounts.get()), ACCOUNTS / 2);
         }
     }
+}
+
+#[test]
+fn no_chain_is_validated_behind_one_that_may_get_another_attempt() {
+    let (mut ledger, next) = (
+        before_the_split(),
+        Directory::new(1).with(&[2], None).expect("a split"),
+    );
+    apply(
+        &mut ledger,
+        op::PROPOSE_REASSIGNMENT,
+        &next.encode(Step::Propose as u8),
+    );
+    apply(&mut ledger, op::REASSIGN, &next.encode(Step::Release as u8));
+    let void = Resolve {
+        number: (1 << 32).into(),
+        status: RESTARTED.into(),
+        ..Resolve::default()
+    };
+    apply(&mut ledger, op::RESOLVE, void.as_bytes());
+    let part = |(chain, payer): (u128, u128)| {
+        let mut context = Context::default();
+        (context.fingerprint, context.flags) = (
+            (chain as u64).into(),
+            (Context::AT_HOME | Context::FOLLOWS).into(),
+        );
+        let head = Reserve {
+            number: (chain << 32).into(),
+            events: 1.into(),
+            ..Reserve::default()
+        };
+        [
+            head.with_context(context).as_bytes(),
+            payment(20 + chain, payer, 1).as_bytes(),
+        ]
+        .concat()
+    };
+    // The first chain was voided, the ledger of the second has moved, and the third is valid.
+    let states = [(1, 11), (2, 12), (3, 11)].map(|earlier| {
+        let reply = apply(
+            &mut ledger,
+            op::RESERVE,
+            &[earlier, (4, 11)].map(part).concat(),
+        );
+        State::from_number(
+            <[Answer]>::ref_from_bytes(&reply).expect("answers")[1]
+                .state
+                .get(),
+        )
+    });
+    assert_eq!(
+        states,
+        [State::Busy, State::Busy, State::Reserved].map(Some)
+    );
+}
+
+#[test]
+fn the_rows_in_memory_are_divided_among_the_groups_down_to_two_chapters() {
+    let (mut ledger, groups) = (empty(0), Arc::new(AtomicU64::new(0)));
+    ledger.share_memory_among(Arc::clone(&groups));
+    let limits = [1, 8, 4_000].map(|count| {
+        groups.store(count, Ordering::Relaxed);
+        ledger.backlog().1
+    });
+    assert_eq!(limits, [1 << 24, 1 << 21, 1 << 17]);
 }

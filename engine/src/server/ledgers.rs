@@ -1,6 +1,7 @@
 //! Creates the ledgers of a server, with limits and memory that suit the machine.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ledger::capacity::TableRows;
 use ledger::ledger::{ChunkSource, Ledger};
@@ -57,10 +58,12 @@ impl Memory {
             self.history_cache.map_or(2 * share, |bytes| bytes.0) / u64::from(layout.cores);
         let caches =
             Vec::from_iter((0..layout.cores).map(|_| PageCache::new(cache_bytes as usize)));
-        let layout = layout.clone();
+        let (layout, groups) = (layout.clone(), Arc::new(AtomicU64::new(0)));
         move |group| {
             let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
             ledger.grow_to(growth);
+            groups.fetch_max(group.0 + 1, Ordering::Relaxed);
+            ledger.share_memory_among(Arc::clone(&groups));
             ledger.belong_to(layout.cluster);
             ledger.read_through(caches[usize::from(layout.core_of(group))].clone());
             if let Some(source) = &self.accounts {
