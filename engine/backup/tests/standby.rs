@@ -125,5 +125,13 @@ fn a_route_that_ends_before_the_backup_did_says_so_and_names_both_times() {
     cluster.fixture.runner.objects().lose(&name::moment(newest));
     let marked = newest + 1;
     let missing = RouteError::MomentsMissing { marked, nearest };
-    assert_eq!(check(&mut cluster), Err(missing));
+    assert_eq!(check(&mut cluster), Err(missing.clone()));
+
+    // A restore point does not name the groups that were split off later.
+    let mut route = cluster.fixture.route(None).unwrap();
+    route.groups.clear();
+    assert_eq!(
+        (cluster.fixture).run(async |store| route.check_newest(store).await),
+        Err(missing)
+    );
 }

@@ -25,6 +25,7 @@ use std::thread;
 use std::time::Duration;
 
 use wal::archive::encrypting;
+use wal::archive::folder::OFFERED;
 use wal::cipher::DataKeys;
 use wal::cipher::file::EncryptedFile;
 use wal::cipher::keyring::{Keyring, Stage};
@@ -225,6 +226,18 @@ pub fn rotate(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
 }
 
 fn encrypt_archive(archive: &Path, keys: &DataKeys) -> Result<(), EngineError> {
+    let offered = archive.join(OFFERED);
+    if offered.is_dir() {
+        for offer in offered
+            .read_dir()
+            .map_err(EngineError::file("list", &offered))?
+        {
+            let offer = offer.map_err(EngineError::file("list", &offered))?.path();
+            if offer.is_dir() {
+                encrypt_archive(&offer, keys)?;
+            }
+        }
+    }
     let files = encrypting::files(archive).map_err(EngineError::file("list", archive))?;
     if files.is_empty() {
         return Ok(());
@@ -251,4 +264,27 @@ fn check_archive(archive: &Path, keys: &DataKeys) -> Result<(), KeysError> {
         }
     }
     Ok(())
+}
+
+#[test]
+fn the_files_that_a_split_has_offered_are_encrypted_too() {
+    let archive = tempfile::tempdir().expect("a folder");
+    let (offer, name) = (
+        archive.path().join(OFFERED).join("1"),
+        wal::archive::Name {
+            group: 1,
+            kind: wal::archive::FileKind::Chapter,
+            number: 0,
+        },
+    );
+    let path = offer.join(name.to_string());
+    std::fs::create_dir_all(offer)
+        .and_then(|()| std::fs::write(&path, "rows"))
+        .expect("it is ours");
+    encrypt_archive(archive.path(), &DataKeys::new(&[7; 32], &[])).expect("it is writable");
+    assert!(
+        File::open(path)
+            .and_then(|file| EncryptedFile::open(file, Some(name)))
+            .is_ok()
+    );
 }

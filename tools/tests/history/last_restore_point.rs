@@ -90,3 +90,19 @@ fn a_node_whose_store_is_away_stops_with_a_warning() {
     create_transfers(&mut cluster.client(3), &transfers(1, 5));
     assert!(stop(&mut cluster, &[0]));
 }
+
+#[test]
+fn the_last_node_warns_of_changes_in_a_group_that_was_split_off() {
+    let mut cluster = start(3);
+    cluster.remote().await_health();
+    cluster.remote().text("cluster split --ledgers 3");
+    // This stop brings the founding groups into the backup.
+    assert!(!stop(&mut cluster, &[2]));
+    let account = engine::Account::new(9, 3, 1).as_bytes().to_vec();
+    cluster
+        .client(3)
+        .request(GroupId(2), operation::CREATE_ACCOUNTS, account)
+        .expect("two nodes run");
+    cluster.kill(1);
+    assert!(stop(&mut cluster, &[0]));
+}

@@ -41,9 +41,16 @@ impl Route {
     #[doc(hidden)]
     pub async fn check_newest(&self, store: &Store) -> Result<(), RouteError> {
         self.check_listed()?;
-        let groups = (0..).zip(&self.groups);
-        let barriers =
-            groups.map(|(group, part)| overdue_barrier(store, group, part.mark, self.time));
+        // The store also has the groups that were split off after this restore point.
+        let groups = store
+            .port
+            .groups()
+            .await
+            .map_err(|error| ObjectError::of_job("v1/", error))?;
+        let barriers = groups.into_iter().map(|group| {
+            let barrier = self.groups.get(group as usize).map(|part| part.mark);
+            overdue_barrier(store, group, barrier.unwrap_or_default(), self.time)
+        });
         let (mut barriers, mut marked) = (InOrder::new(barriers, GROUPS_AT_ONCE), None);
         while let Some(time) = barriers.next_result().await {
             match time {

@@ -124,7 +124,18 @@ async fn base_of(
     Ok(None)
 }
 
-/// Returns whether a snapshot is later than the split of a descendant that has no snapshot for the oldest kept time.
+async fn has_whole_snapshot(store: &Store, group: u64, until: u64) -> Result<bool, ObjectError> {
+    let lost = BTreeSet::new();
+    let mut objects = GroupObjects::new(store, &lost, group);
+    for state in objects.states().await? {
+        if state.time <= until && objects.is_whole(state).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a snapshot is later than the split of a descendant that has no whole snapshot for the oldest kept time.
 async fn is_past_a_needed_split(
     store: &Store,
     state: StateName,
@@ -137,11 +148,7 @@ async fn is_past_a_needed_split(
             && (split.parent != state.group || split.time < state.time)
         {
             family.insert(split.child);
-            if crate::state::list(store, split.child)
-                .await?
-                .iter()
-                .all(|one| one.time > cutoff.time)
-            {
+            if !has_whole_snapshot(store, split.child, cutoff.time).await? {
                 return Ok(true);
             }
         }

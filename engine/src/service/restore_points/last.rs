@@ -110,9 +110,15 @@ impl RestorePoints {
     fn await_last(&self) {
         let mut client = self.client();
         client.set_patience(REQUEST_TIMEOUT);
-        let groups = client
+        let published = client
             .directory()
             .map_or(self.layout.groups, |directory| directory.groups());
+        // The last node to stop has no quorum for reading the directory, but its cores know their groups.
+        let of_core =
+            |core| client.status_page((self.node, core), u64::MAX)?["groups_total"].as_u64();
+        let groups = (0..self.layout.cores)
+            .filter_map(of_core)
+            .fold(published, u64::max);
         let (mut needs, mut runner) = (vec![None; groups as usize], None);
         let (mut restore_point, mut queried_at, mut pause) = (None, 0, Duration::ZERO);
         while let Some(until) = self.age.awaited_until(SystemClock.now()) {
