@@ -111,8 +111,11 @@ impl Target {
     /// Checks the lists of nodes, each of which may have `nodes_max` entries.
     pub(crate) fn check_lists(&self, nodes_max: usize) -> Result<(), TargetError> {
         let is_list = |nodes: &[NodeId]| {
-            let is_new = |(at, node): (usize, &NodeId)| node.0 > 0 && !nodes[..at].contains(node);
-            nodes.len() <= nodes_max && nodes.iter().enumerate().all(is_new)
+            let mut sorted = nodes.to_vec();
+            sorted.sort_unstable();
+            nodes.len() <= nodes_max
+                && !nodes.contains(&NodeId(0))
+                && sorted.is_sorted_by(|one, next| one < next)
         };
         let found: Vec<NodeId> = self.addresses.iter().map(|(node, _)| *node).collect();
         let is_sound = [&self.voters, &self.resting, &found]

@@ -50,6 +50,8 @@ impl Offloading {
 
 impl ArchivedLogs {
     /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands.
+    /// A group that has moved is also sealed up to that move. Its former nodes keep their copies until the new ones
+    /// or the store have its whole log, and the new ones may lack the space to backfill it.
     pub(crate) fn follow_barrier<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -63,15 +65,23 @@ impl ArchivedLogs {
         };
         let barrier = replica.machine.backup_mark();
         let earlier = std::mem::replace(&mut led.barrier, barrier.map(|barrier| barrier.index));
-        let Some(barrier) = barrier else {
+        let moved_at = replica
+            .raft
+            .membership()
+            .pool()
+            .map(|_| replica.raft.membership_index())
+            .filter(|at| *at <= replica.applied);
+        let Some(wanted) = barrier.map(|barrier| barrier.index).max(moved_at) else {
             return;
         };
-        let wanted = barrier.index.0.max(led.waiting_state);
-        let snapshot_at = barrier.snapshot_at.filter(|at| at.0 > led.newest_state);
+        let wanted = wanted.0.max(led.waiting_state);
+        let snapshot_at = barrier
+            .and_then(|barrier| barrier.snapshot_at)
+            .filter(|at| at.0 > led.newest_state);
         if let Some(at) = snapshot_at.filter(|_| offloading.takes_commands()) {
             offloading.states_due.entry(slot).or_insert(at);
         }
-        if earlier.is_none() {
+        if earlier.is_none() && barrier.is_some() {
             offloading.send_command(replica.group.0, Order::KeepForBackup);
         }
         let sealed = &replica.files.sealed;

@@ -48,10 +48,13 @@ impl RoundTrip {
 /// Returns the election timeout for a node with these round-trip times to its peers. The farthest
 /// peer that is needed for a majority decides, so a single distant node lengthens only its own
 /// timeout.
-pub(crate) fn election_timeout(configured: u64, trips: impl Iterator<Item = u64> + Clone) -> u64 {
-    let needed = trips.clone().count().div_ceil(2);
-    let is_enough = |trip: &u64| trips.clone().filter(|other| other <= trip).count() >= needed;
-    let trip = trips.clone().filter(is_enough).min().unwrap_or(0);
+pub(crate) fn election_timeout(configured: u64, trips: impl Iterator<Item = u64>) -> u64 {
+    let mut trips = Vec::from_iter(trips);
+    trips.sort_unstable();
+    let trip = trips[..trips.len().div_ceil(2)]
+        .last()
+        .copied()
+        .unwrap_or(0);
     let wanted = trip
         .saturating_mul(ROUND_TRIPS)
         .min(GROWTH_MAX * configured);
