@@ -84,6 +84,21 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
 }
 
 #[test]
+fn a_region_that_was_started_without_its_map_is_not_split() {
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    let mut de = bank.client(0);
+    let sent = pays(&mut bank, &mut de, 0, 1, &mut 0);
+    bank.check(&sent);
+    bank[1].start_all("");
+    let line = format!(
+        "cluster split --ledgers {} --output json",
+        bank.regions[1].ledger()
+    );
+    bank[1].remote().await_health();
+    bank[1].remote().ends(&line, 1, &["E4043", "--map"]);
+}
+
+#[test]
 fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
     let regions = [("de", 49), ("us", 1), ("in", 91)];
     let mut bank = Bank::open(Plan::SMALL, &regions, &[("north", 9001)]);

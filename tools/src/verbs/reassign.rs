@@ -10,9 +10,9 @@ use std::time::Duration;
 use clap::Args;
 use engine::clock::SystemClock;
 use engine::region::bank::Bank;
-use engine::{Client, GroupId};
+use engine::{Client, ClientError, GroupId};
 use ledger::directory::{Directory, LEDGERS_MAX, Listing, Step, StepStatus};
-use ledger::instruction::operation::PROPOSE_REASSIGNMENT;
+use ledger::instruction::operation::{GET_PARTNER_PAYMENTS, PROPOSE_REASSIGNMENT};
 use raft::levels::Features;
 use serde::Serialize;
 
@@ -167,16 +167,35 @@ fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
     Ok(None)
 }
 
+/// Returns whether a founding group has posted a payment with another region. Only those groups can receive one.
+fn has_paid_with_regions(nodes: &Nodes) -> Result<bool, Failure> {
+    let mut client = nodes.client(TIMEOUT)?;
+    for group in 0..client.layout().groups {
+        match client.request(GroupId(group), GET_PARTNER_PAYMENTS, Vec::new()) {
+            Ok(payments) if !payments.is_empty() => return Ok(true),
+            // The cluster's level may be too low for this read.
+            Ok(_) | Err(ClientError::Refused(_)) => {}
+            Err(error) => return Err(unanswered(&error, nodes.addresses_text())),
+        }
+    }
+    Ok(false)
+}
+
 /// Returns the ledgers that must stay in their groups, because other regions settle in them.
 pub(super) fn settlement_ledgers(
     nodes: &Nodes,
     survey: &Survey<'_>,
 ) -> Result<BTreeSet<u32>, Failure> {
     let mut ledgers = BTreeSet::new();
-    if !survey.is_region {
-        return Ok(ledgers);
-    }
     let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
+    if !survey.is_region {
+        return match has_paid_with_regions(nodes)? {
+            true => Err(refused(
+                "the cluster has payments with other regions, and only the map says which ledgers must stay for them; start the nodes with --map",
+            )),
+            false => Ok(ledgers),
+        };
+    }
     let bank = fresh_view(nodes)?.ok_or_else(|| {
         refused("the nodes have no recent reports of the regions; see `quorate status --bank`")
     })?;
