@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use engine::{Account, CreateTransferStatus, LedgerClient, Transfer};
+use engine::{Account, CreateTransferStatus, Durability, Freshness, LedgerClient, Transfer};
 use serde_json::{Value, json};
 
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
 use crate::cluster::Cluster;
 use crate::processes::{
-    copy, create_accounts, create_transfers, files_below, large_transfers, results_of,
+    copy, create_accounts, create_transfers, files_below, large_transfers, results_of, until,
 };
 use crate::shell::Shell;
 
@@ -167,6 +167,34 @@ fn a_client_that_knows_no_split_posts_a_hold_of_the_new_group_without_its_ledger
         results[0].transfer_status(),
         Some(CreateTransferStatus::Created)
     );
+}
+
+#[test]
+fn a_node_without_a_leader_serves_stale_reads_to_a_client_that_knows_no_split() {
+    let mut cluster = Cluster::of(3).cores(2).flags("--awake-us=0").started();
+    let ledger = client_of(&cluster);
+    cluster.remote().text("cluster split --ledgers 2");
+    let writer = ledger
+        .with_durability(Durability::Copies(3))
+        .expect("a client");
+    assert!(results_of(writer.create_accounts(&[Account::new(1, 2, 1)]))[0].is_created());
+    let read = |freshness| {
+        results_of(
+            ledger
+                .with_freshness(freshness)
+                .expect("a client")
+                .lookup_accounts(&[1]),
+        )
+        .len()
+    };
+    assert_eq!(read(Freshness::Quorum), 1);
+    // A new client tries the nodes in turn, so the second one has served that lookup.
+    cluster.kill(0);
+    cluster.kill(2);
+    until("node 2 knows no leader", || {
+        cluster.group(1)["leader"].as_u64().unwrap_or(0) == 0
+    });
+    assert_eq!(read(Freshness::WithinMs(600_000)), 1);
 }
 
 #[test]

@@ -132,6 +132,13 @@ impl LedgerClient {
         self.reader.directory_version() as usize
     }
 
+    /// Returns the directory by which recent writes were routed, if any ledger was reassigned.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_directory(&self) -> Option<Arc<ledger::directory::Directory>> {
+        self.worker.directory()
+    }
+
     /// Connects like [`LedgerClient::connect`], but over TLS. The certificates must be those of a
     /// `client`, or of an `auditor`, who can only read.
     ///

@@ -207,9 +207,13 @@ impl Clients {
         let region = self.region.as_ref().map(|(region, _)| region.refreshed());
         let map = region.as_ref().map(|region| region.map());
         let mut all = Destinations::new();
+        let directory = self.plain[Class::Write as usize][0].known_directory();
         let (mut has_own, mut has_foreign, mut has_unmapped) = (false, false, false);
         for ledger in ledgers {
-            let mut destination = Destination::Group(group_of(ledger, self.layout.groups));
+            let mut destination = Destination::Group(match &directory {
+                Some(directory) => directory.group_of(ledger),
+                None => group_of(ledger, self.layout.groups),
+            });
             if let Some(map) = map.filter(|_| ledger != 0) {
                 match map.keeper_of(ledger).map(|at| map.all[at].cluster) {
                     None => has_unmapped = true,

@@ -122,7 +122,7 @@ impl Links {
             self.search.begin(now);
         }
         while let Some(node) = self.search.found() {
-            runner.coordinator.node_found(&node);
+            runner.coordinator.routing().roster.node_found(&node);
         }
     }
 

@@ -57,6 +57,7 @@ pub(crate) mod withdrawal;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ledger::directory::Directory;
 use net::request::RequestHead;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Eviction, Message, Pong, Reason, Request};
@@ -68,7 +69,7 @@ use raft::ids::Time;
 use transaction::regions::Regions;
 use transaction::routes::Routes;
 
-use crate::config::{Layout, NodeAddress, cluster_number};
+use crate::config::{Layout, cluster_number};
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::client_sessions::{ClientSessions, Known};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
@@ -260,9 +261,8 @@ impl Coordinator {
         std::mem::take(&mut self.sub_requests.routing.roster.found)
     }
 
-    /// Notes that a client's search has found a node. The caller must then call `take_found`.
-    pub(crate) fn node_found(&mut self, node: &NodeAddress) {
-        self.sub_requests.routing.roster.node_found(node);
+    pub(crate) const fn routing(&mut self) -> &mut Routing {
+        &mut self.sub_requests.routing
     }
 
     /// Periodically requests the cluster's list of nodes while requests are in flight. A caller
@@ -502,7 +502,11 @@ impl Coordinator {
             release,
             reason,
         };
-        let routing = &self.sub_requests.routing;
+        let routing = &mut self.sub_requests.routing;
+        if routing.own.is_none() {
+            // A ledger client outlives a cluster that is put back to a time before a split.
+            routing.directory = Directory::new(routing.layout.groups).into();
+        }
         self.notes.add(connection, note, routing);
         self.sessions.known.remove(&client);
         self.sessions.presence.ended(client);

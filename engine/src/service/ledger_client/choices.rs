@@ -141,7 +141,7 @@ impl LedgerClient {
         {
             return Err(DemandError::Impossible { durability, nodes });
         }
-        let route = Route::Demanding(Demands::new(demand, nodes.len()));
+        let route = Route::Demanding(Demands::new(demand, nodes.len(), discovery.layout.groups));
         let worker = Worker::start(discovery, route);
         worker.map(Arc::new).map_err(DemandError::Thread)
     }

@@ -4,7 +4,7 @@
 //! Each node is tried once. After that, the node with the shortest round trip is used for as long
 //! as it answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation::CLOSE_TIME;
 use net::demand::Demand;
@@ -30,14 +30,14 @@ struct Node {
 #[derive(Debug)]
 pub(super) struct Demands {
     demand: Demand,
+    founding_groups: u64,
     /// The measurements of each node, by node index.
     nodes: BTreeMap<usize, Node>,
     /// The node index of each read in flight, by sub-request id.
     reads_in_flight: BTreeMap<u64, usize>,
-    /// For each client, the number of its last request that obtained a closed timestamp from the
-    /// groups. That request's reads go to the leaders, because they must see everything up to that
-    /// timestamp.
-    closing: BTreeMap<u128, u64>,
+    /// The clients whose current request has obtained a closed timestamp from the groups. Its reads go
+    /// to the leaders, because they must see everything up to that timestamp.
+    closing: BTreeSet<u128>,
     /// The time at which a node last sent a read of a group to the leader, by group and node index. Such a
     /// node usually has no copy of the group.
     redirected_at: BTreeMap<(u64, usize), Time>,
@@ -46,14 +46,15 @@ pub(super) struct Demands {
 }
 
 impl Demands {
-    pub(super) fn new(demand: Demand, nodes: usize) -> Self {
+    pub(super) fn new(demand: Demand, nodes: usize, founding_groups: u64) -> Self {
         Self {
             demand,
+            founding_groups,
             nodes: (0..nodes)
                 .map(|node_index| (node_index, Node::default()))
                 .collect(),
             reads_in_flight: BTreeMap::new(),
-            closing: BTreeMap::new(),
+            closing: BTreeSet::new(),
             redirected_at: BTreeMap::new(),
             redirected: BTreeMap::new(),
         }
@@ -61,6 +62,10 @@ impl Demands {
 
     pub(super) const fn only_reads(&self) -> bool {
         matches!(self.demand, Demand::Fresh(_))
+    }
+
+    pub(super) fn end_request(&mut self, client: u128) {
+        self.closing.remove(&client);
     }
 
     /// Encodes the option in a sub-request's header, and returns the index of the node to send it
@@ -73,12 +78,12 @@ impl Demands {
                 .copied()
                 .unwrap_or(leader);
         }
-        if head.operation == CLOSE_TIME {
-            self.closing.insert(head.client, head.number);
+        if head.operation == CLOSE_TIME && self.only_reads() {
+            self.closing.insert(head.client);
         }
         if head.group == CORE
             || matches!(head.operation, REGISTER | SESSION_OF)
-            || self.closing.get(&head.client) == Some(&head.number)
+            || self.closing.contains(&head.client)
             || self.redirected.get(&head.group) == Some(&head.id)
         {
             return leader;
@@ -126,6 +131,10 @@ impl Demands {
             }
             // A node that names the leader knows the group, which has another version of the directory.
             Status::UnknownGroup if head.leader != 0 => {}
+            // The node has not added this group yet, which says nothing about its version.
+            Status::UnknownGroup if head.group >= self.founding_groups => {
+                _ = self.redirected.insert(head.group, head.id)
+            }
             Status::UnknownGroup if !node.is_older => node.is_older = true,
             Status::NotLeader if head.leader != 0 => {
                 self.redirected_at.insert((head.group, node_index), now);
@@ -159,7 +168,7 @@ impl Demands {
 
 #[test]
 fn reads_go_to_the_nearest_node_that_answers() {
-    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3, 8);
     let mut read = |now: u64, status| {
         let mut head = RequestHead {
             id: now,
@@ -186,7 +195,7 @@ fn reads_go_to_the_nearest_node_that_answers() {
 
 #[test]
 fn a_node_without_one_group_still_serves_the_others() {
-    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3, 8);
     let head = |id, group| RequestHead {
         id,
         group,
@@ -204,4 +213,49 @@ fn a_node_without_one_group_still_serves_the_others() {
     let nodes =
         [(1, 7), (2, 7), (3, 8)].map(|(id, group)| demands.route(&mut head(id, group), 2, Time(3)));
     assert_eq!(nodes, [2, 1, 0]);
+}
+
+#[test]
+fn only_the_reads_of_the_request_that_has_closed_a_time_go_to_the_leader() {
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::WithinMs(100)), 3, 8);
+    let mut close = RequestHead {
+        operation: CLOSE_TIME,
+        number: 7,
+        ..RequestHead::default()
+    };
+    let mut read = RequestHead {
+        number: raft::ownership::read_number(0),
+        ..RequestHead::default()
+    };
+    assert_eq!(demands.route(&mut close, 2, Time(1)), 2);
+    assert_eq!(demands.route(&mut read, 2, Time(2)), 2);
+    demands.end_request(read.client);
+    assert_eq!(demands.route(&mut read, 2, Time(3)), 0);
+}
+
+#[test]
+fn a_node_that_has_not_added_a_group_yet_still_gets_the_option() {
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3, 8);
+    let [mut first, mut second] = [1, 2].map(|id| RequestHead {
+        id,
+        group: 8,
+        ..RequestHead::default()
+    });
+    assert_eq!(demands.route(&mut first, 2, Time(1)), 0);
+    demands.answered(&mut first.reply(Status::UnknownGroup), 0, Time(2));
+    assert_eq!(demands.route(&mut second, 2, Time(3)), 0);
+    assert!(Demand::decode(second.group).is_some());
+}
+
+#[test]
+fn a_write_that_has_closed_a_time_keeps_its_option() {
+    let mut demands = Demands::new(Demand::Durable(net::demand::Durability::Copies(3)), 3, 8);
+    let [mut close, mut write] = [CLOSE_TIME, ledger::instruction::operation::CREATE_TRANSFERS]
+        .map(|operation| RequestHead {
+            operation,
+            ..RequestHead::default()
+        });
+    demands.route(&mut close, 2, Time(1));
+    demands.route(&mut write, 2, Time(2));
+    assert!(Demand::decode(write.group).is_some());
 }

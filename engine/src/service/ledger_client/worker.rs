@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use ledger::directory::Directory;
 use mio::{Events, Poll, Token, Waker};
 use net::client::ClientError;
 use net::request::ReplyHead;
@@ -55,6 +56,14 @@ pub(super) enum Route {
     Gateways(Box<Gateways>),
 }
 
+impl Route {
+    fn end_request(&mut self, client: u128) {
+        if let Self::Demanding(demands) = self {
+            demands.end_request(client);
+        }
+    }
+}
+
 /// The calls that the worker thread has not taken yet.
 #[derive(Debug, Default)]
 struct Queue {
@@ -72,6 +81,8 @@ struct WorkerState {
     queued: Arc<AtomicUsize>,
     stop: AtomicBool,
     directory_version: Arc<AtomicU32>,
+    /// The newest directory that a request has needed, once ledgers were reassigned.
+    directory: Mutex<Option<Arc<Directory>>>,
 }
 
 impl WorkerState {
@@ -116,6 +127,14 @@ impl Worker {
 
     pub(super) fn directory_version(&self) -> u32 {
         self.shared.directory_version.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn directory(&self) -> Option<Arc<Directory>> {
+        self.shared
+            .directory
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub(super) fn room(&self) -> usize {
@@ -293,12 +312,20 @@ impl Work {
         if Duration::from_nanos(now.since(self.swept_at)) >= LOOK {
             self.swept_at = now;
             for client in self.dispatcher.sweep(now) {
+                self.route.end_request(client);
                 match &mut self.route {
                     Route::Gateways(gateways) => gateways.forget(client),
                     _ => self.coordinator.cancel(client),
                 }
             }
             self.coordinator.sweep(now);
+            let directory =
+                Some(&self.coordinator.routing().directory).filter(|one| one.version() > 0);
+            *self
+                .shared
+                .directory
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = directory.cloned();
         }
     }
 
@@ -316,7 +343,7 @@ impl Work {
             }
         }
         while let Some(node) = self.search.found() {
-            self.coordinator.node_found(&node);
+            self.coordinator.routing().roster.node_found(&node);
         }
     }
 
@@ -474,7 +501,12 @@ impl Work {
                         let announced = Announced::parse(&header)
                             .expect("the coordinator writes what it means");
                         let is_untouched = match announced.message {
+                            Message::Reply(reply) => {
+                                self.route.end_request(reply.client);
+                                false
+                            }
                             Message::Eviction(eviction) => {
+                                self.route.end_request(eviction.client);
                                 self.coordinator.take_untouched(eviction.client)
                             }
                             _ => false,

@@ -449,6 +449,8 @@ impl Reads {
                 false if is_misrouted => Status::UnknownGroup,
                 false => Status::Busy,
             };
+            // A refusal without a leader would say that this node lacks the group.
+            let leader = leader.or(is_misrouted.then(|| replica.raft.id()));
             (serving.replies).refuse(connection, &head, status, leader);
             return true;
         }

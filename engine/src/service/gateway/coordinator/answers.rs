@@ -93,7 +93,9 @@ impl Coordinator {
             return;
         };
         let is_refused = is_permanent(head.status);
-        let is_misrouted = head.status == Status::UnknownGroup && sub_request.names_version;
+        // A node that names no leader may only lack the group, and the next try goes to another.
+        let is_misrouted =
+            head.status == Status::UnknownGroup && head.leader != 0 && sub_request.names_version;
         match sub_request.in_flight {
             0 => return self.sub_requests.end_poll(head.id),
             CALL => {

@@ -95,7 +95,9 @@ impl Coordinator {
         let may_be_stale = request.may_be_stale && sub_requests.routing.own.is_some();
         let target = match (&phase, self.stale_reads.bound_ms) {
             (Phase::ReadLease, _) => Target::ReadLeases,
-            (Phase::Session | Phase::Read(_), Some(ms)) if may_be_stale => Target::Stale(ms),
+            (Phase::Session | Phase::Read(_) | Phase::Directory(_), Some(ms)) if may_be_stale => {
+                Target::Stale(ms)
+            }
             _ => Target::Leader,
         };
         let (pause_ns, shows_session) = (phase.pause_ns(), phase.shows_session());

@@ -48,7 +48,7 @@ struct Known {
 
 /// The nodes that one coordinator knows.
 #[derive(Debug)]
-pub(super) struct Roster {
+pub(crate) struct Roster {
     known: Vec<Known>,
     /// The indexes of the current members, ordered by rank. The list is never empty.
     present: Vec<usize>,
@@ -228,7 +228,7 @@ impl Roster {
 
     /// Notes that a node has answered at an address. A node that was unknown counts as a member
     /// until a core lists the members.
-    pub(super) fn node_found(&mut self, node: &NodeAddress) {
+    pub(crate) fn node_found(&mut self, node: &NodeAddress) {
         let is_new = self.known.iter().all(|known| known.id != node.id);
         let index = self.locate(node.id, node.address);
         self.present.extend(index.filter(|_| is_new));

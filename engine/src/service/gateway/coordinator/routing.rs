@@ -30,13 +30,13 @@ const TRIES_AT_OWN_NODE: u32 = 8;
 
 /// One coordinator's picture of the cluster and of other regions.
 #[derive(Debug)]
-pub(super) struct Routing {
+pub(crate) struct Routing {
     pub(super) layout: Layout,
     /// The newest version of the directory that a request has needed.
-    pub(super) directory: Arc<Directory>,
+    pub(crate) directory: Arc<Directory>,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
-    pub(super) roster: Roster,
+    pub(crate) roster: Roster,
     /// The routing state for remote regions, if the cluster is one of several.
     pub(super) remote: Option<RemoteRegions>,
     /// Maps each group to the node index of its last known leader.
