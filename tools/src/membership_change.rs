@@ -172,8 +172,8 @@ impl<'a> Survey<'a> {
         self.answers.get(&node).into_iter().flatten().map(of).sum()
     }
 
-    /// Returns the number of groups that have reached the target with this number, and the number
-    /// of all groups.
+    /// Returns how many groups have completed the membership change with this serial number, and how many
+    /// groups there are.
     pub(crate) fn reached(&self, number: u64) -> (u64, u64) {
         let most = |of: &dyn Fn(&Progress) -> u64| {
             self.answers

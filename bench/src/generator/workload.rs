@@ -199,8 +199,8 @@ impl Workload {
         }
     }
 
-    /// Returns the id of one transfer of a chain. The key of a chain consists of a stream of its
-    /// load thread and the number of the chain in that thread.
+    /// Returns the id of one transfer of a chain. The key identifies the load thread that sends the
+    /// chain, and the chain's number in that thread.
     pub fn chain_id(&self, key: BatchKey, event: usize) -> u128 {
         self.transfer_id(key, CHAIN_POSITION + event as u32)
     }

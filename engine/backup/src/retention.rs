@@ -55,7 +55,7 @@ struct Cutoff {
     restore_point: StoredMoment,
 }
 
-/// Returns the cutoff, or `None` if nothing may expire.
+/// Returns the oldest time that must stay restorable, or `None` if nothing may expire.
 async fn cutoff(store: &Store, ages: &Ages, policy: Policy) -> Result<Option<Cutoff>, ObjectError> {
     let Some((period, newest)) = period_of(policy).zip(ages.newest_restore_point) else {
         return Ok(None);

@@ -360,8 +360,8 @@ impl RulesRun {
             }
             verdicts.extend(self.model.chain(client, &events[first..]));
         }
-        // A restore forgets how many sites the rules demanded, so that is checked only if the twin
-        // is not restored during this command.
+        // Loading a snapshot forgets at how many sites the rules want this write to be stored. That number
+        // is therefore checked only if the ledger under test loads none during this command.
         let restored = (self.twin.ledger.take_sites(), self.twin.restored).1;
         let statuses = self.send(client, CREATE_TRANSFERS, events.as_bytes());
         for ((event, verdict), status) in events.iter().zip(&verdicts).zip(&statuses) {

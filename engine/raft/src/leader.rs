@@ -207,8 +207,8 @@ impl Raft {
             progress.damaged = false;
         }
         if reply.damaged && !progress.damaged {
-            // A no-op entry that was proposed for another member's recovery precedes this member's
-            // loss, so it cannot complete this recovery.
+            // A member that has lost data votes again only after it has an entry that was committed after
+            // the loss. A no-op that was proposed for another member is too old, so a new one is due.
             leader_state.proof_at = self.now;
         }
         if reply.damaged || progress.damaged {

@@ -226,7 +226,7 @@ pub fn copy_of(name: &str) -> Option<(&str, u64)> {
     Some((shared, copy.parse().ok()?))
 }
 
-/// A store that refuses every change which the table forbids. All writes of a node pass through it.
+/// A store that refuses every change which the object's [`Kind`] forbids. All writes of a node pass through it.
 pub struct Enforced<S> {
     objects: S,
     is_encrypted: bool,

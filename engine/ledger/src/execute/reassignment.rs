@@ -119,7 +119,7 @@ impl Books {
             let is_local = intents
                 .iter()
                 .all(|one| one.head.first_group.get() >> 32 == 0);
-            self.ownership.paying_abroad = kept.clone().filter(|_| !is_local);
+            self.ownership.paying_remote = kept.clone().filter(|_| !is_local);
             if is_local && !is_stalled {
                 self.ownership.staying = kept;
             }

@@ -46,14 +46,14 @@ impl Transacting<'_> {
             true => self.books.lacks_any(own.iter().map(|one| one.ledger.get())),
             false => self.books.has_moved(own),
         };
-        let paying_abroad = self
+        let paying_remote = self
             .books
             .ownership
-            .paying_abroad
+            .paying_remote
             .as_ref()
             .filter(|_| head.first_group.get() >> 32 != 0);
         self.is_queued |= record.is_none()
-            && paying_abroad
+            && paying_remote
                 .is_some_and(|kept| own.iter().any(|one| !kept.contains(one.ledger.get())));
         if record.is_none()
             && has_intent

@@ -371,8 +371,8 @@ pub struct Answer {
     pub event: U32,
     /// The status of the event that failed.
     pub status: U32,
-    /// If the transaction was posted, the number of nanoseconds skipped between the timestamps of
-    /// the group's consecutive events. Otherwise it is zero; but see [`Self::is_deferred`].
+    /// If the transaction was posted, one less than the nanoseconds between two consecutive events of this group,
+    /// which leaves the timestamps between them to other groups. Otherwise it is zero, or the value that [`Self::is_deferred`] tests.
     pub skipped: U32,
     /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
     /// time of the void or of this answer. If an intent was voided because its event failed with
@@ -556,7 +556,7 @@ pub fn resolves(body: &[u8]) -> Option<&[Resolve]> {
     Resolves::parse(body).filter(|all| !addresses_a_gate(all))
 }
 
-/// Returns true if one of these requests delegates or withdraws.
+/// Returns true if one of these requests has the action [`DELEGATE`] or [`WITHDRAW`].
 pub(crate) fn addresses_a_gate(all: &[Resolve]) -> bool {
     all.iter().any(|one| one.posts.get() > TELL)
 }

@@ -141,7 +141,7 @@ pub(crate) struct RuleDecision {
     /// The number of the version that has judged the events, or 0.
     pub(crate) version: u64,
     pub(crate) sites: u8,
-    /// The transfers that count in totals while the intent is open, in their order.
+    /// The transaction's transfers, in order, that count towards the rules' totals until it is posted or voided.
     pub(crate) counted: Vec<(Facts, Counted)>,
     /// The sums that depend on the intent's outcome, each as its table's serial number and its
     /// customer.

@@ -69,7 +69,7 @@ pub(crate) struct OwnershipTable {
     pub(crate) staying: Option<Arc<OwnLedgers>>,
     /// The ledgers that the group will keep, while a split waits for open payments with other regions.
     /// Only these ledgers may begin such payments meanwhile.
-    pub(crate) paying_abroad: Option<Arc<OwnLedgers>>,
+    pub(crate) paying_remote: Option<Arc<OwnLedgers>>,
     /// In group 0, the cluster's directory, once a version was proposed.
     pub(crate) listing: Option<Listing>,
     pub(crate) inherited: Inherited,
@@ -87,7 +87,7 @@ pub(crate) struct OwnershipTable {
 struct Saved {
     own: Option<(u64, Vec<u8>)>,
     staying: Option<(u64, Vec<u8>)>,
-    paying_abroad: Option<(u64, Vec<u8>)>,
+    paying_remote: Option<(u64, Vec<u8>)>,
     listing: Option<Vec<u8>>,
     has_foreign_accounts: bool,
     last_account: u64,
@@ -103,14 +103,14 @@ impl OwnershipTable {
 
     /// Returns the table's section of a snapshot, which is empty if the table is.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        if self.writable().is_none() && self.listing.is_none() && self.paying_abroad.is_none() {
+        if self.writable().is_none() && self.listing.is_none() && self.paying_remote.is_none() {
             return Vec::new();
         }
         let encode = |own: &OwnLedgers| (own.group, own.directory.encode(0));
         let saved = Saved {
             own: self.own.as_deref().map(encode),
             staying: self.staying.as_deref().map(encode),
-            paying_abroad: self.paying_abroad.as_deref().map(encode),
+            paying_remote: self.paying_remote.as_deref().map(encode),
             listing: self.listing.as_ref().map(Listing::encode),
             inherited: self.inherited,
             has_foreign_accounts: self.has_foreign_accounts,
@@ -133,7 +133,7 @@ impl OwnershipTable {
         Some(Self {
             own: saved.own.map_or(Some(None), decode)?,
             staying: saved.staying.map_or(Some(None), decode)?,
-            paying_abroad: saved.paying_abroad.map_or(Some(None), decode)?,
+            paying_remote: saved.paying_remote.map_or(Some(None), decode)?,
             listing: saved
                 .listing
                 .map_or(Some(None), |one| Listing::decode(&one).map(Some))?,

@@ -21,13 +21,13 @@ use crate::peers::request_kinds::STORE;
 const QUESTION: u64 = 0;
 const ANSWER: u64 = 1;
 /// The nanoseconds between two questions to a peer, and for which an answer counts.
-const ASK_EVERY_NS: u64 = 500_000_000;
+const QUERY_EVERY_NS: u64 = 500_000_000;
 const VALID_NS: u64 = 3_000_000_000;
 
 /// One shard's questions about its peers' stores.
 #[derive(Default)]
 pub(crate) struct PeerStores {
-    ask_at: Time,
+    query_at: Time,
     /// The last answer on each connection.
     answers: Vec<Answer>,
 }
@@ -45,11 +45,11 @@ impl PeerStores {
         (now.since(answer.received_at) < VALID_NS).then_some(answer.store)
     }
 
-    fn ask<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
-        if now < self.ask_at {
+    fn query<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+        if now < self.query_at {
             return;
         }
-        self.ask_at = now.plus(ASK_EVERY_NS);
+        self.query_at = now.plus(QUERY_EVERY_NS);
         let peers = context.cluster.peers.iter();
         for connection in peers.filter_map(|peer| peer.connection) {
             // A question that cannot be sent is repeated for as long as a survey waits.
@@ -84,7 +84,7 @@ impl Offloading {
         if 2 * accepting > voters || has_quorum && !is_awaited {
             return Some(true);
         }
-        self.peer_stores.ask(context, now);
+        self.peer_stores.query(context, now);
         (objecting > 0 && !is_awaited).then_some(false)
     }
 

@@ -169,8 +169,8 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// Returns the node `better` once the group should move to it. Call it regularly while leading,
-    /// with the node that would currently be the better leader.
+    /// Returns `better` once this node has led for [`REST_NS`], and a better leader has existed for [`BETTER_NS`].
+    /// Call it regularly while leading, with the node that would currently be the better leader.
     pub(crate) fn ends(&mut self, term: Term, better: Option<NodeId>, now: Time) -> Option<NodeId> {
         if term != self.term {
             *self = Self {

@@ -44,7 +44,7 @@ pub(crate) struct Survey {
     counts: VecDeque<(Time, BTreeMap<u64, u64>)>,
     /// The decision clusters by their distance, whether they are down or not.
     by_distance: Vec<u64>,
-    /// The last time at which no other map was seen.
+    /// The last time at which all reporting nodes had the same map of regions as this one.
     same_maps_at: Time,
 }
 

@@ -29,7 +29,7 @@ use crate::telemetry::trouble::Trouble;
 const EVERY_NS: u64 = 1_000_000_000;
 
 /// A reservation is stuck when its age exceeds this multiple of the map's timeout, `patience`.
-const STUCK_AFTER_PATIENCES: u64 = 3;
+const STUCK_AFTER_TIMEOUTS: u64 = 3;
 
 /// The most open payments that are listed for one group.
 const LISTED_MAX: u32 = 8_000;
@@ -131,7 +131,7 @@ async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
 
 /// Returns the clusters whose decision a stuck reservation waits for.
 async fn stuck_deciders(calls: &Calls, map: &Regions) -> BTreeSet<u32> {
-    let stuck = open_payments(calls, map.patience_ns.saturating_mul(STUCK_AFTER_PATIENCES)).await;
+    let stuck = open_payments(calls, map.patience_ns.saturating_mul(STUCK_AFTER_TIMEOUTS)).await;
     let mut deciders = BTreeSet::from_iter(stuck.into_iter().map(|(decider, _)| decider));
     // A group of this cluster that cannot decide has no leader, which is reported separately.
     deciders.remove(&(calls.layout().cluster as u32));

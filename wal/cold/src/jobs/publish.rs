@@ -53,7 +53,7 @@ pub enum Change {
     Sweep(BTreeSet<String>),
 }
 
-/// Limits on the segments that a change may remove.
+/// Limits on the segments that a change of the manifest may remove.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// The highest index that may expire.

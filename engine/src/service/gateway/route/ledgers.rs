@@ -61,8 +61,8 @@ impl<'a> Ledgers<'a> {
     }
 
     pub(crate) fn group_of(&self, ledger: u32) -> u64 {
-        let abroad = self.remote.and_then(|remote| remote.group_of(ledger));
-        abroad.unwrap_or_else(|| self.directory.group_at(ledger, self.version))
+        let remote_group = self.remote.and_then(|remote| remote.group_of(ledger));
+        remote_group.unwrap_or_else(|| self.directory.group_at(ledger, self.version))
     }
 
     /// Splits a write with the function `split`, and adds the groups that its events have in later versions.

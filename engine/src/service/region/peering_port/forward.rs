@@ -124,7 +124,7 @@ impl<C> Forwarder<C> {
             .is_some_and(|listing| listing.newest().groups() <= group)
     }
 
-    /// Charges `events` more reservations to a remote cluster's quota in a group.
+    /// Charges one reservation for each event to a remote cluster's quota in a group.
     async fn take_share(&self, group: u64, cluster: u64, events: u64) -> Result<(), Status> {
         let key = (group, cluster);
         if self.shares.take(key, events) {

@@ -175,7 +175,7 @@ impl Hidden {
         Ok(self.unless_blind(has_locks)?.is_some())
     }
 
-    /// Turns a refusal into `None`, and pauses these queries for a while. A temporary error is
+    /// Turns a refusal into `None`, and pauses the queries for locks and hidden versions for a while. A temporary error is
     /// passed on.
     fn unless_blind<T>(&self, result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
         match result {
