@@ -1,7 +1,7 @@
 //! Reads saved reports, and merges, compares and draws them.
 //!
-//! A [`SavedReport`] has those fields of a report that this needs, at the same paths in the JSON. A
-//! merged report can therefore be merged, compared and drawn again.
+//! A [`SavedReport`] has only the fields that this module needs, at the same JSON paths as in a full
+//! report. A merged report can therefore be merged, compared and drawn again.
 
 mod compare;
 mod html;

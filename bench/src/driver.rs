@@ -1,15 +1,16 @@
-//! The driver that sends every load except that of the raw-frame generator, and the audit of its
-//! results.
+//! The driver that sends a load to a cluster, and the audit of the results. Only the `generator` module
+//! sends its load without this driver.
 //!
 //! A *workload* maps a number to the transfers of a request, so no transfer needs to be stored. The
 //! [`Driver`] decides when each number is due, and records each request as acknowledged, refused or
 //! in doubt. The audit generates the transfers again, and compares those records with the ledger.
 //!
-//! - In an open loop, requests follow a schedule regardless of the replies. In a closed loop, the
-//!   next request is due as soon as the window has room for it.
-//! - Latency counts from the time at which a request was due, so a stall cannot hide.
-//! - The clones of a driver share its numbers and its schedule. Each runs one session on one
-//!   thread, and whichever is free takes the next request.
+//! - In an open loop, requests follow a schedule regardless of the replies. In a closed loop, the next
+//!   request is due as soon as a session is below its limit of calls in flight, which is its *window*.
+//! - Latency counts from the time at which a request was due, so it includes any stall that delays the
+//!   sending.
+//! - The clones of a driver share one sequence of request numbers and one schedule. Each clone runs one
+//!   session on one thread, and whichever is free takes the next request.
 
 pub(crate) mod audit;
 pub(crate) mod history;
@@ -43,8 +44,8 @@ const FILL_WINDOW: usize = 5;
 pub(crate) struct Driver {
     queue: Arc<Mutex<Queue>>,
     clock: Clock,
-    /// The times at which requests may be due. The schedule counts from its start. By default it
-    /// begins when the driver is created, and never ends.
+    /// The period in which requests may be due. Scheduled times are relative to its start. By default
+    /// the period begins when the driver is created, and never ends.
     pub(crate) period: Range<u64>,
     /// The largest number of calls that a session has in flight. The default is 1.
     pub(crate) window: usize,
@@ -55,7 +56,8 @@ pub(crate) struct Driver {
     pub(crate) interval_ns: u64,
     /// A call fails if it has no reply this long after it was due.
     pub(crate) timeout: Duration,
-    /// True if a call that fails is recorded as in doubt. By default it ends the load with its error.
+    /// True if the requests of a failed call are recorded as in doubt. By default a failed call ends
+    /// the load with an error.
     pub(crate) tolerates_doubt: bool,
 }
 
@@ -95,7 +97,7 @@ impl Driver {
         }
     }
 
-    /// Ends the period this long after its start.
+    /// Makes the period in which requests are due last for `time`.
     pub(crate) fn lasting(mut self, time: Duration) -> Self {
         self.period.end = self.period.start.saturating_add(nanos(time));
         self

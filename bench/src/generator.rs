@@ -1,10 +1,11 @@
 //! The raw-frame generator, in which one load thread drives many sessions with one epoll instance.
 //!
-//! It is much faster than the driver, because it writes transfers straight into its send buffers and
-//! sends them to the groups' leaders. `load` divides the work among the threads, `supervisor` runs
-//! them through the measured window, and `proof` verifies each replica afterwards.
+//! It is much faster than the `driver` module, because it writes transfers straight into its send
+//! buffers and sends them to the groups' leaders. `load` divides the work among the threads,
+//! `supervisor` runs them through the measured window, and `proof` verifies each replica afterwards.
 //!
-//! - In a closed loop, a session starts a request as soon as its window has a free slot.
+//! - In a closed loop, a session starts a request as soon as its window of requests in flight has a
+//!   free slot.
 //! - In an open loop, requests start on a schedule. A request that finds no free slot is held back,
 //!   but its latency still counts from its scheduled time. This avoids coordinated omission.
 //! - No request starts after the end of the load. The thread then waits for those in flight.

@@ -1,5 +1,5 @@
-//! Tests the official client with a full table, and with more nodes than the six that it can
-//! address.
+//! Tests the official client with a group that has reached its limit of transfers, and with more nodes
+//! than the six that the client can address.
 
 use official::{Cluster, Plan, wait_for};
 use tigerbeetle as tb;
@@ -12,8 +12,8 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
         transfers_max: 100,
         ..Plan::new(3)
     });
-    // A new cluster allows only the features of the first release until its leader has received a
-    // message from every node.
+    // Wait for the format level to rise. A new cluster allows only the features of the first release
+    // until its leader has received a message from every node.
     wait_for("the level", || {
         cluster.ask(&["limits"])["groups"][0]["transfers"] == 0
     });

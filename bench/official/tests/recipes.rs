@@ -13,7 +13,8 @@ const DOLLARS: u32 = 2;
 const REQUESTS: u32 = 3;
 const DAILY: u32 = 4;
 
-/// The accounts of every ledger. Only the customer's debits and the control's credits are limited.
+/// The accounts of every ledger. Only the debits of `CUSTOMER` and the credits of `CONTROL` are
+/// limited.
 const OPERATOR: u128 = 1;
 const CUSTOMER: u128 = 2;
 const PAYEE: u128 = 3;
@@ -151,7 +152,7 @@ fn payments_are_limited_by_their_number_and_their_daily_amount() {
         timeout: 86_400,
         ..with(F::Pending, bank.pay(ledger, CUSTOMER, OPERATOR, amount))
     };
-    // Each payment uses half of the allowance of requests.
+    // Each payment reserves 50 of the customer's 100 in the `REQUESTS` ledger, so only two can succeed.
     let limited = |amount| {
         let payment = bank.pay(EUROS, OPERATOR, PAYEE, amount);
         [used(REQUESTS, 50), used(DAILY, amount), payment]

@@ -9,7 +9,8 @@
 //!   once.
 //! - The time is this thread's CPU time. The implementations alternate, so that other load on the
 //!   machine affects them equally.
-//! - After each cell of the table, every member of every group must have applied all entries.
+//! - The results form a table, with a cell for each number of groups and batch size. After a cell is
+//!   measured, every member of every group must have applied all entries.
 //!
 //! Without arguments it measures the entire table. GROUPS and BATCH select one cell, and SIDE one
 //! implementation. OPERATIONS runs a fixed number of operations without reading the clock, which

@@ -16,11 +16,11 @@ use crate::{ENTRY_BYTES, MEMBERS, Side};
 pub(crate) enum Propose {
     /// There is one call per entry, as with raft-rs.
     EachEntry,
-    /// There is one call for all entries of a turn, as in Quorate's shard.
+    /// There is one call for the whole batch, as a Quorate node makes in each turn of its event loop.
     WholeBatch,
 }
 
-/// The groups, each with its members side by side.
+/// All Raft groups, each stored as an array of its members.
 pub(crate) struct Groups {
     groups: Vec<[Raft; MEMBERS]>,
     propose: Propose,

@@ -18,7 +18,7 @@ struct Member {
     applied: u64,
 }
 
-/// The groups, each with its members side by side.
+/// All Raft groups, each stored as an array of its members.
 pub(crate) struct Groups {
     groups: Vec<[Member; MEMBERS]>,
     inboxes: [Vec<Message>; MEMBERS],

@@ -3,8 +3,8 @@
 //!
 //! Nothing is copied, checksummed or indexed, and one buffer serves all writes.
 //!
-//! - `bare-copied` also copies each entry into its block, as any log must that gets entries one by
-//!   one.
+//! - The variant `bare-copied` does copy each entry into its block. Any log that receives entries one
+//!   by one must do the same.
 //! - The file is filled with zeros beforehand, as the log's files are.
 //! - Several queue depths are tried, and the best one counts. The groups' entries are spread over
 //!   the writes in flight.

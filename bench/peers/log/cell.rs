@@ -1,4 +1,5 @@
-//! One cell of the table of logs: its workload, its measurements, and their median.
+//! One cell of the result table that compares the logs: its workload, its measurements, and their
+//! median.
 
 use std::str::FromStr;
 use std::time::{Duration, Instant};

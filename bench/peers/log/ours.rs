@@ -2,9 +2,9 @@
 //! completed.
 //!
 //! - `quorate` waits on the log's io_uring, as the bare device does.
-//! - `quorate-woken` waits as a core in production does, which has other events to wait for. It
-//!   busy-polls briefly after an event, yielding its processor, and then sleeps on its notify
-//!   socket.
+//! - `quorate-woken` waits like a core in production, which must also wait for other events. After an
+//!   event it busy-polls briefly, yielding its processor between polls, and then sleeps on its
+//!   notification socket.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

@@ -35,8 +35,8 @@ const PERCENTILE: Axis = Axis {
     label: |one_in| format!("{} %", (1e8 - 1e8 / one_in).round() / 1e6),
 };
 
-/// Returns the page for these named reports, and for the sweep that they come from. It ends with `text`,
-/// whose first line is its title.
+/// Returns the page for these named reports, and for the sweep (series of runs) that they come from, if
+/// any. The page ends with `text`, and takes its title from the first line of `text`.
 pub fn html(text: &str, reports: &[(String, SavedReport)], sweep: Option<&Sweep>) -> String {
     let title = text.lines().next().unwrap_or_default();
     let prefixed = |name: &str, what: &str| {
@@ -72,7 +72,8 @@ pub fn html(text: &str, reports: &[(String, SavedReport)], sweep: Option<&Sweep>
     page(text, &plots)
 }
 
-/// Returns a page with the transfers of each second of a run, and with its longest latency in milliseconds.
+/// Returns a page that plots, for each second of a run, the number of transfers and the longest
+/// latency, which is given in milliseconds.
 pub(crate) fn over_time(text: &str, transfers: &[u64], worst_ms: &[u64]) -> String {
     let line = |name: &str, values: &[u64], unit: f64| {
         let points = (0..)

@@ -1,8 +1,8 @@
 //! Merges the reports of several runs into one.
 //!
-//! The merged rate is all transfers divided by the time in which any run measured. So the rates of runs at
-//! the same time add up, and those of consecutive runs are averaged. Only the clients' figures are merged,
-//! because runs on one cluster report the same servers.
+//! The merged rate is the number of all transfers divided by the time during which at least one run was
+//! measuring. So the rates of concurrent runs add up, and those of consecutive runs are averaged. Only
+//! the clients' figures are merged, because runs on one cluster report the same servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -152,7 +152,8 @@ fn check(reports: &[(String, SavedReport)]) -> Result<&SavedReport, String> {
     Ok(first)
 }
 
-/// Returns the seconds in which any of the sorted reports measured, and the transfers in each of them.
+/// Returns the number of seconds during which at least one run was measuring, and the transfers in each
+/// of those seconds. The reports must be sorted by start time.
 fn timeline(reports: &[&SavedReport]) -> Result<(f64, Vec<u64>), String> {
     let (mut covered, mut end, mut by_second) = (0.0, 0.0, Vec::<u64>::new());
     for report in reports {

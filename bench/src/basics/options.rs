@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// The largest number of transfers in a request, which is what fits into 1 MiB beside the header.
 pub const BATCH_MAX: u32 = 8189;
-/// The largest number of sessions. A transfer's id has 16 bits for the number of its stream, and
-/// there may be one stream per session.
+/// The largest number of sessions. Each session may need its own stream (sequence of batches), and a
+/// transfer's id has only 16 bits for the stream's number.
 pub const CLIENTS_MAX: u32 = 65_535;
 /// The largest number of requests in flight per session.
 pub const WINDOW_MAX: u32 = 1024;

@@ -1,8 +1,8 @@
 //! Compares the recorded requests of a load with the ledger, by looking up every transfer and every
 //! account.
 //!
-//! - An acknowledged request is there as a whole, and a refused one is absent. A request in doubt
-//!   may be either, but is never there in part.
+//! - An acknowledged request is stored completely, and a refused one is absent. A request in doubt
+//!   (without a reply) may be stored or absent, but is never stored in part.
 //! - Every transfer is stored as it was sent.
 //! - The balances are the sums of these transfers, so the accounts have no other transfer.
 
@@ -210,7 +210,8 @@ impl Audit {
             let Some(index) = self.index(id.get()) else {
                 continue;
             };
-            // A posting transfer may be counted before the pending transfer that it posts.
+            // The sums use wrapping arithmetic, because a posting transfer may be counted before the
+            // pending transfer that it posts.
             let (sums, is_posted) = (&mut sums[index][side..], !flags.has(TransferFlags::PENDING));
             sums[usize::from(is_posted)] = sums[usize::from(is_posted)].wrapping_add(amount);
             if flags.has(TransferFlags::POST_PENDING_TRANSFER) {

@@ -1,4 +1,5 @@
-//! The workload of plain payments, in which a request is a batch for one group or a chain over two.
+//! The workload of plain payments, in which a request is either a batch for one group or a chain of
+//! linked transfers in two groups.
 
 use ledger::account::Account;
 use ledger::transfer::{Transfer, TransferFlags};
@@ -51,7 +52,8 @@ impl Script {
     pub(crate) fn transfers(&self, number: u64) -> Vec<Transfer> {
         let mix = |value: u64| (value ^ self.seed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         // A load with chains picks the group by a hash. Chains recur at fixed intervals, so with
-        // round-robin they could take all turns of one group and leave it without batches.
+        // round-robin every request for one group could be a chain, and that group would get no
+        // batches.
         let first = match self.across {
             0 => number,
             _ => mix(number) >> 16,

@@ -3,9 +3,9 @@
 //! Every replica must have either both transfers of a chain or neither, and no money may stay
 //! reserved.
 //!
-//! - A group stores the transfer of a chain as it was sent. Below feature level 5 it stores two
-//!   rows: a reservation, and a posting transfer whose `pending_id` names that reservation. An
-//!   aborted chain there leaves the reservation and a row that voids it.
+//! - A group stores its transfer of a chain as it was sent. Below format level 5 it stores two rows
+//!   instead: a reservation (a pending transfer), and a posting transfer whose `pending_id` names that
+//!   reservation. At those levels, an aborted chain leaves the reservation and a row that voids it.
 
 use crate::basics::clock::nanos;
 use crate::basics::error::BenchError;

@@ -3,9 +3,9 @@
 //!
 //! - The load thread coordinates the two-phase commit itself, with the coordinator that a gateway
 //!   runs. Each sub-request goes to the leader of its group.
-//! - A cluster below feature level 5 cannot prepare a chain as intents (validated but unexecuted
+//! - A cluster below format level 5 cannot prepare a chain as intents (validated but unexecuted
 //!   events). The thread then reserves the money with pending transfers, as a gateway does.
-//! - A chain occupies one slot in a session's window until it has ended.
+//! - A chain occupies one slot in a session's window of requests in flight until the chain has ended.
 
 use crate::basics::error::ProtocolFault;
 use crate::generator::carrier::{Readiness, ThreadState};
@@ -39,7 +39,8 @@ pub(crate) enum ChainFate {
 /// The outcomes of one load thread's chains, in the order in which they were started.
 #[derive(Clone, Debug)]
 pub(crate) struct ChainLog {
-    /// The number of one of the thread's streams, which makes the ids of its chains unique.
+    /// The number of one of the thread's streams of batches. It is part of the chains' ids, so that
+    /// they differ from those of other threads.
     pub(crate) stream: u16,
     pub(crate) fates: Vec<ChainFate>,
 }

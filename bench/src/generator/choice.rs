@@ -13,8 +13,8 @@ pub enum Choice {
     },
     /// Account `k` has the weight `1 / (k + 1)^theta`. It is sampled by Walker's alias method.
     Zipf {
-        /// The alias table. A draw picks a column, and returns its index if a random number is
-        /// below `keep`, and `other` otherwise.
+        /// The alias table. A draw picks a column. It returns the column's index if a random number is
+        /// below the column's `keep`, and otherwise the column's `other`.
         columns: Vec<Column>,
     },
 }

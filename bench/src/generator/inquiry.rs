@@ -273,8 +273,8 @@ impl Inquiry<'_> {
         Ok(())
     }
 
-    /// Compares the replica's own totals for a group with the totals of the transfers that were
-    /// found.
+    /// Compares the transfer count and the sums that the replica reports for a group with those of the
+    /// transfers that the lookups found.
     fn audit(
         &self,
         group: u32,

@@ -4,8 +4,9 @@
 //! conserved, and that the replicas' state digests are equal.
 //!
 //! - Each replica is read separately, with local reads.
-//! - Each transfer is generated again from the workload and compared field by field. Each balance,
-//!   and the replica's own totals, are compared with the sums of the transfers that were found.
+//! - Each transfer is generated again from the workload and compared field by field. Each balance, and
+//!   the sums that the replica reports for the whole group, are compared with the sums of the transfers
+//!   that were found.
 //! - A transfer that got no reply may exist or not, but all replicas must agree.
 
 use crate::basics::clock::{Clock, nanos};

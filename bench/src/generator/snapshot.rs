@@ -44,7 +44,8 @@ pub(crate) struct NodeSnapshot {
     pub(crate) cpu_ns: Option<u64>,
     /// The name and the CPU time of each thread, by its id.
     pub(crate) threads: BTreeMap<u32, (String, u64)>,
-    /// For each core, the number of stalls of each length, if the core measures its turns.
+    /// For each core, the number of stalls of each length, if the core times the turns of its event
+    /// loop.
     pub(crate) long_turns: Vec<Option<BTreeMap<u64, u64>>>,
     pub(crate) resident: Option<u64>,
     pub(crate) fsyncs_issued: Option<u64>,

@@ -216,8 +216,8 @@ impl Crew<'_> {
             .sum()
     }
 
-    /// Joins the threads, and stops them first if the main thread has failed. It prefers a node's
-    /// exit as the error, and then a load thread's error, because these name the cause.
+    /// Joins the load threads, and stops them first if the main thread has failed. Of several errors,
+    /// it returns the one closest to the cause: a node's exit, or else a load thread's error.
     fn end<T>(mut self, looked: Result<T, BenchError>) -> Result<(Vec<Done>, T), BenchError> {
         if looked.is_err() {
             self.starts.clear();
@@ -254,7 +254,8 @@ struct Look<'a, 'b, 'scope> {
 }
 
 impl Look<'_, '_, '_> {
-    /// Takes the measurements of the window: each second for an interval log, and otherwise only at its ends.
+    /// Reads the counters during the measured window: every second if an interval log was requested,
+    /// and otherwise only at the window's start and end.
     fn at_window(
         &mut self,
         timeline: Timeline,

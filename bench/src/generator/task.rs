@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 /// The assignment of one load thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
-    /// The number and the group of each of the thread's streams.
+    /// The number and the group of each of the thread's streams. A stream is the sequence of batches
+    /// from this thread to one group.
     pub(crate) streams: Vec<(u16, u32)>,
     /// The thread's connections. Each has an index into `streams`, the node index of its group's
     /// leader, and the sessions that share it.

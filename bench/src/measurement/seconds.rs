@@ -1,4 +1,4 @@
-//! Latencies by the second of the measured window, for the interval log.
+//! The latencies in each second of the measured window, for the HdrHistogram interval log.
 //!
 //! A full histogram for each second and stage would take 4 MB a second, so only the used buckets are kept.
 
@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 
 use crate::measurement::stages::latencies;
 
-/// The leading bits that a histogram with three significant digits keeps of a value.
+/// The number of a value's leading bits that are kept by a histogram with three significant digits.
 const BITS: u32 = 11;
 
 /// The count of each bucket, by second and name.

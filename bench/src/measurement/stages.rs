@@ -2,9 +2,9 @@
 //! stage.
 //!
 //! - Values are nanoseconds. Histograms with the same name are merged over cores and nodes.
-//! - The arrival of a request and the six stages of a turn follow each other on the leader, so
-//!   their times must add up to `server.e2e`. Any other histogram is shown but is not part of that
-//!   sum.
+//! - On the leader, a request arrives and then passes through the six stages of the event loop, so
+//!   these seven times must add up to `server.e2e`. Any other histogram is shown but is not part of
+//!   that sum.
 //!
 //! A server sends its histograms as a sequence of entries. Each has the length of the name (u16),
 //! the name, the length of the histogram (u32), and the histogram in HdrHistogram's V2 encoding.

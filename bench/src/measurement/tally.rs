@@ -72,7 +72,8 @@ pub(crate) struct Tally {
     pub(crate) lag: Histogram<u64>,
     /// The times that reads took, by the name of their kind.
     pub(crate) reads: BTreeMap<&'static str, Histogram<u64>>,
-    /// All these times by the second of the scheduled start, if an interval log was requested.
+    /// The latencies above, grouped by the second of their scheduled start, if an interval log was
+    /// requested.
     pub(crate) intervals: Option<Seconds>,
     /// The number of transfers that were acknowledged in each second of the measured window.
     pub(crate) by_second: Vec<u64>,

@@ -14,7 +14,7 @@ use net::tls::credentials::{Credentials, Files};
 use crate::basics::error::BenchError;
 use crate::nodes::target::Target;
 
-/// The maximum size of a certificate, a key or a file of authorities.
+/// The maximum size of a file with a certificate, a key or CA certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The folder with the certificate of the load, whose holder is called `bench`.
@@ -87,7 +87,7 @@ pub(crate) struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Returns the name under which the rules know the load.
+    /// Returns the client name that identifies the load generator in the ledger's rules.
     pub(crate) fn client_name(&self) -> &'static str {
         self.keys.map_or("local", |_| "bench")
     }

@@ -6,7 +6,8 @@
 //! | `travel` | has nodes killed and its store taken away | random times, beside the running cluster |
 //!
 //! - The clusters are restored with the command that an operator would type.
-//! - Each restored cluster must have exactly the history up to its time (see `proof`).
+//! - Each restored cluster must have exactly the transfers up to the time to which it was restored (see
+//!   `proof`).
 
 mod load;
 pub mod page;
@@ -30,12 +31,13 @@ use std::time::Duration;
 
 /// The transfers per second that a drill offers unless the options name a rate.
 const RATE: f64 = 50_000.0;
-/// The number of disturbances during the load of `travel`. Each lasts half of its share of the run.
+/// The number of outages during the load of `travel`. The run is divided into this many equal parts,
+/// and an outage takes the second half of each.
 const DISTURBANCES: u32 = 6;
 
-/// Erases a cluster under load, restores it, and compares the data loss and the recovery time with
-/// the targets. The backup goes to a new folder or prefix in `location`, or else to a temporary
-/// folder. The drill ends early if `stopped` becomes true.
+/// Erases a cluster under load, restores it, and compares the data loss and the recovery time with the
+/// objectives in `targets`. The backup goes to a new folder or prefix in `location`, or else to a
+/// temporary folder. The drill ends early if `stopped` becomes true.
 pub fn erase(
     options: &Options,
     location: Option<&Location>,
@@ -68,8 +70,8 @@ pub fn erase(
     Ok(report)
 }
 
-/// Loads a cluster while its nodes are killed and its store fails, and then restores `restores`
-/// random times of that run. The other arguments are those of [`erase`].
+/// Loads a cluster while its nodes are killed and its object store fails, and then makes `restores`
+/// point-in-time restores to random times of that run. The other arguments are those of [`erase`].
 pub fn travel(
     options: &Options,
     location: Option<&Location>,
@@ -133,7 +135,7 @@ fn choose_time(
         0 => draw(true),
         // At this time the chain is prepared, but not yet committed.
         1 => Some(draw(true)? - 1),
-        // Only the first transfer of the batch is older than the time.
+        // This time lies inside a batch: all its transfers but the first have later timestamps.
         2 => draw(false),
         _ => {
             let (one, other) = (draw(false)?, draw(false)?);
@@ -224,7 +226,7 @@ impl<'a> Drill<'a> {
         (self.watcher).await_restore_point(time, self.options.settle_limit, || fleet.check())
     }
 
-    /// Begins the report at the end of the load.
+    /// Creates the report with the figures that are known when the load ends.
     fn report(&self, load: &Load) -> DrillReport {
         let period = load.driver.period.start..self.clock.now();
         let seconds = (period.end - period.start) as f64 / 1e9;
@@ -241,7 +243,8 @@ impl<'a> Drill<'a> {
     ) -> Result<String, BenchError> {
         let period = self.options.duration / (2 * DISTURBANCES);
         let (kills, is_away) = [(true, false), (false, true), (true, true)][nth as usize % 3];
-        // The leader of group 0 makes the restore points, so it is the first victim.
+        // The first outage kills the leader of group 0, because that node writes the backup's restore
+        // points.
         let group = random.within(0..self.options.groups as usize) as u64 * u64::from(nth > 0);
         fleet.wait(period)?;
         let victim = kills.then(|| fleet.leader_of(group)).transpose()?;
@@ -265,8 +268,9 @@ impl<'a> Drill<'a> {
         ))
     }
 
-    /// Restores a time, or else the newest restore point, into a new cluster of this shape. It
-    /// starts the nodes with further flags, waits until they serve, and verifies their history.
+    /// Restores the backup to `time`, or else to its newest restore point, in a new cluster with the
+    /// options `shape`. It starts the nodes with the additional `flags`, waits until they serve, and
+    /// verifies their transfers.
     fn restore(
         &self,
         shape: &Options,

@@ -84,7 +84,8 @@ struct Counts {
     faults: Vec<String>,
 }
 
-/// Runs the benchmark. `progress` shows the plain transfers, and `stopped` ends the exchanges early.
+/// Runs the benchmark. `progress` observes the run with plain transfers, and `stopped` ends the run
+/// with exchanges early.
 pub fn run(
     options: &Options,
     progress: &mut dyn Progress,

@@ -17,12 +17,12 @@
 //! `QUORATE` names the binary of the nodes. Nodes are processes on this machine with real disks;
 //! every acknowledgement is durable on a quorum.
 //!
-//! - Without `--peer`, figures named "theirs" are TigerBeetle 0.17.8 (commit 52ad553f9), its own
-//!   benchmark on a machine of 2 processors (AMD EPYC), medians.
-//! - Latencies are of whole requests, in a closed loop. CPU, bytes and memory are the mean of the
-//!   replicas, read from `/proc` once they stop writing: chapters and snapshots written after the
-//!   last answer count as well.
-//! - A run whose sum of amounts is wrong has failed.
+//! - Without `--peer`, the figures named "theirs" are recorded medians of TigerBeetle 0.17.8 (commit
+//!   52ad553f9), measured with its own benchmark on a machine with 2 processors (AMD EPYC).
+//! - Latencies are those of whole requests, in a closed loop. CPU, bytes and memory are averaged over
+//!   the replicas. They are read from `/proc` once the replicas stop writing, so snapshots and chapters
+//!   (files of past transfers) that are written after the last answer count as well.
+//! - A run fails if the accounts' balances do not add up afterwards.
 
 #![expect(clippy::disallowed_methods, reason = "it measures")]
 
@@ -41,8 +41,8 @@ use tigerbeetle as tb;
 
 const M: u64 = 1_000_000;
 
-/// The largest number of transfers whose memory is prefaulted before the load. This many may wait
-/// in memory for their chapter, at 192 bytes each.
+/// The largest number of transfers whose memory is prefaulted before the load. This many may stay in
+/// memory, at 192 bytes each, until they are written to a chapter file.
 const RESERVED_MAX: u64 = 16 * M;
 
 /// The bytes of log that are always preallocated, and the most that is added for a run's expected
@@ -50,8 +50,8 @@ const RESERVED_MAX: u64 = 16 * M;
 const PREALLOCATED: u64 = 256 << 20;
 const PREALLOCATED_MAX: u64 = 2 << 30;
 
-/// Returns an upper bound on the bytes that a case writes to the log. Each request may take a
-/// sector.
+/// Returns an upper bound on the bytes that a case writes to the log. Even a small request may take a
+/// whole disk sector.
 fn logged(case: &Case, transfers: u64) -> u64 {
     transfers * 160.max(4096 / case.batch)
 }

@@ -16,7 +16,7 @@ use ledger::account::Account;
 use ledger::transfer::Transfer;
 use std::time::Duration;
 
-/// The lowest id of the accounts and transfers that show that a restored cluster serves.
+/// The lowest id of the accounts and transfers that probe whether a restored cluster accepts writes.
 const PROBES: u128 = 1 << 100;
 /// The timeout after which a transfer that probes a restored cluster is sent again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -68,10 +68,11 @@ pub struct DrillReport {
     backup: BackupAge,
     /// The disturbances during the load.
     pub(super) events: Vec<String>,
-    /// The seconds from the oldest lost transfer until the nodes were dead, if they were erased.
+    /// The data loss of an erased cluster: the seconds from the oldest lost transfer until the nodes
+    /// were dead.
     lost_s: Option<f64>,
     pub(super) restores: Vec<Restored>,
-    /// The targets that were missed.
+    /// The recovery objectives that were missed.
     missed: Vec<String>,
     /// The errors that were found in the cluster that got the load.
     pub(super) faults: Vec<String>,

@@ -1,4 +1,4 @@
-//! The verification that a cluster has exactly the history up to a time.
+//! Verifies that a cluster has all of the load's transfers up to a given time, and no others.
 
 use crate::basics::error::BenchError;
 use crate::driver::audit::Sent;
@@ -37,7 +37,8 @@ pub(super) fn settle_doubts(
     Ok(tally.faults)
 }
 
-/// Waits until the cluster has ended all open chains, and compares it with the history up to `time`.
+/// Waits until the cluster has no open cross-group transaction, and compares its ledgers with the
+/// requests in `sent` up to `time`.
 pub(super) fn check(
     fleet: &mut Fleet,
     script: &Script,

@@ -54,7 +54,7 @@ pub(super) fn request(seed: u64, session: usize, batch: u64, number: u64) -> Vec
     numbers.flat_map(|at| exchange(seed, session, at)).collect()
 }
 
-/// Lists the accounts, of which only the sources may be overdrawn.
+/// Lists the accounts. Only the funding account (`SOURCE`) of each ledger may be overdrawn.
 pub(super) fn accounts() -> impl Iterator<Item = Account> {
     numbers().map(|(ledger, number)| {
         let account = Account::new(account_id(ledger, number), ledger, 1);

@@ -146,7 +146,8 @@ impl Payment {
         }
     }
 
-    /// Finds an answer that contradicts the `created` of another request.
+    /// Finds an answer that is impossible given that another request for this payment was answered
+    /// `created`.
     fn contradiction(&self, losses: &[Loss]) -> Option<&'static str> {
         let is_kept = |one: &&Attempt| {
             let mut clusters = self.transfers.iter().map(|(cluster, _)| *cluster);
@@ -165,7 +166,8 @@ impl Payment {
         is_denied.then_some("was refused after it had happened")
     }
 
-    /// Returns true if a cluster may lack its part of the payment, which happened in this period.
+    /// Returns true if a data loss can explain that `cluster` lacks its part of a payment made between
+    /// `from` and `until`.
     fn may_be_lost(&self, cluster: usize, from: u64, until: u64, losses: &[Loss]) -> bool {
         let mut during = losses
             .iter()
@@ -214,8 +216,8 @@ mod tests {
     const NEITHER: [bool; 2] = [false, false];
     const PAYER_ONLY: [bool; 2] = [true, false];
 
-    /// Builds a payment from cluster 0, which decides, to cluster 1. The request with index `n` is
-    /// sent at `10 * n + 10` and ends 5 later.
+    /// Builds a payment from cluster 0 to cluster 1, whose commit decision cluster 0 records. The
+    /// request with index `n` is sent at the time `10 * n + 10` and ends at `10 * n + 15`.
     fn payment_with(answers: &[PaymentAnswer], present: [bool; 2]) -> (Payment, Vec<Books>) {
         let transfer = |id: u128| Transfer {
             id: id.into(),

@@ -1,4 +1,5 @@
-//! The bank of one procedure: two regions, their decision clusters, payers, and monitors.
+//! The bank on which an operator's procedure is tested. It has two regions, decision clusters that
+//! record whether payments between the regions commit, paying clients (payers), and health monitors.
 //!
 //! ```text
 //!  payers --> de: three nodes, two groups <--> us: one node, two groups <-- payer
@@ -47,7 +48,7 @@ const QUOTED: usize = 3;
 pub(super) struct Plan {
     /// The seed chooses one of these numbers of decision clusters.
     pub(super) deciders: &'static [usize],
-    /// The timeout of a cross-region payment, which is the setting `patience` of the map.
+    /// The timeout of a cross-region payment, which is the setting `patience` in the map of regions.
     pub(super) payment_timeout: &'static str,
     /// The largest number of chains in a request.
     pub(super) chains_max: usize,
@@ -61,7 +62,7 @@ pub(super) struct Bank {
     pub(super) payers: Payers,
     monitors: Vec<Monitor>,
     pub(super) clusters: Vec<Cluster>,
-    /// The maps and the certificates. Their folder also holds those of the clusters.
+    /// The maps of regions and the certificates. Their folder also contains the clusters' folders.
     regions: Regions,
     plan: Plan,
     options: Options,
@@ -73,7 +74,7 @@ pub(super) struct Bank {
 }
 
 impl Bank {
-    /// Makes the folders, the certificates and the map. Nothing runs yet.
+    /// Makes the folders, the certificates and the map of regions. Nothing runs yet.
     pub(super) fn new(
         program: &Path,
         plan: Plan,
@@ -133,7 +134,7 @@ impl Bank {
         Ok(Cluster::new(&options, NAMES[index], number)?)
     }
 
-    /// Writes a map of all clusters, or of all but one.
+    /// Writes a map of regions that lists all clusters, except the one with the index `without`.
     pub(super) fn write_map(&self, file: &str, without: Option<usize>) -> Result<(), Trouble> {
         let entry = |index: usize| {
             let cluster = &self.clusters[index];
@@ -178,7 +179,8 @@ impl Bank {
             .try_for_each(|&one| self.create_accounts(one))
     }
 
-    /// Creates the accounts of a region. If one is refused, payments fail and the case times out.
+    /// Creates the accounts of a region. The results are not checked, because a refused account makes
+    /// payments fail and the case time out.
     pub(super) fn create_accounts(&self, region: usize) -> Result<(), Trouble> {
         self.session(region)?
             .create(CREATE_ACCOUNTS, &accounts(region))?;
@@ -338,7 +340,7 @@ impl Bank {
         Ok(())
     }
 
-    /// Returns true if `quorate status` lists a trouble of this name for a cluster.
+    /// Returns true if `quorate status` reports a problem with the name `trouble` for a cluster.
     pub(super) fn reports(&self, cluster: usize, trouble: &str) -> bool {
         let status = self.clusters[cluster].ports.status();
         let mut troubles = status["troubles"].as_array().into_iter().flatten();

@@ -18,17 +18,18 @@ use std::time::Duration;
 
 /// The number of groups of a region. Ledger `n` belongs to group `n % GROUPS`.
 pub(super) const GROUPS: u32 = 2;
-/// The round trip to a peering port. It keeps payments open long enough for a fault to hit them.
+/// The simulated round-trip time between clusters. It keeps payments open long enough for a fault to
+/// hit them.
 const ROUND_TRIP_MS: f64 = 6.0;
 
-/// A region or a decision cluster.
+/// A region, or a decision cluster, which only records whether payments between regions commit.
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) nodes: testbed::Cluster,
     pub(super) ports: Ports,
-    /// The file name of the map with which each node starts.
+    /// For each node, the file name of the map of regions with which it starts.
     pub(super) maps: Vec<&'static str>,
-    /// The relays through which other clusters reach the peering ports.
+    /// The relays through which other clusters reach this cluster's ports for cross-region payments.
     pub(super) relays: Vec<Relay>,
 }
 
@@ -90,7 +91,7 @@ impl Cluster {
     }
 }
 
-/// The file name of the map that has all clusters.
+/// The file name of the map of regions that lists all clusters.
 pub(super) const FULL_MAP: &str = "bank.toml";
 
 impl Ports {

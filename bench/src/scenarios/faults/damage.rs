@@ -27,8 +27,8 @@ pub(crate) struct Entry {
     offset: u64,
     payload: u64,
     payload_bytes: u64,
-    /// The size of the batch as the client sent it, which differs from the payload's if that is
-    /// packed.
+    /// The size of the batch as the client sent it. It differs from `payload_bytes` if the log stores
+    /// the batch in packed form.
     sent_bytes: u64,
 }
 
@@ -85,8 +85,8 @@ impl Log {
         })
     }
 
-    /// Chooses a page boundary from which to destroy the newest file. It lies before the last few
-    /// entries, or before half of them.
+    /// Chooses a page boundary from which to destroy the newest file, so that the file loses either its
+    /// last few entries or the second half of its entries.
     pub(crate) fn tail(&self, random: &mut SeededRandom) -> u64 {
         let inside = self.entries.iter();
         let inside: Vec<&Entry> = inside
