@@ -78,7 +78,7 @@ pub struct Client {
     /// The time from which the current request is overdue.
     overdue_at: Time,
     caller: Option<Caller>,
-    /// The directory, once the client has read it.
+    /// The directory, which says which group has each ledger, once the client has read it.
     directory: Option<ledger::directory::Directory>,
     /// True if a group has refused a request because it has a newer directory.
     is_outdated: bool,
@@ -261,7 +261,8 @@ impl Client {
     /// Returns what a node's reply, or the lack of one, says about the leader.
     fn outcome_of(&mut self, node: NodeId, reply: Option<&(ReplyHead, Bytes)>) -> Outcome {
         match reply.map(|(head, _)| (head.status, NodeId(head.leader))) {
-            // The handshake has corrected the node's number of cores meanwhile.
+            // The client has meanwhile learned the node's number of cores from the handshake, so it
+            // tries the same node again.
             Some((Status::WrongCore, _)) => Outcome::Elsewhere(Some(node)),
             None => Outcome::Failed(SystemClock.now()),
             Some((Status::Ok, _)) => Outcome::Served,
@@ -354,7 +355,8 @@ impl Client {
             }
             wait.handle_other_reply(&reply, &frame.bulk);
         };
-        // A core does not know the groups that splits have added to other cores.
+        // A core does not know the groups that splits have added to other cores, so "unknown group"
+        // from the wrong core is not final.
         if reply.0.status == Status::UnknownGroup && core != self.core_of(node, head.group) {
             reply.0.status = Status::WrongCore;
         }
@@ -402,7 +404,8 @@ impl Client {
             timeout,
             self.search.tls.as_ref(),
         )?;
-        // Another node may listen on a port that this one has given up.
+        // Check which core has answered, because another node may listen on a port that the wanted node
+        // has given up.
         if core > 0 && connection.welcome().core != core {
             return Err(unavailable().into());
         }

@@ -4,8 +4,8 @@
 //! - A `Layout` is the same on every node, and is fixed when the data folders are formatted. Nodes
 //!   compare its digest in the handshake, so nodes with different layouts never exchange a message.
 //! - Group `g` runs on core `g % cores`. Core `k` of a node listens on the node's base port + `k`.
-//! - A node may change its number of cores. The layout of its folder and of its running process then
-//!   has the new number, whereas the digest keeps the one with which the cluster was founded.
+//! - A node may change its number of cores. The layout in its folder and in its running process then
+//!   has the new number, but the digest still uses the number with which the cluster was founded.
 //! - A group prefers its leaders in the order of the node list rotated by `g`, which spreads
 //!   leaders evenly.
 //! - Unknown keys, bad units and overlapping port ranges are errors. Errors in the text report
@@ -118,7 +118,8 @@ impl Default for Limits {
 pub struct Layout {
     /// The cluster's number: frames and folders of another cluster are refused.
     pub cluster: u64,
-    /// The number of cores with which every node is formatted, or that one node has now.
+    /// The number of cores with which every node is formatted. In a node's own copy of the layout, it
+    /// is that node's current number.
     pub cores: u16,
     /// The number of Raft groups in the cluster.
     pub groups: u64,
@@ -181,13 +182,13 @@ pub struct Options {
     pub history: Option<ArchiveOptions>,
     /// The gateway for clients of TigerBeetle; off by default.
     pub tigerbeetle: Option<GatewayOptions>,
-    /// How long a core, and the gateway, busy-poll after requests and durable writes before they
-    /// sleep, in microseconds, because a wake-up costs more than that on many machines. They yield
-    /// to other threads meanwhile. 0: not at all.
+    /// How long the cores and the gateway busy-poll after requests and durable writes before they
+    /// sleep, in microseconds. On many machines a wake-up costs more than the polling. They yield to
+    /// other threads meanwhile, and 0 disables polling.
     pub awake_us: u64,
     /// How long a leader's node may be silent before others campaign, in milliseconds.
     pub election_timeout_ms: u64,
-    /// True if the stages of a turn are timed. Turn it off only to measure the cost of timing.
+    /// True if the stages of the event loop are timed. Disable this only to measure the cost of timing.
     pub stopwatch: bool,
 }
 

@@ -146,7 +146,8 @@ impl Node {
     /// Waits until the node has ended, by a `Stopper` or an error.
     ///
     /// # Errors
-    /// The error. If [`EngineError::is_repaired_by_restart`] is true for it, start the node again.
+    /// Returns the error that ended the node. If [`EngineError::is_repaired_by_restart`] is true for
+    /// it, start the node again.
     pub fn wait(self) -> Result<(), EngineError> {
         let Self {
             gateway,

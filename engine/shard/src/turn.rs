@@ -54,8 +54,8 @@ pub struct Turn {
     pub(crate) waiting: Waiting,
     /// The groups with requests to propose or reads to confirm, in order of arrival.
     pub(crate) deciding: Vec<u32>,
-    /// The groups whose prefetches of old history may be able to continue, or whose horizon (the
-    /// end of old history) is due to be moved.
+    /// The groups that may be able to continue prefetching old history (past transfers that are not in
+    /// memory), or whose horizon (the end of old history) is due to be moved.
     pub(crate) prefetching: std::collections::BTreeSet<u32>,
     /// The groups with entries to apply or confirmed reads to answer, in the order in which they
     /// became ready.

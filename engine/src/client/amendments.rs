@@ -1,4 +1,5 @@
-//! Sends amendments of accounts to the groups that have their ledgers, and those of owners to all groups.
+//! Sends each amendment of an account to the group that has the account's ledger, and each amendment of
+//! an owner to all groups.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,10 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::client::{Client, ClientError};
 
 impl Client {
-    /// Sets or removes marks of accounts and owners, or adds to their totals, in a cluster that keeps a ledger.
-    /// Returns one result for each amendment, in their order, with the number of an
-    /// [`AmendmentStatus`]. An owner's amendment goes to one group after the other, and ends at the first
-    /// that refuses it. If that is not the first group, the status is `partly_made`.
+    /// Sets or removes marks (labels such as `frozen`) of accounts and owners, or adds to their running
+    /// totals, in a cluster that keeps a ledger. Returns one result for each amendment, in their order,
+    /// with the number of an [`AmendmentStatus`]. An owner's amendment goes to one group after the
+    /// other, until a group refuses it. If that is not the first group, the status is `partly_made`.
     ///
     /// # Errors
     /// Fails if a group does not answer. Some amendments may then have been made, and sending all of
@@ -30,7 +31,9 @@ impl Client {
         let mut results = vec![None; amendments.len()];
         self.with_directory(|client, directory| {
             client.amend_in(directory, amendments, &mut results)?;
-            // A group that was split off meanwhile may lack an owner's amendment. Its parent then refuses any read.
+            // A group that was split off meanwhile may lack an owner's amendment. Read from every group
+            // to detect that: the parent group then refuses the read, which causes a retry with the new
+            // directory.
             let has_owners = amendments.iter().any(Amendment::is_of_owner);
             (0..directory.groups())
                 .filter(|_| has_owners)

@@ -1,4 +1,5 @@
-//! Finds the groups of a cluster that keeps a ledger, which splits and assignments change.
+//! Reads the directory, which says which group has each ledger. It changes when a group is split or a
+//! ledger is assigned to a group.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::config::clock::SystemClock;
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl ClientError {
-    /// Returns whether this is how a node answers an operation that it does not know. With TLS, it forbids it.
+    /// Returns whether this error means that the node does not know the operation. A node with TLS
+    /// refuses an unknown operation as not allowed.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_unknown_operation(&self) -> bool {
@@ -33,9 +35,9 @@ impl ClientError {
 }
 
 impl Client {
-    /// Returns which group has each ledger. From then on, a group whose ledgers have changed since refuses this
-    /// client's reads as an `UnknownGroup`, so that a read of all groups misses nothing. The next
-    /// call then waits for the new version.
+    /// Returns the directory, which says which group has each ledger. If a group's ledgers change
+    /// afterwards, the group refuses this client's reads with `UnknownGroup`, so that a read of all
+    /// groups misses nothing. The next call then waits for the new directory.
     ///
     /// # Errors
     /// Fails if group 0 does not answer.
@@ -83,13 +85,15 @@ impl Client {
         }
     }
 
-    /// Lets each group answer this client's reads again, whichever ledgers it has.
+    /// Forgets the directory, so that groups answer this client's reads even if their ledgers have
+    /// changed.
     #[doc(hidden)]
     pub fn forget_directory(&mut self) {
         (self.directory, self.is_outdated) = (None, false);
     }
 
-    /// Acts as [`Self::directory`], but always queries group 0, and also returns the version that is in progress.
+    /// Acts as [`Self::directory`], but always queries group 0, and also returns the version of the
+    /// directory that is proposed but not yet published.
     ///
     /// # Errors
     /// Fails if group 0 does not answer.
@@ -108,7 +112,8 @@ impl Client {
         Ok(listing)
     }
 
-    /// Returns the request number with which a read names the version of the directory that the client has.
+    /// Returns the request number for a read. The number tells the group which version of the directory
+    /// the client has.
     pub(super) fn read_number(&self, group: GroupId, operation: u8) -> Option<u64> {
         let version = self.directory.as_ref()?.version_of(group.0);
         let is_read = operation != GET_DIRECTORY && !Operation::find(operation)?.writes;

@@ -93,7 +93,8 @@ impl Discovery {
                     if !answer.addresses.is_empty() {
                         deadline = deadline.min(SystemClock.now().plus(nanos(GRACE_PERIOD)));
                     }
-                    // A node that is starting or was removed knows less than the others.
+                    // Prefer the answer with the most addresses, because a node that is starting or was
+                    // removed knows fewer than the others.
                     if (best_answer.as_ref()).is_none_or(|best_answer| {
                         best_answer.addresses.len() < answer.addresses.len()
                     }) {

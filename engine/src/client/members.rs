@@ -30,9 +30,9 @@ use crate::storage::folder::FormatOptions;
 use crate::storage::folder::POOL_FILE;
 
 /// Queries the progress of a membership change in a core's groups. If `change` is given as
-/// `(number, target)`, the core first proposes the target to each group that it leads and whose
-/// last change has a lower number. Returns `None` if the node's version does not support membership
-/// changes.
+/// `(number, target)`, the core first proposes the target membership to each group that it leads and
+/// whose last change has a lower number. Returns `None` if the node's version does not support
+/// membership changes.
 ///
 /// # Errors
 /// Fails if the core does not answer or is still starting.
@@ -151,8 +151,8 @@ pub fn format_joining_with_origin(
     crate::storage::log::format_among(dir, &options, &names, founders, origin)
 }
 
-/// Marks a folder from [`format_joining`] as belonging to a cluster whose groups live on some of the
-/// nodes. The node then waits to be told which groups it has, even if it is a founder.
+/// Marks a folder from [`format_joining`] as belonging to a cluster that keeps each group on only some
+/// of its nodes. The node then waits to be told which groups it has, even if it is a founder.
 ///
 /// # Errors
 /// Fails if the folder cannot be written.

@@ -53,8 +53,9 @@ impl Client {
                 );
                 let is_open = matches!(outcome, Outcome::Elsewhere(_) | Outcome::Failed(_));
                 pause = pause.max(self.leaders.record(group, node, outcome, attempts));
-                // Followers serve linearizable reads too, but only the leader knows which barriers
-                // and snapshots it is going to upload. The next request therefore goes there.
+                // Followers serve linearizable reads too, but only the leader knows which backup
+                // barriers and snapshots it is going to upload. The next request therefore goes to the
+                // leader.
                 if let Some((head, _)) = reply.as_ref().filter(|it| it.0.status == Status::Ok)
                     && ![0, node.0].contains(&head.leader)
                     && self.knows(NodeId(head.leader))
@@ -134,7 +135,8 @@ impl Client {
         })
     }
 
-    /// Takes a node's number of cores from its core 0, for a request that is not repeated.
+    /// Learns a node's number of cores by connecting to its core 0, so that a request which is sent
+    /// only once goes to the right core.
     fn learn_cores(&mut self, node: NodeId) {
         if let Ok(connection) = self.take_connection(node, 0, ATTEMPT_MIN) {
             self.connections.insert((node, 0), connection);

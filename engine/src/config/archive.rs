@@ -107,7 +107,8 @@ impl ColdOptions {
     }
 }
 
-/// The options for a node's old history: its limit on the disk, and a previous store to read it from.
+/// The options for a node's old history (past transfers that are not in memory): the disk space that it
+/// may use, and a previous object store from which it can be read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OldHistoryOptions {
     pub(crate) disk_bytes_max: Option<u64>,

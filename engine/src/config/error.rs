@@ -71,7 +71,7 @@ pub enum EngineError {
         /// The reason why the map cannot be used.
         source: RegionError,
     },
-    /// The gateway for TigerBeetle clients would listen beyond the loopback, without the option
+    /// The gateway for TigerBeetle clients would listen on a non-loopback address, without the option
     /// that allows it.
     #[error(
         "{address} is not on the loopback, and the protocol of TigerBeetle has no authentication"
@@ -286,7 +286,8 @@ impl EngineError {
             | Self::Door { source, .. } => {
                 Shortage::of_io(source).filter(|lack| *lack != Shortage::Rights)
             }
-            // A ring reports the limit of locked memory as an out-of-memory error.
+            // io_uring reports the limit of locked memory as an out-of-memory error, so only a lack of
+            // file descriptors counts here.
             Self::Ring { source, .. } => {
                 Shortage::of_io(source).filter(|lack| *lack == Shortage::Descriptors)
             }

@@ -9,7 +9,7 @@ use crate::config::error::EngineError;
 pub struct GatewayOptions {
     /// The address on which the gateway listens.
     pub address: SocketAddr,
-    /// Allows addresses beyond the loopback. Anybody who can connect can then move money.
+    /// Allows non-loopback addresses. Anybody who can connect can then move money.
     #[serde(default)]
     pub anywhere: bool,
 }
@@ -18,7 +18,7 @@ impl GatewayOptions {
     /// Checks whether a gateway may listen at its address.
     ///
     /// # Errors
-    /// `DoorElsewhere` for an address beyond the loopback without the option that allows it.
+    /// Returns `DoorElsewhere` for a non-loopback address unless `anywhere` is set.
     pub fn check(&self) -> Result<(), EngineError> {
         let address = self.address;
         if address.ip().is_loopback() || self.anywhere {

@@ -33,7 +33,7 @@ impl Origin {
         })
     }
 
-    /// Returns the origin as a comment in TOML, which versions that cannot restore ignore.
+    /// Returns the origin as a TOML comment, so that versions without support for restores ignore it.
     pub(crate) fn line(self) -> String {
         format!(
             "{LINE}{} {} {:032x}\n",

@@ -27,7 +27,8 @@ pub fn allows(holder: &Holder, operation: u8) -> bool {
             .is_some_and(|both| both.contains(&operation))
     };
     let row = Operation::find(operation).or_else(|| OPERATIONS.iter().find(in_session));
-    // A client may send the operations of any other state machine.
+    // An operation that the ledger does not know belongs to another state machine, and needs the role
+    // `Client`.
     row.map_or(role == Role::Client, |row| row.is_allowed_for(role))
 }
 

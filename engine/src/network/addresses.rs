@@ -149,8 +149,8 @@ impl Addresses {
         let mut layout = layout.clone();
         for (&id, endpoint) in &self.nodes {
             let Some(node) = layout.nodes.iter_mut().find(|node| node.id == id) else {
-                // The node may have joined after formatting, which only the groups' configurations
-                // record.
+                // A node that joined after formatting is only in the groups' configurations and not in
+                // the layout, so skip it.
                 continue;
             };
             *node = NodeAddress {

@@ -1,7 +1,8 @@
 //! Tracks how many cores a remote node has, for clients and gateways.
 //!
-//! Every handshake names the number. A core that cannot be reached may be gone, because its node has
-//! restarted with fewer. The node then counts as having one core, until its core 0 tells the true number.
+//! Every handshake reports the node's number of cores. An unreachable core may no longer exist, because
+//! its node may have restarted with fewer cores. The node then counts as having one core, until its
+//! core 0 reports the true number.
 
 use raft::ids::Time;
 
@@ -39,7 +40,8 @@ impl KnownCores {
         self.certain_until = now.plus(CERTAIN_NS);
     }
 
-    /// Records that a core cannot be reached. If it is core 0, the other cores get their requests again.
+    /// Records that a core cannot be reached. If it is core 0, requests are routed by the last reported
+    /// number of cores again.
     pub(crate) fn miss(&mut self, core: u16, now: Time) {
         self.is_doubted = core > 0 && now >= self.certain_until;
     }

@@ -63,7 +63,8 @@ impl LocalUsers {
             }
         }
         let judge = |(stream, owner): (&&TcpStream, Result<u32, Stranger>)| match owner {
-            // Once a connection has been reset, another user's socket may have its addresses.
+            // Once a connection has been reset, another user's socket may reuse its addresses, so the
+            // owner that was found cannot be trusted.
             _ if ends(stream).is_none() => Err(Stranger::Closed),
             Ok(user) if !self.0.contains(&user) => Err(Stranger::OtherUser(user)),
             owner => owner,
@@ -124,7 +125,8 @@ fn read_tables(
             if let Some((spelling, owner)) = parse(&line?)
                 && let Some(&at) = wanted.get(&spelling)
             {
-                // The remains of an earlier connection may have the same addresses.
+                // A closed socket of an earlier connection may have the same addresses, so keep an
+                // owner that was already found.
                 owners[at] = owners[at].or(owner);
             }
         }

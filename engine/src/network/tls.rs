@@ -92,7 +92,7 @@ impl Tls {
         let folder = Folder::new(dir);
         let mut files = folder.read()?;
         let credentials = Credentials::load(&files).or_else(|_| {
-            // The files may have been replaced between the reads of two of them.
+            // Read the files once more, because they may have been replaced while they were being read.
             files = folder.read()?;
             Credentials::load(&files).map_err(|unusable| folder.refuse(unusable))
         })?;

@@ -45,7 +45,8 @@ pub struct NodeBuilder {
     pub(crate) old_history: OldHistoryOptions,
     pub(super) location: String,
     pub(crate) stale_reads_ms: Option<u32>,
-    /// The times of the front ends, which outlast a restart of the node as the HTTP API does.
+    /// The request latencies at the gateway and the HTTP API. Like the HTTP API itself, they outlast a
+    /// restart of the node.
     pub(crate) front_ends: FrontEnds,
 }
 
@@ -73,7 +74,7 @@ impl NodeBuilder {
         Self { addresses, ..self }
     }
 
-    /// Declares that the disk is new, or accepts the loss of halted groups.
+    /// Declares that the disk is new, or accepts the data loss that has halted some groups.
     pub fn losses(self, losses: Losses) -> Self {
         Self { losses, ..self }
     }

@@ -93,7 +93,7 @@ pub(crate) struct Host<M> {
     /// The gateway's counters. A core uses them to keep the gateway from accepting clients while
     /// the node may be a test copy of another node.
     pub(crate) gateway: Arc<Counters>,
-    /// The state of the backup, for which a stopping core waits.
+    /// The state of the backup. A stopping core waits for the backup's final restore point.
     pub(crate) backup: Option<BackupAge>,
 }
 
@@ -144,7 +144,8 @@ impl<M: StateMachine> Turn for Hosted<M> {
     }
 
     fn leave(&mut self, clock: SystemClock) -> Option<Time> {
-        // These operations change no account, and the backup's final restore point needs them.
+        // A stopping core still accepts these operations, because they change no account and the
+        // backup's final restore point needs them.
         const OF_BACKUP: &[u8] = &[CLOSE_TIME, MARK_MOMENT];
         let (now, backup) = (clock.now(), self.backup.as_ref());
         let is_awaited = backup.is_some_and(|it| it.awaited_until(now).is_some());
@@ -201,7 +202,8 @@ fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
     notices.say(severity, kind, 0, incident.to_string());
 }
 
-/// Returns the function that copies a core's folder before an accepted loss discards something.
+/// Returns the function that copies a core's folder before data is discarded because an operator has
+/// accepted a loss.
 fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
     Box::new(move || {
         let from = core_dir.display();
@@ -355,8 +357,9 @@ impl<M: StateMachine + 'static> Host<M> {
                 endpoints.any(|(node, endpoint)| node == self.node && endpoint.fixed().is_none());
             shard.listens_apart_from(address, !is_named);
         }
-        // Report incidents at once, because they may have to keep the gateway from accepting
-        // clients. It opens when all cores have started, possibly before this core's first turn.
+        // Report incidents at once, because they may have to keep the gateway from accepting clients.
+        // The gateway opens when all cores have started, possibly before this core's event loop first
+        // runs.
         shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
         shard.hold_level(self.level);
         shard.set_encryption(self.encryption.of_core(core));

@@ -1,7 +1,7 @@
 //! Gives other threads access to a running node's reports and events.
 //!
-//! - A core refreshes its report between two turns, once per heartbeat. It never blocks: if a
-//!   reader holds the report, that refresh is skipped.
+//! - A core refreshes its report between two turns of its event loop, once per heartbeat. It never
+//!   blocks: if a reader holds the report, that refresh is skipped.
 //! - A [`Monitor`] changes nothing in the node. Only the [`Reloader`] does.
 
 use std::path::PathBuf;
@@ -131,14 +131,14 @@ impl Monitor {
         all
     }
 
-    /// Returns the times of the requests at the gateway and at the HTTP API.
+    /// Returns the latencies of the requests at the gateway and at the HTTP API.
     #[doc(hidden)]
     #[must_use]
     pub fn front_ends(&self) -> FrontEnds {
         lock(&self.0.front_ends).clone()
     }
 
-    /// Makes these the times that [`Self::front_ends`] returns.
+    /// Sets the latency records that [`Self::front_ends`] returns.
     pub(crate) fn shows(&self, front_ends: &FrontEnds) {
         let mut shown = lock(&self.0.front_ends);
         front_ends.list(self.0.slow_requests_max.load(Ordering::Relaxed));

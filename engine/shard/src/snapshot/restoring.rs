@@ -1,14 +1,14 @@
 //! Loads a group's newest valid snapshot into its state machine at startup.
 //!
-//! - The manifest's checksum and the snapshot's hash must match. A chapter must have its full
-//!   length, and the state machine verifies its content. Chapters that were not modified since
-//!   their last verification are left to the background scrub.
+//! - The manifest's checksum and the snapshot's hash must match. Each chapter (an immutable file with a
+//!   finished part of the state) must have its full length, and the state machine verifies its content.
+//!   Chapters that were not modified since their last verification are left to the background scrub.
 //! - A damaged file is reported, and the next older snapshot is tried. If none is left, the state
 //!   machine stays empty.
 //! - A snapshot that only lacks chapters is returned to the caller, which can fetch them from
 //!   peers.
-//! - A file that cannot be opened because the process lacks a resource is not damaged. It stops the
-//!   start.
+//! - If a file cannot be opened because the process lacks a resource, the startup fails, and the file
+//!   does not count as damaged.
 //! - Only the manifests and snapshots that are older than the loaded one are deleted. All other
 //!   files stay, because they may be the last copies.
 //! - Files of an unsupported version are kept. The caller decides whether the group can do without
@@ -43,7 +43,7 @@ pub(crate) struct Restored<M> {
 /// read.
 ///
 /// # Errors
-/// If a file cannot be opened because the process lacks a resource.
+/// Fails if a file cannot be opened because the process lacks a resource.
 pub(crate) fn restore<M: StateMachine>(
     archive: &mut dyn Archive,
     files: &[Name],
@@ -150,7 +150,7 @@ pub(crate) fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Man
 /// Verifies the snapshot of this manifest, and loads it and its chapters into the state machine.
 ///
 /// # Errors
-/// Names the first file that is missing or damaged.
+/// Returns an error that names the first missing or damaged file.
 pub fn restore_one<M: StateMachine>(
     archive: &mut dyn Archive,
     manifest: &Manifest,

@@ -2,8 +2,8 @@
 //! the lowest priority.
 //!
 //! - Requests wait in one bounded queue, and are answered with "busy" when it is full.
-//! - Files are read on a thread of the archive. A piece is sent only when no envelope waits for
-//!   that peer.
+//! - Files are read on a thread of the archive (the core's store of immutable files). A piece is sent
+//!   only when no envelope of Raft messages waits for that peer.
 //! - A snapshot that a peer is fetching is *pinned*. Its files stay for a while after the last
 //!   request, and so does the log after it while there is space. The number of pins is limited.
 
@@ -172,7 +172,8 @@ impl Serves {
             return;
         };
         if request.total == 0 {
-            // A file of old history is requested without knowing its length, or whether it exists.
+            // The length of a file of old history is not known in advance, so return the bytes that
+            // were not read to the rate limiter.
             let requested = (request.head.bytes as usize).min(limits::FETCH_PIECE_BYTES);
             let read = result.as_ref().map_or(0, Bytes::len);
             self.bucket.give_back(requested.saturating_sub(read) as u64);

@@ -41,8 +41,8 @@ impl Snapshots {
             }
             Err(ReadError::Busy) => return false,
             Err(_) => {
-                // Gap repair gets no sealed entries, so that a replica that lost its snapshot does
-                // not replay the entire archived log.
+                // A peer that repairs a gap in its log gets no entries from sealed segments, so that a
+                // replica that lost its snapshot does not replay the entire archived log.
                 let slot = slot.filter(|_| request.term.is_none());
                 let sealed = slot.map(|slot| &context.groups[slot].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
@@ -90,9 +90,9 @@ impl Snapshots {
         true
     }
 
-    /// Returns the term that the requested entry must have in order to precede the former end of a
-    /// peer's log. Returns `None` if the entry in this replica's log is already known to precede
-    /// it.
+    /// Returns the term that the requested entry must have to belong to the log that a peer has partly
+    /// lost. The request names that log's former last entry. Returns `None` if this replica's entry is
+    /// already known to belong to that log.
     pub(crate) fn term_leading_to<I: Interfaces>(
         context: &Context<'_, I>,
         slot: u32,

@@ -1,5 +1,5 @@
-//! Takes the snapshot that a backup barrier requests, and passes it with its chapters to the store
-//! client.
+//! Takes the snapshot that a backup barrier (a log entry) requests, and passes the snapshot and its
+//! chapter files to the client of the object store.
 //!
 //! ```text
 //! barrier -> snapshot durable -> log stored up to it -> files read in pieces -> snapshot stored
@@ -7,9 +7,10 @@
 //!
 //! - A snapshot is uploaded only after the log up to its index. So a leader that has checked the
 //!   stored log against its own has also checked the stored snapshots.
-//! - The store has the old history that a stored snapshot leaves out.
+//! - A snapshot is uploaded only after the store has the old history that the snapshot leaves out.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
-//! - The client requests each piece, and the archive's thread reads it. The core copies nothing.
+//! - The store client requests each piece of a file, and the archive's thread reads it from the disk.
+//!   The core copies nothing.
 //! - A leader that steps down abandons the upload. Its successor sees the same barrier.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,8 +38,8 @@ struct StateUpload {
     term: Term,
     manifest: Manifest,
     time: u64,
-    /// The time from which the snapshot may be passed to the client, or `None` while the client has
-    /// it.
+    /// The time from which the snapshot may be passed to the store client, or `None` while that client
+    /// is uploading it.
     due: Option<Time>,
 }
 
@@ -90,8 +91,8 @@ fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
 }
 
 /// Returns the index of a newer snapshot that was requested while this upload still waits for old
-/// history to reach the store. The newer one replaces it, because an operator may end the wait by
-/// accepting the loss of that history, which the older snapshot does not record.
+/// history to reach the store. The newer snapshot is uploaded instead, because an operator may end the
+/// wait by accepting the loss of that history, and the older snapshot would not record that acceptance.
 fn replacement(machine: &impl StateMachine, upload: &StateUpload) -> Option<Index> {
     let newer =
         (machine.backup_mark()?.snapshot_at).filter(|at| *at > upload.manifest.last.index)?;
@@ -215,7 +216,8 @@ impl Snapshots {
                 if let Some(led) = offloading.led.get_mut(&slot).filter(|_| is_stored) {
                     led.newest_state = led.newest_state.max(index);
                 }
-                // The snapshot may have failed because it is damaged, so a newer one is preferred.
+                // The upload may have failed because the snapshot is damaged, so a newer snapshot is
+                // preferred to a retry.
                 let barrier = replica.machine.backup_mark();
                 let is_requested_again =
                     barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(index));

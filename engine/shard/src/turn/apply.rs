@@ -2,7 +2,8 @@
 //! that waited for them.
 //!
 //! - Each entry is applied exactly once and in order.
-//! - One turn applies a bounded number of bytes and entries, and the rest waits for the next turn.
+//! - One turn of the event loop applies a bounded number of bytes and entries, and the rest waits for
+//!   the next turn.
 //! - The result of an entry is sent to its client if the request was proposed on this node and
 //!   still waits.
 
@@ -169,8 +170,8 @@ pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
         })
 }
 
-/// Queues the reply to a write, or holds it back if its client or the state machine demands more
-/// copies of the entry.
+/// Queues the reply to a write, or holds the reply back if the client or the state machine demands more
+/// copies of the entry than a commit needs.
 #[inline]
 fn answer<M>(
     replies: &mut Replies,
@@ -250,8 +251,8 @@ pub fn read<M: StateMachine>(
     replies.answer(request.connection, &request.head, position, body, stamps);
 }
 
-/// Evicts applied and durable entries from the replica's window until at most `keep_bytes` remain.
-/// Returns the number of bytes freed.
+/// Evicts applied and durable entries from the replica's in-memory window of the log until at most
+/// `keep_bytes` remain. Returns the number of bytes freed.
 pub fn trim<M>(replica: &mut Replica<M>, keep_bytes: usize) -> usize {
     if is_planted(Mutant::NothingTrimmed) {
         return 0;

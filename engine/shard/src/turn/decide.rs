@@ -52,8 +52,8 @@ pub fn propose<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Tim
     carry(replica, slot, turn, now);
 }
 
-/// Proposes a receipt for an upload to the object store. Returns false if this replica is not the
-/// leader, or its group cannot take more entries.
+/// Proposes a receipt, which is an entry that records an upload to the object store. Returns false if
+/// this replica is not the leader, or its group cannot take more entries.
 pub fn propose_receipt<M>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -247,8 +247,9 @@ pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time)
     turn.timers.set(slot, turn.effects.wake);
 }
 
-/// Reports a change of the replica's damage, and queues a hard state that records it. A loss is
-/// thus recorded before new entries replace the lost ones, and is cleared after them.
+/// Reports a change of the replica's `Damage` state, and queues a hard state that records the change. A
+/// loss is thus recorded before new entries replace the lost ones, and the record is cleared only after
+/// those entries are written.
 fn record_damage<M>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -273,8 +274,8 @@ fn record_damage<M>(
     }
 }
 
-/// Moves the entries that Raft has appended from `stash` into the window, after removing any that
-/// they supersede.
+/// Moves the entries that Raft has appended from `stash` into the in-memory window of the log, after
+/// removing any entries that they supersede.
 fn take_entries<M>(replica: &mut Replica<M>, stash: &mut VecDeque<Entry>, append: &Append) {
     if append.first <= replica.window.last() {
         replica.window.cut(append.first);

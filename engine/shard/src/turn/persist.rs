@@ -7,8 +7,8 @@
 //! - If the log's write buffers are full, the first job waits, and no later job overtakes it.
 //! - If some entries of a job were superseded before they reached the log, only the remaining ones
 //!   are written.
-//! - Hard states that allow truncation are written first, into reserved space, because they free a
-//!   full log.
+//! - Hard states that allow the log to be truncated are written first, into reserved space, because a
+//!   full log needs them to free space.
 
 use std::collections::VecDeque;
 
@@ -131,8 +131,8 @@ impl WriteQueue {
         self.noted.pop_front().map(|(_, slot, base)| (slot, base))
     }
 
-    /// Queues a rewrite of a group's hard state in order with its other writes, after its damage
-    /// has changed.
+    /// Queues a rewrite of a group's hard state in order with its other writes, after the replica's
+    /// `Damage` state has changed.
     pub fn mark(&mut self, slot: u32, hard_state: HardState) {
         self.push(
             slot,
@@ -334,8 +334,8 @@ pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
     )
 }
 
-/// Wraps an encoded hard state in a record for the log. After a loss, the record's index and term
-/// name the log's former end, which older versions ignore.
+/// Wraps an encoded hard state in a record for the log. If the log has lost entries, the record's index
+/// and term name its former last entry. Older versions ignore these two fields.
 fn hard_state_record<'a, M>(replica: &Replica<M>, head: &'a [u8]) -> Record<'a> {
     let (index, term) = match replica.raft.lost_end() {
         Some(end) if !is_planted(Mutant::LostEndUnwritten) => (end.index, end.term),

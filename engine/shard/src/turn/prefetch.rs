@@ -1,13 +1,13 @@
-//! The prefetch stage, in which a leader proposes the writes that had to wait for old history, and
-//! moves the horizon, at which old history ends.
+//! The prefetch stage, in which a leader proposes the writes that had to wait for old history (past
+//! transfers that are not in memory). It also moves the horizon, the row at which old history ends.
 //!
 //! - For every write, old history is searched up to the highest horizon that an earlier log entry
 //!   sets.
 //! - A write that waits for the disk holds up only later writes of its own client.
 //! - A write that would wait for a store or a peer is *deferred*: it is refused as "busy" while its
 //!   pages are fetched, so that its client can send other payments meanwhile.
-//! - The entries with the prefetched rows and their write are proposed in one turn, so nothing
-//!   comes between them.
+//! - A write and the entries with its prefetched rows are proposed in the same turn of the event loop,
+//!   so no other entry comes between them.
 
 use bytes::Bytes;
 use raft::effects::Role;

@@ -93,8 +93,8 @@ impl Turn {
             };
             let time = replica.entry_time(now, wall);
             if at > time {
-                // A group's time passes more slowly while it is ahead of the wall clock, so
-                // estimate the deadline again.
+                // The time that a group assigns to its entries advances more slowly while it is ahead
+                // of the wall clock, so estimate the deadline again.
                 let on_wall = replica.on_wall(at, now, wall);
                 self.pulses
                     .set(slot, Some(on_wall.max(wall + LOOK_AGAIN_NS)));
@@ -103,8 +103,8 @@ impl Turn {
             if replica.raft.role() == Role::Leader && has_room {
                 decide::propose_due(replica, slot, operation, self, now, time);
             }
-            // Applying the entry sets the next deadline. If the entry is lost, the leader at this
-            // later time proposes it again.
+            // Applying the entry sets the next deadline. If the entry is lost, whichever node leads
+            // after `PULSE_AGAIN_NS` proposes the operation again.
             self.pulses.set(slot, Some(wall + PULSE_AGAIN_NS));
         }
     }

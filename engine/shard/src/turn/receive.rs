@@ -31,8 +31,8 @@ pub struct Waiting {
     pub requests: usize,
     /// The bytes of the waiting requests' bodies.
     pub bytes: usize,
-    /// True if this core writes chapters. Requests to a state machine whose memory is full then
-    /// wait for a chapter, instead of being refused.
+    /// True if this core writes chapters, which move state from memory to the disk. Requests to a state
+    /// machine whose memory is full then wait until a chapter is written, instead of being refused.
     pub for_chapters: bool,
 }
 
@@ -117,8 +117,9 @@ pub(crate) fn accept<M: StateMachine>(
     let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
-        // A write whose ids already exist is accepted even if a table is full. Only a prefetch can
-        // tell whether they exist in old history.
+        // A write whose ids already exist is accepted even if a table of the state machine is full.
+        // Only a prefetch can tell whether the ids exist in old history, so do not refuse the write
+        // yet.
         Err(Refusal::Full) if has_horizon(replica) => {
             is_full = true;
             Admission::Write
@@ -157,8 +158,8 @@ pub(crate) fn accept<M: StateMachine>(
     Received::Waits
 }
 
-/// Refuses a request for a group that lives on other nodes, and names its leader. The refusal of a
-/// local read is final, because that is meant for this node alone.
+/// Refuses a request for a group that lives on other nodes, and names the group's leader. A local read
+/// gets a final refusal, because such a read is meant for this node alone.
 #[cold]
 pub(crate) fn redirect<M>(
     replica: &Replica<M>,
@@ -241,10 +242,10 @@ fn packed(mut request: Request) -> Request {
 
 /// Converts a state machine's refusal into the status for the client.
 ///
-/// The operations that a state machine knows depend on its state, and clients treat "unknown
-/// operation" as final. So only a leader that has applied all entries of earlier terms may return
-/// that status, unless the client explicitly addressed this replica. A group whose level is about
-/// to rise does not return it either, because a copy of the request could succeed a moment later.
+/// The operations that a state machine knows depend on its state, and clients treat "unknown operation"
+/// as final. So only a leader that has applied all entries of earlier terms may return that status,
+/// unless the client explicitly addressed this replica. A group whose format level is about to rise
+/// does not return it either, because a duplicate of the request could succeed a moment later.
 fn refused<M>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
     let raft = &replica.raft;
     let needs_leader =

@@ -51,8 +51,8 @@ pub(crate) fn entry_of(record: &OwnedRecord) -> Option<Entry> {
     })
 }
 
-/// Adds a message to the peer's envelope, with the payloads of its entries from the window. `label`
-/// is empty unless the peer is to relay the message.
+/// Adds a message to the peer's envelope, with the payloads of its entries from the in-memory window of
+/// the log. `label` is empty unless the peer is to relay the message.
 pub(crate) fn pack_message<M>(
     peer: &mut Peer,
     replica: &Replica<M>,

@@ -1,5 +1,5 @@
-//! Counts the reports and the replies with entries that the transport has not sent yet, so that
-//! clients that do not read them cannot fill the memory.
+//! Counts the reports and the replies with log entries that the transport has not sent yet, so that a
+//! client cannot fill the memory by never reading them.
 
 use std::collections::BTreeMap;
 

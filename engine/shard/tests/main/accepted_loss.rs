@@ -1,5 +1,5 @@
-//! Tests that a group whose loss is accepted continues from the most up-to-date log, and overwrites
-//! nothing without saving a copy.
+//! Tests that a group whose data loss an operator has accepted continues from the most up-to-date log,
+//! and overwrites nothing without saving a copy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -162,8 +162,8 @@ fn a_survivor_that_returns_too_late_keeps_its_entries_and_says_so() {
         world.start(3);
         world.run_for(10 * SECOND);
         assert_eq!(troubles(&world, 3), ["replica_diverged"]);
-        // The operator follows the status's advice, and makes the group return to this replica's
-        // timeline.
+        // The operator follows the advice in the status, and makes the group continue from the log of
+        // the diverged replica.
         replace_disks(&mut world, &[1, 2]);
         accept_on(&mut world, &[3]);
         continues_with(&mut world, 6);
@@ -180,7 +180,8 @@ fn a_needless_order_changes_nothing() {
         world.shard(1).replicas()[0].raft.term().0 < 10,
         "no era has begun"
     );
-    // The acceptance ended when the group worked, so it does not cover a later loss.
+    // The operator's acceptance of a loss expired once the group was working, so it does not cover a
+    // later loss.
     replace_disks(&mut world, &[1, 2]);
     world.run_for(20 * SECOND);
     assert!(!whole(&world, 1));

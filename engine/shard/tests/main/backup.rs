@@ -1,5 +1,5 @@
-//! Tests that leaders store their log and their snapshots when backup barriers request it, and only
-//! in a store that has no other timeline.
+//! Tests that leaders upload their log and their snapshots when backup barriers request it, but never
+//! to a store that holds another timeline (a diverged history of the cluster).
 
 use net::request::Status;
 use raft::ids::{GroupId, Index};
@@ -158,7 +158,8 @@ fn a_cluster_from_an_old_copy_writes_nothing_until_it_gets_an_empty_store() {
     copy.start(1);
     copy.run_for(5 * SECOND);
     assert!(matches!(vault.mismatches()[..], [Mismatch::Beyond { .. }]));
-    // The copy's log grows beyond the stored one, and has the same commands.
+    // The log of the copied cluster grows beyond the log in the object store, and has the same
+    // commands.
     add_many(&mut copy, 5..40, 1_000);
     write_barrier(&mut copy, true);
     copy.run_for(30 * SECOND);

@@ -70,7 +70,7 @@ fn a_corrupt_or_lost_chapter_of_a_running_node_is_fetched_from_a_peer() {
 #[test]
 fn a_chapter_is_not_read_again_while_its_replacement_is_fetched() {
     let mut world = world(3);
-    // The fetch then lasts for several passes of the scrub.
+    // Slow the network down, so that the fetch lasts for several passes of the scrub.
     world.wire.cut(3, 1);
     world.wire.0.borrow_mut().distance = 100_000_000;
     corrupt(&world, 3, 1, false);

@@ -1,5 +1,5 @@
-//! Tests that a snapshot covers corruption which the scrub finds on a running node, so that a
-//! restart loses nothing.
+//! Tests that a running node takes a snapshot that covers the corrupt entries which its scrub finds, so
+//! that a restart loses nothing.
 
 use raft::config::Damage;
 use shard::setup::RetentionOptions;

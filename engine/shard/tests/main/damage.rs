@@ -1,5 +1,5 @@
-//! Tests that a group repairs durable writes which one disk has lost from its peers, and discards
-//! nothing that was acknowledged.
+//! Tests that a replica whose disk has lost durable writes recovers them from its peers, and that
+//! nothing acknowledged is discarded.
 
 use raft::config::Damage;
 use shard::mutants::{Mutant, plant};

@@ -22,7 +22,8 @@ enum Fate {
     /// The end of the log is overwritten with zeros, and the machine lost power some time after the
     /// last write.
     ErasedWithoutPower,
-    /// The log and its watermarks are replaced by earlier copies.
+    /// The log and its watermarks (the file that records how far the log was durable) are replaced by
+    /// earlier copies.
     PutBack,
     /// The log is replaced by an earlier copy, but the watermarks beside it are not.
     LogPutBack,

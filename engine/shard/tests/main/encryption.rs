@@ -41,7 +41,7 @@ fn a_leader_without_keys_uploads_nothing_while_a_peer_encrypts() {
         for nth in 0..40 {
             world.add(0, &payload(nth, 30_000));
         }
-        // The peer is not forgotten while it is down.
+        // The leader remembers that the peer encrypts, even while that peer is down.
         world.kill(follower, Crash::Seeded(1));
         world.run_for(30 * SECOND);
         assert_eq!(world.leader(0), Some(leader));

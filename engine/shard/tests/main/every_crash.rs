@@ -208,8 +208,8 @@ fn crashes_at(world: &World, point: u64, case: &Case, counts: &mut (u64, u64)) {
     let waiting = world.stores[0].steps_waiting();
     let in_flight = world.vault.as_ref().map_or(0, Vault::in_flight);
     for (nth, rule) in rules(world).into_iter().enumerate() {
-        // Try each rule without any pending file operation or upload taking effect. Then let all of
-        // them take effect, or for every other rule only the first.
+        // Try each crash rule without any pending file operation or upload taking effect. Then let all
+        // of them take effect, or, for every second rule, only the first of them.
         let some = |all: usize| [all, all.min(1)][nth % 2];
         let mut happens = vec![(0, 0), (some(waiting), 0), (0, some(in_flight))];
         happens.dedup();

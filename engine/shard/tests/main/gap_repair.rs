@@ -63,8 +63,8 @@ fn first_leader(damaged: [u8; 3]) -> (World, u32) {
     (world, leader)
 }
 
-/// Before the leader overwrites the other logs, its old holes must be covered by a snapshot and its
-/// recent ones rewritten.
+/// Before the leader overwrites the other logs, the old holes in its own log must be covered by a
+/// snapshot, and the recent holes must be filled on its disk.
 #[test]
 fn the_first_leader_after_damage_on_all_replicas_has_everything_on_its_disk() {
     for (damaged, snapshots) in [([1, 3, 5], true), ([199, 198, 197], false)] {

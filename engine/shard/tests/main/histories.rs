@@ -268,8 +268,8 @@ fn questions_that_are_none_are_refused_and_the_future_is_not_there_yet() {
         let (head, pieces) = parse(&body).expect("an answer");
         assert_eq!((status, pieces.len()), (Status::Ok, 0));
         assert_eq!(head.next.index.get(), index, "ask again for the same");
-        // A non-zero offset means that the entry's beginning came from a node that is further
-        // ahead.
+        // A non-zero offset means that the client got the entry's beginning from a node that is further
+        // ahead, so this node answers "unavailable".
         let (status, _) = read_once(&mut world, 1, 0, index, 1);
         assert_eq!(status, Status::Unavailable);
     }

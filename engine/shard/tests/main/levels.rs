@@ -10,7 +10,7 @@ use wal::device::memory::Crash;
 
 use crate::world::{SECOND, World};
 
-/// Returns, for each node, the group's level and the level that was passed to its state machine.
+/// Returns, for each node, the group's format level and the level that was passed to its state machine.
 fn levels(world: &World) -> [(u8, u8); 3] {
     [1, 2, 3].map(|node| {
         let replica = &world.shard(node).replicas()[0];
@@ -64,7 +64,8 @@ fn restart_all(world: &mut World, formatted_at: u8) {
     world.run_for(2 * SECOND);
 }
 
-/// Founds a cluster at an older level, and replaces its disks one by one with newly formatted ones.
+/// Founds a cluster at an older format level, and replaces its disks one by one with newly formatted
+/// ones.
 fn with_new_disks(level: u8, declares_loss: bool) -> World {
     let mut world = World::new(3, 1);
     (1..=3).for_each(|node| world.shard_mut(node).hold_level(level));

@@ -28,8 +28,8 @@ fn a_cluster_goes_on_whichever_of_its_folders_were_moved() {
     }
 }
 
-/// Peers exchange their log positions only four times a second, so after the short delays the
-/// positions do not reveal that the copies are old.
+/// Peers exchange their log positions only four times a second. With the shorter delays in this test,
+/// the positions therefore do not reveal that the copied folders are outdated.
 #[test]
 fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
     let mut has_continued = false;

@@ -31,11 +31,11 @@ struct Inner {
     is_down: bool,
     /// The number of times that store maintenance was requested for each group.
     tended: BTreeMap<u64, u64>,
-    /// True once a shard has allowed pages in a manifest.
+    /// True once a shard has allowed a group's manifest in the store to be split into pages.
     allows_pages: bool,
     /// The indexes of group 0's stored snapshots.
     states: Vec<u64>,
-    /// True while the files of snapshots are not read.
+    /// True while uploads of snapshots are stalled, so that their files are not read.
     holds_states: bool,
     mismatches: Vec<Mismatch>,
     /// The number in the store's identity, or 0 if it has none.

@@ -109,7 +109,8 @@ fn a_running_read_ends_when_its_connection_closes_or_it_is_cancelled() {
     assert_eq!(world.shard(leader).reads_open(), (0, 0));
 }
 
-/// Sends a request about the lease on one read, and returns whether another gateway has it.
+/// Sends a request about a read lease (one gateway's right to execute a read), and returns whether
+/// another gateway holds the lease.
 pub(crate) fn is_taken(
     world: &mut World,
     gateway: ConnectionId,

@@ -52,7 +52,8 @@ fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
     let from = world.now();
     let mut before = transfers(&world);
     while world.now() < from + 5 * SECOND {
-        // In one heartbeat, each of the two other nodes may transfer a hundredth of the groups.
+        // In one heartbeat, each of the two other nodes may transfer the leadership of a hundredth of
+        // the groups.
         world.run_for(ELECTION_NS / 6);
         let after = transfers(&world);
         assert!(

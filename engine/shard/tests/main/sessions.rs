@@ -498,8 +498,8 @@ fn a_snapshot_brings_back_what_was_forgotten() {
         assert_eq!(outcome(&mut restored, 3, 3), Outcome::NoSession);
         assert_eq!(outcome(&mut restored, 8, 4), Outcome::Done, "not forgotten");
     }
-    // The cases are floors that are out of order, a floor below the common one, and too many
-    // floors.
+    // An eviction floor is the highest evicted session number. The cases are floors that are out of
+    // order, a client identity's floor below the common floor, and too many floors.
     let damaged = [(24, 9), (28, 0), (21, 2)];
     for (at, byte) in damaged {
         let mut bytes = whole.clone();
@@ -556,7 +556,7 @@ fn a_snapshot_that_knew_one_floor_is_read() {
         // differs only in its version.
         assert_eq!(snapshot(&mut restored, 1 << 20)[5..], bytes[5..]);
     }
-    // A snapshot of version 2 that claims a floor for a single client identity is malformed.
+    // A snapshot of version 2 is malformed if it gives a client identity its own eviction floor.
     bytes[20] = 1;
     let mut refusing = Sessions::new(Kept::default(), ONCE, true);
     refusing.begin_restore();

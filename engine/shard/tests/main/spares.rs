@@ -209,7 +209,8 @@ fn new_voters_know_each_others_addresses_although_they_lost_an_earlier_entry() {
     }
 }
 
-/// A voter that loses power before it has made that record may count as having lost its disk.
+/// A voter that loses power before it has recorded that its log is complete may count as having lost
+/// its disk.
 #[test]
 fn a_joining_node_becomes_a_voter_only_after_it_has_recorded_that_its_log_is_complete() {
     let mut world = with_spares(1);
@@ -218,7 +219,7 @@ fn a_joining_node_becomes_a_voter_only_after_it_has_recorded_that_its_log_is_com
     world.run_for(3 * SECOND);
     order_voters(&mut world, &[1, 2, 3, 4]);
     world.run_for(SECOND);
-    // The log is short, so the node catches up long before it has made the record.
+    // The log is short, so the node catches up long before it records that its log is complete.
     world.start(4);
     world.run_until(10 * SECOND, "node 4 is a voter", |world| {
         (1..=3).any(|node| raft(world, node).membership().is_voter(NodeId(4)))

@@ -25,8 +25,8 @@ pub(crate) const LOOK: u8 = 2;
 /// The operation that makes a reservation for the number of nanoseconds in its payload.
 pub(crate) const HOLD: u8 = 3;
 const LET_GO: u8 = 4;
-/// The slow read that returns the number of payloads at its beginning, padded to the number of
-/// bytes in its payload.
+/// The slow read operation, which returns the number of payloads that were stored when it began. The
+/// request gives the size to which the reply is padded.
 pub(crate) const SCAN: u8 = 5;
 /// The operation whose entry is a backup barrier. With a payload, it also requests a snapshot.
 pub(crate) const BARRIER: u8 = 6;

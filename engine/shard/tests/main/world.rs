@@ -79,7 +79,7 @@ pub(crate) struct World {
     pub(crate) stores: Vec<MemoryStore>,
     /// The node that is started with the flag that says that its disk was replaced.
     pub(crate) rejoining: Option<u32>,
-    /// The losses that are accepted on every node that starts from now on.
+    /// The data losses that the operator accepts on every node that starts from now on.
     pub(crate) accepts: Accepted,
     terms: WorldOptions,
     archived_log: Option<History>,

@@ -1,7 +1,7 @@
 //! The known addresses of a host name, in the order in which they are dialled.
 //!
 //! The caller never waits for the name server. The last known addresses stay in use until a lookup
-//! succeeds, and the first of them stays first for as long as the name has it.
+//! succeeds, and the first address stays first for as long as the name resolves to it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -95,8 +95,8 @@ impl HostName {
         Some(self.take_answer(answer.ok()?))
     }
 
-    /// Returns each address in turn for a new connection, and looks the name up again, because its host
-    /// may have moved. `warn` gets the first error of a series.
+    /// Returns the next address in round-robin order for a new connection, and looks the name up again,
+    /// because the host may have moved. `warn` gets only the first error of a series of failed lookups.
     pub(crate) fn next_address(
         &mut self,
         now: Time,

@@ -113,7 +113,7 @@ impl Lookup {
             Notice::PeerDisconnected(node) => (*node, false),
             _ => return,
         };
-        // The thread lives as long as a sender exists.
+        // Sending cannot fail, because the receiving thread lives as long as a sender exists.
         let _ = self.events.send(PeerEvent::Link {
             core: self.core,
             node,

@@ -29,8 +29,8 @@ fn urgency(since: u64, until: u64, now: u64) -> Option<Urgency> {
 }
 
 impl Tls {
-    /// Returns a trouble for the most urgent of the certificates that expire soon after `now`.
-    /// `whose` names the process's own certificate.
+    /// Returns a trouble (a problem for the status report) about the most urgent of the certificates
+    /// that expire soon after `now`. `whose` names the process's own certificate.
     pub(crate) fn ending(&self, whose: &str, now: u64) -> Option<Trouble> {
         let periods = self.credentials().periods().into_iter();
         let near = periods.filter_map(|one| Some((urgency(one.since, one.until, now)?, one)));

@@ -75,8 +75,8 @@ impl Folder {
         {
             return Err(TlsError::OpenKey { path, mode });
         }
-        // A client's `ca.crt` names the authority of the nodes, which need not have signed the
-        // client's own certificate.
+        // A client does not use `ca.crt` as the clients' authority. That file holds the authority of
+        // the nodes, which need not have signed the client's own certificate.
         let listens = || first_certificate(&certificate).is_ok_and(|own| own.name.holder.listens());
         let clients = match clients == USUAL[3] || listens() {
             true => self.read_if_there(clients, AUTHORITIES_BYTES_MAX)?,
