@@ -15,7 +15,7 @@ use thiserror::Error;
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
 const MILLISECOND: f64 = 1e6;
-/// The number of nodes in each cluster on a map.
+/// The number of nodes in each cluster on a map of sites.
 pub(crate) const CLUSTER_NODES: usize = 5;
 /// The number of global clusters, which are spread over all sites and follow the regional ones. A
 /// map has them only if it has at least as many regions as a cluster has nodes.

@@ -4,9 +4,9 @@
 //!
 //! - Both versions apply commands by the same rules. Otherwise the handshake would refuse the
 //!   connection (`engine::config::RULES`), and there would be nothing to simulate.
-//! - Format 2 is format 3 without the eviction floor (the highest evicted session number) for each
-//!   origin, which exists only for sessions without an origin in groups other than 0. The snapshots
-//!   of the two versions therefore differ only in the format number.
+//! - Format 3 adds an eviction floor (the highest evicted session number) for each client identity.
+//!   Simulated snapshots have no such floors, so those of the two versions differ only in the format
+//!   number.
 
 /// The magic bytes of a snapshot that begins with sessions. The format number follows them.
 const MAGIC: &[u8] = b"QSES";

@@ -26,7 +26,8 @@ use crate::topology::Topology;
 const SECOND: u64 = 1_000_000_000;
 /// Nodes are added and removed in one of this many rounds through the worlds.
 const ROUNDS: u64 = 5;
-/// Seeds with pools leave out larger worlds, whose runs are too short for a group to move.
+/// The most nodes in a world whose groups each live on only some nodes of a pool. The runs of larger
+/// worlds are too short for a group to move.
 const POOL_NODES_MAX: usize = 50;
 
 /// The parameters that differ between the worlds of a campaign.
@@ -105,7 +106,7 @@ pub struct Campaign {
     backups: Vec<Asked>,
     /// The worlds whose ledgers move old history out of memory.
     horizons: Vec<Asked>,
-    /// The worlds whose regions have rules.
+    /// The worlds whose regions have compliance rules.
     ruled: Vec<Asked>,
     /// The worlds whose stores lose objects.
     losing: Vec<Asked>,
@@ -116,7 +117,7 @@ impl Campaign {
     /// without one.
     ///
     /// # Errors
-    /// Fails if the maps cannot be read.
+    /// Fails if the files of round-trip times cannot be read.
     pub fn new(measured: Option<&Path>) -> Result<Self, AtlasError> {
         let worlds = ROWS.iter().map(|row| {
             let topology = atlas::topology(row.topology, measured, row.groups)?;

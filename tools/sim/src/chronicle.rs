@@ -40,7 +40,7 @@ pub struct Applied {
     pub payload: Vec<u8>,
     /// The id of the client that sent the command.
     pub client: u128,
-    /// The level of the state machine.
+    /// The format level of the state machine.
     pub level: u8,
     /// The reply's hash.
     pub reply: u64,

@@ -58,7 +58,7 @@ pub struct ClientSetup {
     pub cores: u16,
     /// Mean time between an answer and the next request.
     pub think_ns: u64,
-    /// Extra time that is added to the timeouts, because round trips on a map may be long.
+    /// Extra time that is added to the timeouts, because round trips between sites may be long.
     pub slack_ns: u64,
     /// The share of attempts that go to a random node although the leader is known, in permille.
     pub roaming_permille: u64,

@@ -61,7 +61,7 @@ impl NodeClock {
         self.wall_ahead_ns = self.wall_ahead_ns.saturating_sub_unsigned(until - since);
     }
 
-    /// Returns the clock for a turn that begins at the simulated time `at`.
+    /// Returns the clock for a turn of the event loop that begins at the simulated time `at`.
     #[must_use]
     pub fn at(&self, at: u64) -> Moment {
         let wall = (WALL_START_NS + at).saturating_add_signed(self.wall_ahead_ns);

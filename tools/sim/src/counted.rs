@@ -27,7 +27,7 @@ pub struct Counted {
     pub sealed: u64,
     /// The number of sealed segments that replaced other ones.
     pub sealed_anew: u64,
-    /// The number of upload receipts that were applied.
+    /// The number of applied upload receipts, the log entries that record what the object store has.
     pub receipts: u64,
     /// The number of failed uploads to the object store.
     pub store_failures: u64,

@@ -23,7 +23,8 @@ use crate::node::{Ending, Node};
 use crate::sealed_judges;
 use crate::world::World;
 
-/// The contents of a disk: the log's segment files, its watermarks, and the archive's files.
+/// The contents of a disk: the log's segment files, the watermarks file that records how far the log
+/// was durable, and the archive of snapshots and other immutable files.
 pub(crate) type Disk = (BTreeMap<u32, Vec<u8>>, Vec<u8>, MemoryStore);
 
 /// A bit that was flipped while the node runs.
@@ -135,7 +136,7 @@ impl World {
         true
     }
 
-    /// Forgets the corruption on disks that the node has given up.
+    /// Forgets the silent corruption of a node whose disks are replaced.
     pub(crate) fn forget_silent_corruption(&mut self, node: usize) {
         self.rotting.retain(|one| one.node != node);
     }
@@ -283,14 +284,15 @@ impl World {
         self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
         let (form, core) = (self.variant(3), self.variant(disks.len()));
-        // A copy from before a change of cores fits only as a whole.
+        // A copy from before the node's number of cores changed can only replace all disks at once.
         let form = if disks.len() == self.nodes[node].disks.len() {
             form
         } else {
             0
         };
         self.fit_disks(node, disks.len());
-        // An old image often returns on another machine, whose cores no peer has seen yet.
+        // An old disk image is often restored on another machine, so the node may get a number of cores
+        // that no peer knows yet.
         self.draw_cores(node);
         let machine = &mut self.nodes[node];
         machine.known_store.take_if(|_| form == 0);

@@ -182,8 +182,8 @@ pub fn question(seed: u64, planted: Planted) -> Asked {
 fn acting(seed: u64, settled: Asked) -> Asked {
     let action = Action::ALL[((seed - actions::FIRST_SEED) % Action::ALL.len() as u64) as usize];
     // Most faults are mild, so that the cluster is healthy enough for the action. Runs that replace
-    // disks have no leadership transfers, because a new leader would announce the missing feature
-    // level and so hide the bug.
+    // disks have no leadership transfers, because a new leader would announce the feature level again,
+    // and so hide a bug that loses the level.
     let mut faults = match action {
         Action::ReplaceDisks => vec![Kind::SlowDisk; 5],
         _ => vec![Kind::Transfer; 5],

@@ -1,8 +1,9 @@
-//! Checks where the old history is stored, and damages its files.
+//! Checks where the old history is stored, and damages its files. *Old history* is the past transfers
+//! that have left memory. They are kept in immutable files called *chapters*.
 //!
 //! - No node removes a chapter that the object store lacks.
 //! - When a run has ended, every chapter is on a majority of its group's nodes or in the store.
-//! - By then, each replica maps only its newest chapters, and its disk keeps to its limit.
+//! - By then, each replica memory-maps only its newest chapters, and stays within its disk limit.
 //!
 //! The replies are checked by the reference ledger of the [`crate::chronicle`].
 
@@ -21,8 +22,8 @@ use crate::world::World;
 
 const MILLISECOND: u64 = 1_000_000;
 
-/// The time after a run within which replicas must have indexed, stored and evicted what is due.
-/// A request to the store may back off for half a minute.
+/// The time after a run within which replicas must have finished indexing, uploading and evicting their
+/// chapters. A request to the store may back off for half a minute.
 const SETTLED_NS: u64 = 90_000 * MILLISECOND;
 
 /// The number of chapters that one index volume covers. They enter and leave the old history
@@ -197,8 +198,8 @@ impl World {
     }
 
     fn judge_bounds(&self, node: &Node, scope: Scope, report: &Report) -> Result<(), Broken> {
-        // Chapters above the horizon are not counted. A restore may leave such files from after the
-        // restored time, until new chapters replace them.
+        // Chapters above the horizon, where the old history ends, are not counted. A restore may leave
+        // such files from after the restored time, until new chapters replace them.
         let end = report.horizon / SMALL_CHAPTER_ROWS as u64;
         let own = (node.old_chapters())
             .filter(|(name, _)| name.group == scope.group && name.number < end);

@@ -1,7 +1,7 @@
 //! Checks Raft's invariants while a run is in progress.
 //!
-//! - After every turn, the indexes, terms, votes and roles of the replicas that the shard reports
-//!   as touched are checked.
+//! - After every turn of a shard's event loop, the indexes, terms, votes and roles of the replicas that
+//!   the shard reports as touched are checked.
 //! - A few times per simulated second, all other replicas are checked to be unchanged, and complete
 //!   logs are compared.
 //! - After a restart, a replica must still have everything that it knew to be durable: its term,
@@ -191,7 +191,8 @@ impl Judges {
             let mut was = std::mem::replace(was, is);
             let scope = Scope::new(judged.cluster, group);
             if is.is_vacant {
-                // Its log is discarded, but its term and its vote must not go back.
+                // The replica has discarded its log, because its group lives on other nodes. Its term
+                // and its vote must still not go back.
                 (was.commit, was.applied) = (is.commit, is.applied);
                 self.groups
                     .entry(scope)
@@ -311,7 +312,7 @@ impl Judges {
     /// Compares all logs of a group.
     ///
     /// # Errors
-    /// The first invariant that does not hold.
+    /// Returns the first invariant that does not hold.
     pub fn logs(&mut self, scope: Scope, rafts: &[&Raft]) -> Result<(), Broken> {
         let group = self.groups.entry(scope).or_default();
         let is_excused = |node: NodeId| {

@@ -30,8 +30,8 @@ impl Kept {
         } else if is.keeps_vote {
             (self.term, self.vote, self.has_lost_votes) = (is.term, is.vote, false);
         } else if raft.damage() == Damage::Entries {
-            // The end of a repair writes the vote again, so the checker may never observe the vote
-            // as durable at the end of a turn.
+            // A replica writes its vote again when it has repaired its log. The checker may therefore
+            // never see the vote as durable, and treats it as lost.
             self.has_lost_votes = true;
         }
         let term_at = |index| raft.term_at(Index(index)).map(|term| term.0);

@@ -20,7 +20,8 @@ use crate::chance::Chance;
 pub(crate) struct SimKeyProvider {
     seed: u64,
     keys: u64,
-    /// True if the provider returns the same key every time. The exam plants this bug.
+    /// True if the provider returns the same key every time, which is a bug planted to test the
+    /// checkers.
     repeats: bool,
 }
 

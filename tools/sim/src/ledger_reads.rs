@@ -17,7 +17,8 @@ pub(crate) fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) ->
         .collect()
 }
 
-/// Returns the changes from this number on. It leaves out the placeholders.
+/// Returns the ledger's stream of changes from the change number `first` on, without the placeholders,
+/// which only fill a number.
 pub(crate) fn changes(ledger: &Ledger, first: u64) -> Vec<Change> {
     changes_with(ledger, first, 0)
 }
@@ -46,8 +47,8 @@ pub(crate) fn open_transactions(ledger: &Ledger) -> Vec<OpenTransaction> {
     read(ledger, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes())
 }
 
-/// Returns the state of a cross-group transaction in this ledger. A part that is still open can
-/// already have an outcome, if its decision is deferred.
+/// Returns the state of a cross-group transaction in this ledger. The ledger's part of the transaction
+/// can have an outcome while it is still open, if its decision is deferred.
 pub(crate) fn state_of(ledger: &Ledger, number: u128) -> Answer {
     let request = Resolve {
         number: number.into(),

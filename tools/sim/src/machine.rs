@@ -32,8 +32,9 @@ pub enum Workload {
     Set,
 }
 
-/// The lowest seed whose ledgers have chapters of only a few rows, and answer reads one step per
-/// slice. Runs with lower seeds end before their first chapter is full.
+/// The lowest seed whose ledgers have chapters (immutable files of history) of only a few rows, and
+/// execute only one step of a read in each time slice. Runs with lower seeds end before their first
+/// chapter is full.
 pub const SMALL_CHAPTERS: u64 = 8_000_000;
 
 /// The number of rows in a chapter from the seed `SMALL_CHAPTERS` on.
@@ -86,8 +87,8 @@ impl Machine {
             }
             Workload::Chains => {
                 let mut ledger = new_ledger();
-                // All simulated versions support cross-group transactions, so the ledger starts at
-                // their level.
+                // All simulated versions support cross-group transactions, so the ledger starts at the
+                // format level that enables them.
                 ledger.raise(1);
                 ledger.assign_group(group, ledger::limits::LANES_MAX);
                 Self::Ledger(Box::new(ledger))

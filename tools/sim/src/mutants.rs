@@ -1,4 +1,5 @@
-//! The bugs that the exam plants in the production code, each with seeds that catch it.
+//! The bugs that the exam (the simulator's mutation test) plants in the production code, each with
+//! seeds that catch it.
 //!
 //! The list is empty without the feature `mutants`.
 

@@ -1,5 +1,5 @@
-//! The simulated network, which carries byte streams with the delays of a map and with every fault
-//! that TCP does not hide.
+//! The simulated network, which carries byte streams with the delays between the sites and with every
+//! fault that TCP does not hide.
 //!
 //! - A stream keeps its order, and loses only its tail when it breaks. Bytes that a partition holds
 //!   back arrive after it has healed, like retransmissions.
@@ -209,7 +209,7 @@ impl Network {
         world.carried[from * world.machines + to]
     }
 
-    // ---- The map and its faults.
+    // ---- Links and their faults.
 
     /// Returns the behaviour of a directed link.
     #[must_use]

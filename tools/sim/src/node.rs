@@ -51,7 +51,7 @@ pub struct Node {
     pub founders: usize,
     /// The number of groups in the cluster.
     pub groups: u64,
-    /// The number of those that no split has added.
+    /// The number of groups with which the cluster was founded, before any split.
     pub(crate) founding_groups: u64,
     /// The node's monotonic clock and wall clock.
     pub clock: NodeClock,
@@ -76,7 +76,7 @@ pub struct Node {
     pub paused_until: u64,
     /// The time at which the machine was frozen, while it is frozen.
     pub frozen_at: Option<u64>,
-    /// The extra duration of every turn.
+    /// The extra duration of every turn of a core's event loop.
     pub slow_ns: u64,
     /// True if a write error was injected, so that the process is allowed to stop itself.
     pub may_stop: bool,

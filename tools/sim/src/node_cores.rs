@@ -1,7 +1,8 @@
 //! A simulated client's knowledge of how many cores each node has.
 //!
-//! Every handshake names the number. A node whose core cannot be reached counts as having one core, so
-//! that the next request goes to core 0. The production clients wait a moment before they do so.
+//! Every handshake states the node's number of cores. If a core cannot be reached, the client assumes
+//! that its node has only one, so that the next request goes to core 0. The production clients wait a
+//! moment before they assume that.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ use crate::plan::Plan;
 #[derive(Clone, Debug)]
 pub(crate) struct NodeCores {
     pub(crate) initial: u16,
-    /// It is `None` in worlds without changes of cores, whose clients never doubt the number.
+    /// The number of cores of each node. It is `None` in worlds where the numbers never change, whose
+    /// clients always use `initial`.
     known: Option<BTreeMap<Machine, u16>>,
 }
 

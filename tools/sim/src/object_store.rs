@@ -57,7 +57,8 @@ const CACHE_BYTES: u64 = 1 << 20;
 /// maintenance. Both are in seconds, and short enough to take effect within a run.
 const GRACE: u64 = 8;
 const EVERY: u64 = 2;
-/// The sizes of a manifest's pages, which are small enough to make a tree within a run.
+/// The sizes of a manifest's pages. They are so small that a manifest grows into a tree of pages within
+/// a run.
 const PAGE_SIZES: PageSizes = PageSizes::new(2, 2);
 /// The interval at which the client polls while operations wait for a retry, as in production.
 const RETRY_POLL_NS: u64 = 50 * MILLISECOND;
@@ -106,7 +107,7 @@ impl SimObjectStore {
         let (seed, repeats) = (plan.seed ^ number << 40, plan.asked.planted.keys_repeat);
         let key_provider = plan.is_secret.then(|| SimKeyProvider::new(seed, repeats));
         let store = Self::new(seed, (MILLISECOND, 60 * MILLISECOND), key_provider);
-        // The kept periods are short enough for objects to expire within a run.
+        // The retention periods are short enough for objects to expire within a run.
         let policies = [
             Policy::Keep,
             Policy::Expire(3),

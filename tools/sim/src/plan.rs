@@ -50,7 +50,7 @@ pub struct Asked {
     pub planted: Planted,
 }
 
-/// The bugs and harmless variations that the exam can plant.
+/// The bugs and harmless variations that the exam (the simulator's mutation test) can plant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planted {
     /// A bug in the state machines of one node of each cluster.
@@ -59,7 +59,7 @@ pub struct Planted {
     pub lost_write_one_in: Option<u64>,
     /// Clients send everything twice; this must not break anything.
     pub stutter: bool,
-    /// The amount by which network delays exceed those of the map, in permille.
+    /// The amount by which network delays exceed those of the topology, in permille.
     pub longer_ways_permille: u64,
     /// True if the key provider returns the same key for all objects.
     pub keys_repeat: bool,
@@ -130,7 +130,7 @@ pub struct Plan {
     pub clients: usize,
     /// Mean time between a client's answer and its next request.
     pub think_ns: u64,
-    /// The minimum and maximum duration of a turn.
+    /// The minimum and maximum duration of a turn of a core's event loop.
     pub turn_ns: (u64, u64),
     /// The minimum and maximum latency of a disk operation.
     pub disk_ns: (u64, u64),
@@ -168,18 +168,20 @@ impl Plan {
         self.asked.workload == Workload::Chains
     }
 
-    /// Returns whether the seed is one of those for the stack's own worlds, whose distances and loads
-    /// are known.
+    /// Returns whether the seed runs one of the worlds that are made for the production stack, whose
+    /// network distances and loads are known.
     pub(crate) const fn has_stack_seed(&self) -> bool {
         self.seed >= crate::stack::FIRST_SEED
     }
 
-    /// Returns whether the clusters stay at level 4, where chains have reservations instead of intents.
+    /// Returns whether the clusters stay at format level 4. There, a cross-group chain is prepared with
+    /// visible reservations, and not with intents, which no read sees.
     pub(crate) fn has_reservations(&self) -> bool {
         self.has_stack() && !self.has_stack_seed() && self.seed.is_multiple_of(2)
     }
 
-    /// Returns whether each node also has a resolver that does not wait for its timeout.
+    /// Returns whether each node has an extra resolver, which treats open cross-group transactions as
+    /// abandoned without waiting for a timeout.
     pub(crate) fn has_early_resolvers(&self) -> bool {
         !self.has_stack_seed() && !self.asked.faults.is_empty() && self.seed % 4 < 2
     }
@@ -262,7 +264,8 @@ impl Plan {
         fit_topology(seed, &swarm, &mut options);
         let clusters = options.topology.clusters.len() as u64;
         swarm.gap_ns = (swarm.gap_ns / clusters.max(1)).max(1);
-        // On a map the jitter is at most half a percent, so that delays match the map.
+        // With several sites the jitter is at most half a percent, so that delays match the topology's
+        // round-trip times.
         let jitter_permille = chance.pick(&[5, 20, 200]);
         let jitter_permille = if options.topology.sites.len() > 1 {
             5
@@ -342,14 +345,16 @@ fn swarm(seed: u64, options: &Asked) -> Swarm {
         swarm.kinds.clone_from(&options.faults);
     }
     if has_pools(seed, options) {
-        // Older versions have no pools. At least a quarter of the faults are moves.
+        // Older versions cannot keep a group on only some of the nodes, so there are no upgrades. At
+        // least a quarter of the faults move a group.
         swarm.kinds.retain(|kind| *kind != Kind::Upgrade);
         let moves = 1 + swarm.kinds.len() / 3;
         swarm
             .kinds
             .extend(std::iter::repeat_n(Kind::MoveGroup, moves));
     } else if splits::are_made_with(seed, options) {
-        // No command moves a single group without a pool, and groups on disjoint nodes could not find each other.
+        // Runs with splits move no groups. Without a pool of nodes, no operator command moves a single
+        // group, and groups on disjoint nodes could not find each other.
         swarm.kinds.retain(|kind| *kind != Kind::MoveGroup);
     }
     swarm

@@ -34,9 +34,10 @@ const VOTERS_MIN: usize = 3;
 pub(crate) struct Rosters {
     /// The latest target of each group.
     targets: BTreeMap<Scope, Target>,
-    /// The latest assignment of each cluster that has a pool.
+    /// The latest assignment of groups to nodes, for each cluster that has a pool.
     assignments: BTreeMap<usize, Assignment>,
-    /// Groups whose change is unfinished, with the configurations that they may pass.
+    /// The groups whose membership change is unfinished, with the configurations that they may pass
+    /// through.
     open: BTreeMap<Scope, Vec<Membership>>,
     /// The nodes that left a group, or are about to.
     left: BTreeMap<Scope, BTreeSet<NodeId>>,
@@ -185,7 +186,8 @@ impl World {
         }
     }
 
-    /// Requests for a new group what was last requested for its parent.
+    /// Requests for a group that was split off the configuration that was last requested for its
+    /// parent.
     pub(crate) fn inherit_roster(&mut self, scope: Scope) {
         let (parent, rosters) = (
             self.plan.lineage(scope).nth(1).unwrap_or(scope),
@@ -257,7 +259,8 @@ impl World {
         is_safe
     }
 
-    /// Gives a target the next number, the cluster's level and the addresses of the spare nodes.
+    /// Gives a target configuration the next sequence number, the cluster's format level and the
+    /// addresses of the spare nodes.
     fn complete_target(&mut self, cluster: usize, target: &mut Target) {
         let newcomers = self
             .nodes_of(cluster)

@@ -32,7 +32,7 @@ const ROUND_TRIPS: u64 = 40;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// How long clients continue after all faults have ended.
 const CALM_NS: u64 = 3 * SECOND;
-/// The time after the faults within which every node has learned the time of the majority's clocks.
+/// The time after the faults within which every node has learned what the majority's clocks show.
 const WELL_CLOCKS_NS: u64 = 2 * SECOND;
 /// The further time that a dial needs to time out, if it began while the other node's machine was off.
 const DIAL_TIMEOUT_NS: u64 = 2 * SECOND;
@@ -214,7 +214,7 @@ fn fetching_ns(world: &World) -> u64 {
         let names = node.stores.iter().flat_map(MemoryStore::names);
         names.filter(|name| name.kind == FileKind::Chapter).count()
     });
-    // An operation of the archive takes up to four times as long as one of the log.
+    // A disk operation on a chapter file takes up to four times as long as one on the log.
     let each_ns = 2 * 4 * world.plan.disk_ns.1 + travel_ns(world) / ROUND_TRIPS;
     chapters.max().unwrap_or(0) as u64 * each_ns
 }

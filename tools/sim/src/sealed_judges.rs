@@ -208,7 +208,8 @@ pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
             .map(|replica| replica.applied.0);
         let applied = applied.max().unwrap_or(0);
         let behind = if lastingly { applied } else { 0 };
-        // A restored or inherited snapshot replaces the first entry, which therefore never existed.
+        // A group that was restored or split off begins with a snapshot at index 1, so it never had an
+        // entry there.
         let mut next = 1 + u64::from(first.is_restored() || group >= first.founding_groups);
         while next <= applied {
             let ends = nodes

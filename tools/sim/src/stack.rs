@@ -13,9 +13,9 @@
 //! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. Every
 //! world with the workload `chains` runs the stack.
 //!
-//! Below [`FIRST_SEED`], the stack runs on any topology, and the clusters of even seeds stay at
+//! Below [`FIRST_SEED`], the stack runs on any topology, and the clusters of even seeds stay at format
 //! level 4. From that seed on, a campaign has special worlds for the stack (`worlds`), in which the
-//! operator also restores clusters and changes their maps.
+//! operator also restores clusters and changes their region maps.
 //!
 //! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
 //! uploader and restore point maker. The operator then erases, restores and reconciles clusters
@@ -78,9 +78,10 @@ pub const FIRST_SEED: u64 = 10_000_000;
 pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
 /// The first seed whose ledgers have a horizon, below which their history leaves memory and disk.
 pub const FIRST_HORIZON_SEED: u64 = 30_000_000;
-/// The first seed whose regions have rules, which change while payments go on.
+/// The first seed whose regions have compliance rules, which change while payments go on.
 pub const FIRST_RULES_SEED: u64 = 40_000_000;
-/// The first seed whose rules have a rolling total, and whose officers freeze owners.
+/// The first seed whose rules limit a rolling sum of payments, and whose compliance officers freeze the
+/// owners of accounts.
 pub(crate) const FIRST_OWNERS_SEED: u64 = 41_000_000;
 /// The first seed whose store loses objects, and whose operator changes stores and keys.
 #[doc(hidden)]
@@ -155,7 +156,8 @@ impl World {
                 mail.wake(payer.actor(), 0);
             }
         }
-        // The clients that talk directly to the shards send only probes.
+        // The clients that talk directly to the shards generate no load. They send only the requests
+        // that checks give them.
         self.clients
             .iter_mut()
             .for_each(|client| client.is_closing = true);

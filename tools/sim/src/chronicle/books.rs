@@ -87,9 +87,9 @@ impl Chronicle {
         all.insert(index.0, books);
     }
 
-    /// Records the first log entry of a restored group, and discards the ledger states of its
-    /// predecessor. That entry is the `CLOSE_TIME` command with which the restore advanced the
-    /// ledger's clock to `time`.
+    /// Records the first log entry of a restored group, and discards the ledger states from before the
+    /// restore. That entry is the `CLOSE_TIME` command with which the restore advanced the ledger's
+    /// clock to `time`.
     pub(crate) fn begin_restored(
         &self,
         scope: Scope,
@@ -103,7 +103,8 @@ impl Chronicle {
             operation: CLOSE_TIME,
             payload: &time.to_le_bytes(),
         };
-        // The later groups are either restored next, or were split off after that time.
+        // The states of higher-numbered groups are discarded too. Those groups are either restored
+        // next, or were split off after the restored time.
         self.0
             .borrow_mut()
             .books

@@ -50,7 +50,8 @@ pub(super) struct Twin {
     /// The entries that the group has inherited from earlier clusters through restores.
     inherited: Vec<TwinEntry>,
     steps: Vec<TwinEntry>,
-    /// True once the group has accepted a loss of rows, after which nothing is compared.
+    /// True once the group has accepted that rows of its history are lost. It is then not compared with
+    /// its twin any more.
     has_ended: bool,
 }
 
@@ -190,13 +191,15 @@ impl Chronicle {
             operation: command.operation,
             payload: command.payload.to_vec(),
         });
-        // The directory records how much old history a split has shared, and the twin has none.
+        // The reply to `REASSIGN` may differ: the directory of groups records how much on-disk history
+        // a split has shared, and the twin keeps none on disk.
         let is_same_reply = xxh3_64(&own) == hashes.reply || command.operation == REASSIGN;
         if !is_same_reply || twin.machine.digest() != hashes.digest {
             let index = command.index.0;
             (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
         }
-        // After a restore, the twin still remembers the index of a split in the old cluster's log.
+        // The index alone does not prove that this entry split the group. After a restore, the twin
+        // still remembers the index of a split in the old cluster's log.
         if twin.splits() > splits
             && let Some(child) = twin.child_at(command.index)
         {

@@ -26,7 +26,7 @@ use crate::verdict::Scope;
 /// reads for about a millisecond, as a wait for the disk would.
 const SLOW_STEP_ROWS: usize = 200_000;
 
-/// A bug in the state machine that the exam can plant.
+/// A bug that the exam (the simulator's mutation test) can plant in the state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flaw {
     /// The state machine has no bug.
@@ -173,9 +173,9 @@ impl StateMachine for Watched {
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
-        // Only worlds with the production stack assign timestamp lanes here. The checkers of other
-        // worlds replay the log with the lanes from `Machine::new`, which the replicas must
-        // therefore keep.
+        // Only worlds with the production stack assign lanes (each group's share of the timestamps)
+        // here. The checkers of other worlds replay the log with the lanes from `Machine::new`, which
+        // the replicas must therefore keep.
         let has_stack = self.model.has_sessions && self.model.workload == Workload::Chains;
         if let Some(kept) = self.machine.kept_mut().filter(|_| has_stack) {
             kept.assign_group(group, groups);

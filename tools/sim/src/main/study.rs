@@ -13,7 +13,7 @@ use sim::verdict::Broken;
 
 use crate::{full, say, usage};
 
-/// Calm links, and links with ever longer delays.
+/// The settings of the jitter study: one run with undisturbed links, and two with increasing delays.
 const JITTERS: [Size; 3] = [
     Size::new(0, 1, 41),
     Size::new(40, 900, 41),

@@ -1,5 +1,5 @@
-//! The facts about a store's backup that the checkers need, taken from the store itself and not
-//! from the catalog.
+//! The facts about a backup that the checkers need, taken from the object store itself and not from the
+//! backup's catalog.
 
 use backup::name::{self, StateName};
 use cold::offload::Policy;

@@ -15,7 +15,7 @@ use super::{Inner, KeyRing, SimObjectStore};
 /// A file of old history, as its group and its number.
 pub(crate) type File = (u64, u64);
 
-/// A file together with the hash of some content, which need not be the right one.
+/// A file together with the hash of its content in one copy. That content may be wrong.
 pub(crate) type Version = (File, u64);
 
 /// Returns the file of old history that an object holds. No simulated file has a second block.

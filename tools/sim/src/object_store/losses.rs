@@ -1,9 +1,10 @@
-//! The faults by which a store loses what it has acknowledged, and the records that the judge of such
+//! The faults by which a store loses what it has acknowledged, and the records that the checker of such
 //! a store needs.
 //!
 //! - A hidden object is missing until it is revealed, unless its name was taken meanwhile.
-//! - An unmounted store fails for the connections that have used it, as the production client of a
-//!   folder does. To new connections it is an empty store, whose objects vanish at the next mount.
+//! - An unmounted store returns errors to the connections that have used it before, as a store in a
+//!   folder does in production. To new connections it is an empty store, whose objects vanish at the
+//!   next mount.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

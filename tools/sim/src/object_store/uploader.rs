@@ -84,7 +84,8 @@ impl NodeUploader {
         self.0.borrow().expectation.clone()
     }
 
-    /// Returns what the process has recorded in the node's folder about its store.
+    /// Returns the object store and the kind of store that the process has found there, as recorded in
+    /// the node's data folder.
     pub(crate) fn record(&self) -> Option<(SimObjectStore, Found)> {
         let thread = self.0.borrow();
         let found = thread.expectation.remembered();

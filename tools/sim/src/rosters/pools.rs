@@ -1,4 +1,5 @@
-//! The simulated operator of a cluster whose groups live on some of its nodes.
+//! The simulated operator of a cluster with a *pool*: a set of nodes, of which each group uses only
+//! some.
 //!
 //! - The production code chooses the voters. The operator also moves single groups to random nodes,
 //!   so that groups often return to a node that has just given them up.
@@ -41,7 +42,8 @@ impl World {
             target.voters.extend(newcomer);
         }
         match kind {
-            // One node more than the copies remains, so that groups can still move.
+            // The pool keeps at least one node more than a group has replicas, so that groups can still
+            // move.
             Kind::RemoveNode | Kind::ReplaceNode
                 if target.voters.len() > usize::from(*copies) + 1 =>
             {
@@ -76,7 +78,8 @@ impl World {
         self.request_assignment(cluster, pool, voters)
     }
 
-    /// Returns the cluster's pool. The first has all nodes, except one of several spare ones.
+    /// Returns the cluster's pool. The initial pool has all nodes, but leaves out one spare node if
+    /// there are several.
     pub(crate) fn pool_of(&self, cluster: usize) -> Pool {
         if let Some(assignment) = self.rosters.assignments.get(&cluster) {
             return (*assignment.pool).clone();

@@ -2,11 +2,11 @@
 //!
 //! - Every restore point can be restored as soon as it is stored, and for as long as retention
 //!   keeps its time. So can every time that the catalog has listed.
-//! - A restored group is the group as it was after one of its entries. No entry up to that one
-//!   began after the restored time, and every later change ended after that time. The only
-//!   exception is a change of an idle group to which a slow clock gave a timestamp before an
-//!   existing restore point.
-//! - A payment within the cluster is absent, or whole once the resolvers have ended it.
+//! - A restored group equals the original group after one of its entries. No entry up to that one began
+//!   after the restored time, and every later change to the ledger ended after that time. The only
+//!   exception is a change in an idle group that a slow clock dated before an existing restore point.
+//! - After a restore, a payment within the cluster is either absent, or complete once the resolvers
+//!   have finished its transaction.
 //! - A restore only reads the store.
 //! - After the faults have ended, the backup catches up with every change.
 //!
@@ -58,7 +58,7 @@ pub(super) fn broken(promise: &str, cluster: usize, how: impl Display) -> Broken
 pub(super) struct Backups(BTreeMap<usize, BTreeSet<(u64, u64)>>);
 
 impl Backups {
-    /// Forgets a cluster's periods, because its successor has a new store.
+    /// Forgets a cluster's periods, because the restored cluster that replaces it has a new store.
     pub(super) fn forget(&mut self, cluster: usize) {
         self.0.remove(&cluster);
     }
@@ -225,8 +225,8 @@ impl World {
             .clamp(first, last)
     }
 
-    /// Checks that the store has the objects of a restore point, and that the log up to its
-    /// barriers contains every change up to its time.
+    /// Checks that the store has the objects of a restore point, and that each group's log, up to the
+    /// barrier entry that the point lists, contains every change up to the point's time.
     fn judge_restore_point(&self, cluster: usize, time: u64) -> Result<(), Broken> {
         let store = self.backup_of(cluster);
         let route = store.inspect(async |store| catalog::route(store, Some(time)).await);

@@ -19,7 +19,8 @@ use crate::verdict::Scope;
 pub(super) const ACCOUNTS: u64 = 4;
 /// Other regions may debit the accounts whose number is below this constant.
 const OPEN_ACCOUNTS: u64 = 2;
-/// The number of groups in a region that have such accounts, which limits the size of the map.
+/// The number of groups in a region that have accounts which other regions may debit. It limits the
+/// size of the region map.
 const OPEN_GROUPS: u64 = 4;
 /// The number of the account that receives payments, and is occasionally emptied and closed for a
 /// second.
@@ -42,22 +43,25 @@ pub(super) const PAYMENT_CODE: u16 = 7;
 /// A payment: one transfer or a chain, each transfer with the group that keeps it.
 pub(super) type Events = Vec<(Scope, Transfer)>;
 
-/// The regions of the bank and their maps. There is one per world.
+/// The regions of the bank, and the region maps, which list their ledgers and addresses. There is one
+/// per world.
 pub(super) struct Bank {
     /// For each cluster, its number of groups and whether it is a decision cluster.
     clusters: Vec<(u64, bool)>,
-    /// For each cluster, the numbers that it has had. The last is its present one.
+    /// For each cluster, the cluster numbers that it has had, since a restore from a backup gives it a
+    /// new one. The last is its present one.
     numbers: Vec<Vec<u64>>,
     /// True if payments between regions pass through settlement accounts, which a reconciliation
     /// needs.
     settles: bool,
     /// True if each account is its own owner.
     has_owners: bool,
-    /// True if the first region splits its only group, so that others pay only into the ledger that stays there.
+    /// True if the first region starts with one group and splits it. Other regions then pay only into
+    /// the ledger that stays in that group.
     has_splits: bool,
     /// The map with all clusters; `None` if there is only one.
     map: Option<Arc<Regions>>,
-    /// The map before the last region with ledgers and the decision clusters were added.
+    /// An earlier map, which lacks the decision clusters and the last of the regions that keep ledgers.
     old_map: Option<Arc<Regions>>,
 }
 
@@ -145,7 +149,7 @@ impl Bank {
         Arc::new(Regions::parse(text.as_bytes()).expect("the map of a world is valid"))
     }
 
-    /// Returns the lines of a map of this many regions that name the accounts of `cluster`.
+    /// Returns the lines that name the accounts of `cluster` in a map of this many regions.
     fn account_lines(&self, cluster: usize, regions: usize) -> String {
         let ids = |first: u64, count: u64| {
             let is_own = (SUSPENSE..OWED_BY).contains(&first);
@@ -329,7 +333,7 @@ impl Bank {
         Scope { cluster, group }
     }
 
-    /// Returns the two transfers by which a customer pays one in another region.
+    /// Returns the two transfers by which a customer pays a customer of another region.
     fn settled_transfers(&self, local_cluster: usize, other: usize, chance: &mut Chance) -> Events {
         let (here, mut paid) = self.transfer(local_cluster, local_cluster, chance);
         let (there, mut received) = self.drawn_in(
@@ -419,7 +423,8 @@ pub(super) fn payment_of(id: u128) -> Option<(usize, usize)> {
     Some((number, usize::from(id as u8)))
 }
 
-/// Returns whether an id has the form that a reconciliation gives to its counter-entries.
+/// Returns whether an id has the form that a reconciliation between regions gives to its correcting
+/// transfers.
 pub(super) const fn is_counter_entry(id: u128) -> bool {
     id >> 95 & 1 == 1 && id & 0x7_ffff == 3 << 4
 }
@@ -429,8 +434,8 @@ pub(super) const fn account_number(id: u128) -> usize {
     (id as u64 - 1) as usize
 }
 
-/// Draws a post or a void. It may omit the ledger if the pending transfer is already stored, because
-/// otherwise two requests could send it to different groups.
+/// Draws a post or a void. It may omit the ledger only if the pending transfer is already stored.
+/// Before that, two requests could route such an event to different groups.
 fn resolution(pending: &Transfer, chance: &mut Chance) -> Transfer {
     let names_ledger = pending.timestamp == 0 || chance.permille(500);
     let event = Transfer::new(0, u32::from(names_ledger) * pending.ledger.get(), 0);

@@ -17,8 +17,9 @@ use crate::world::World;
 const ATTEMPT_NS: u64 = 700 * MILLISECOND;
 /// The time after which a request is given up, as in production.
 const TIMEOUT_NS: u64 = 5 * SECOND;
-/// The number of reads of barriers in a row that a follower answers before the next goes to the
-/// leader. The production client turns to the leader after one, so the maker sees more outdated answers here.
+/// The number of consecutive reads of a group's backup barriers that a follower answers before the next
+/// read goes to the leader. The production client switches after one, so the restore point maker sees
+/// more outdated answers here.
 const FOLLOWER_READS_MAX: u32 = 8;
 
 struct Call {
@@ -35,7 +36,7 @@ pub(super) struct Caller {
     members: usize,
     /// The node that gets the next request, by group.
     leaders: BTreeMap<u64, usize>,
-    /// The number of reads of barriers in a row that followers have answered, by group.
+    /// The number of consecutive reads of backup barriers that followers have answered, by group.
     follower_reads: BTreeMap<u64, u32>,
     calls: BTreeMap<u64, Call>,
     /// The factor by which both timeouts are multiplied.
@@ -108,7 +109,7 @@ impl Caller {
         ended
     }
 
-    /// Handles the leader hint in the answer to a read of barriers.
+    /// Handles the leader hint in the answer to a read of backup barriers.
     fn note_leader(&mut self, group: u64, leader: usize) {
         let asked = self.leaders.entry(group).or_default();
         let reads = self.follower_reads.entry(group).or_default();

@@ -100,8 +100,8 @@ impl Stack {
         self.begin_restore(world, cluster, stores.collect())
     }
 
-    /// Begins to restore the newest restore point or a random time. The first node finds the exact
-    /// time, and the others then restore that one at once.
+    /// Begins a restore to the newest restore point or to a random time. The first node's restore
+    /// determines the exact time, and the other nodes are then restored to that same time.
     fn begin_restore(
         &mut self,
         world: &World,

@@ -1,4 +1,5 @@
-//! A resolver that takes every open transaction for abandoned, as if its clock were far ahead.
+//! A resolver that treats every open cross-group transaction as abandoned by its coordinator, as if its
+//! own clock were far ahead.
 //!
 //! The protocol must be safe whenever a resolver acts. A node's own resolver waits for seconds, so
 //! it hardly ever races with a coordinator that is still at work. This one does so all the time.

@@ -6,15 +6,17 @@
 //!   the payment began. The same holds from a few seconds after a site has stopped answering.
 //! - A closed account has no balance, and no reservation stays open.
 //! - No two groups of a cluster assign the same timestamp.
-//! - A region reports a partner that lacks one of its payments, and reports none unless a cluster
-//!   was restored.
+//! - A region reports any partner region that lacks one of its payments. No such report occurs unless a
+//!   cluster was restored.
 //!
-//! A restore excuses only the payments that it has lost: in the restored region if that was a
-//! payee, and everywhere if the decision was lost. In worlds with backups, `restored` checks those
-//! payments too. `isolation` checks the reasons for refusals, and the order within a request.
+//! Only the payments that a restore has lost are exempt from these checks: in the restored region if
+//! that was a payee, and everywhere if the commit decision was lost. In worlds with backups, `restored`
+//! checks those payments too. `isolation` checks the reasons for refusals, and the order within a
+//! request.
 //!
-//! Level 4 promises only that a payment is whole or absent, and that it ends. Its reservations are
-//! visible, and a repeated payment may be refused while the first is still open.
+//! Format level 4 promises only that a payment is complete or absent, and that it ends. At that level
+//! reservations are visible, and a repeated payment may be refused while the first attempt is still
+//! open.
 
 mod balances;
 mod compliance;
@@ -80,7 +82,7 @@ struct Payment {
     local_cluster: usize,
     events: Events,
     attempts: Vec<PaymentRequest>,
-    /// The clusters that may have lost their part of it in a restore.
+    /// The clusters that may have lost their part of the payment in a restore.
     lost_in: BTreeSet<usize>,
     is_decision_lost: bool,
 }
@@ -96,8 +98,8 @@ pub(super) struct Payments {
     pub(super) dark_at: Option<u64>,
     /// True if a decision cluster is dead, so that the bank is not healthy.
     pub(super) has_dead_decider: bool,
-    /// For each account, the last time at which a request was answered that had a balancing or closing
-    /// transfer on it while a decision cluster was dead.
+    /// For each account, the time of the last answer to a request with a balancing or closing transfer
+    /// on that account. It is recorded only while a decision cluster is dead.
     released_at: BTreeMap<(Scope, u128), u64>,
     /// The changes that a reader had seen of a group, just before its cluster was restored.
     readers: Vec<(Scope, Vec<Change>)>,
@@ -246,7 +248,8 @@ impl Payments {
         let exclusive = events().filter(|(_, event)| event.flags().has(exclusive));
         let held = Vec::from_iter(exclusive.flat_map(accounts));
         (self.released_at).extend(held.iter().map(|account| (*account, now)));
-        // The time of a request that is queued behind such a transfer begins when that is answered.
+        // If a request is queued behind such a transfer, its wait counts from the answer to that
+        // transfer.
         let released = (events().flat_map(accounts)).filter_map(|one| self.released_at.get(&one));
         let began_at = released.fold(sent_at, |latest, at| latest.max(*at));
         // A request also waits for another session that has sent one of its payments.
@@ -338,7 +341,8 @@ impl Payments {
         self.readers.push((scope, world.changes(scope)));
     }
 
-    /// Checks that each reader's cursor is refused if the ledger lacks a change that it has seen.
+    /// Checks that a reader's cursor is refused if the restored ledger lacks a change that the reader
+    /// has seen.
     fn judge_readers(&self, world: &World) -> Result<(), Broken> {
         for (scope, seen) in &self.readers {
             let (now, mut anchor) = (world.changes(*scope), None);
@@ -448,8 +452,8 @@ impl Payment {
         Err(self.broken(number, how))
     }
 
-    /// Returns a region that has posted this payment and one that lacks it, if it has no other
-    /// parts.
+    /// Returns a region that has posted this payment and one that lacks it, unless the payment involves
+    /// a third region.
     fn disagreement(&self, world: &World) -> Option<(Scope, usize)> {
         let has = self.events.iter().find(|one| world.has_transfer(one))?.0;
         let lacks = self.events.iter().find(|one| !world.has_transfer(one))?.0;
@@ -586,7 +590,8 @@ impl World {
         self.judge_last_restore_points()
     }
 
-    /// Checks that no two changes in a cluster have the same timestamp once all its groups use lanes.
+    /// Checks that no two changes in a cluster have the same timestamp once each group has its own lane
+    /// (share of the timestamps).
     fn judge_timestamps(&self) -> Result<(), Broken> {
         let since = self.chronicle.read(|groups| {
             let all = groups.values().flat_map(BTreeMap::values);
@@ -642,8 +647,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns the transfer as `quorate import` would send it, in the worlds that have imports. All
-    /// repetitions of it are sent without the flag, as an application sends them.
+    /// Returns the transfer as `quorate import` would send it, in the worlds that have imports.
+    /// Repetitions of the transfer lack the `IMPORTED` flag, as if an application sent them.
     fn as_import(&self, scope: Scope, event: Transfer) -> Option<Transfer> {
         let has_imports = self.plan.seed % 16 == 5 || worlds::has_imports(&self.plan.asked.planted);
         let level = self.newest(scope, Ledger::level).filter(|_| has_imports)?;

@@ -1,7 +1,7 @@
 //! A reference model of one group's customer accounts, rebuilt from its stream of changes.
 //!
-//! Only the clients' own transfers move the model's balances. Whatever an open transaction holds
-//! therefore cannot explain a refusal.
+//! Only the clients' own transfers move the model's balances. Amounts that an open transaction has
+//! reserved therefore never justify a refusal.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,14 @@
-//! Checks what the rules promise, from the groups' changes and audit trails and from the nodes' logs.
+//! Checks that the compliance rules are enforced, using the groups' changes and audit trails and the
+//! nodes' logs.
 //!
-//! - Every version was signed by two approvers, and all groups of a region end with the same one.
-//! - No total is exceeded, no frozen account pays, and no client pays without the right.
-//! - No forbidden transfer reaches another region, and the payer's region has every one that does.
-//! - No answer leaves before enough sites have its entry, and a forbidden node receives none.
+//! - Every version of the rules was signed by two approvers, and all groups of a region end with the
+//!   same one.
+//! - No limit on a sum of payments is exceeded, no frozen account pays, and no client pays without the
+//!   right to do so.
+//! - No forbidden transfer reaches another region, and the payer's region has every transfer that
+//!   reaches one.
+//! - No answer is sent before enough sites have its log entry, and a node that the rules forbid
+//!   receives no entries.
 //! - A refusal by a rule has an explanation, which no third region learns.
 //!
 //! A payment is *ruled* if it was first sent after all groups of its region had rules in force.
@@ -110,7 +115,7 @@ impl World {
             .collect())
     }
 
-    /// Returns a violation if a group lacks the newest version of its region.
+    /// Returns a violation if a group lacks the newest version of its region's rules.
     pub(super) fn lagging_rules(&self) -> Option<Broken> {
         let differs = |scope: &Scope| {
             self.newest_policy(*scope) != self.newest_policy(Scope { group: 0, ..*scope })
@@ -365,7 +370,8 @@ impl Payments {
 }
 
 impl World {
-    /// Returns whether the newest running replica has the row of a refused id.
+    /// Returns whether the most advanced running replica has recorded the id of a refused transfer as
+    /// used.
     fn is_spent(&self, scope: Scope, id: u128) -> bool {
         self.changes(scope)
             .iter()
@@ -373,7 +379,7 @@ impl World {
     }
 }
 
-/// One group's rules and totals at a point of its history.
+/// One group's rules, and the sums of payments that they limit, at a point of the group's history.
 #[derive(Default)]
 struct Replay {
     seed: u64,
@@ -381,7 +387,7 @@ struct Replay {
     next: u64,
     policies: BTreeMap<u64, Policy>,
     version: u64,
-    /// The number of the first change after each switch to a version.
+    /// The number of the first change after each switch to another version of the rules.
     switches: Vec<u64>,
     /// The frozen accounts, each with the number of the first change after it was frozen.
     frozen: BTreeMap<u128, u64>,
