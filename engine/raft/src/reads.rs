@@ -43,8 +43,8 @@ pub(crate) struct Reads {
     /// The unconfirmed rounds, each with the time at which it was sent and the commit index at that
     /// time.
     sent: Ring<(u64, Closed), 2>,
-    /// The closed timestamp of the latest confirmed round. It stays true even if the lease is
-    /// revoked.
+    /// The closed timestamp of the latest confirmed round: when the round was sent, and the commit
+    /// index at that time. It stays valid even if the lease is revoked.
     closed: Option<Closed>,
 }
 
@@ -97,12 +97,13 @@ impl Reads {
         self.wanted = true;
     }
 
-    /// Returns the closed timestamp of the latest confirmed round.
+    /// Returns the closed timestamp of the latest confirmed round, which is its send time and the
+    /// commit index at that time.
     pub(crate) fn closed(&self) -> Option<Closed> {
         self.closed
     }
 
-    /// Returns whether the next drain must start a round.
+    /// Returns whether a round must start when the replica's effects are next drained.
     #[inline]
     pub(crate) fn wants_round(&self) -> bool {
         self.wanted

@@ -10,11 +10,12 @@
 //! | term or vote | none | it has all entries, and a later entry is committed without it |
 //! | not known yet | none | it has confirmed that nothing is lost |
 //!
-//! The later entry must be proposed after the leader learned of the loss. A forgotten vote can only
-//! help a candidate from before that proposal, whose log lacks the entry. The voters that store the
-//! entry form a commit quorum without the damaged replica. They refuse that candidate, and the
-//! remaining voters are too few to elect it. A majority is enough for that, so a damaged replica
-//! with a repaired log may complete a commit quorum that is larger than a majority.
+//! After a lost vote, the replica waits for the commit of an entry that the leader proposed after
+//! learning of the loss. The forgotten vote can only help a candidate from before that proposal, whose
+//! log lacks the entry. The voters that store the entry form a commit quorum without the damaged
+//! replica. They refuse that candidate, and the remaining voters are too few to elect it. A majority is
+//! enough to block the candidate. If the commit quorum is larger than a majority, a damaged replica
+//! with a repaired log may therefore supply one of the further copies.
 //!
 //! If every replica has lost different entries, none can lead. A replica that knows where its log
 //! ended then fetches the missing entries from the others, one at a time ([`Raft::refill`]). It is
@@ -35,13 +36,13 @@ pub(crate) struct Recovery {
     whole_at: Option<Index>,
     /// The index that must be applied before lost votes count as repaired.
     applied_min: Index,
-    /// The end of the verified log when the leader first declared it repaired. Any later entry was
-    /// proposed after the leader knew of the loss.
+    /// The index up to which the log was known to match the leader's when the leader first declared
+    /// this log repaired. Any later entry was proposed after the leader knew of the loss.
     declared_repaired_at: Option<Index>,
-    /// The last entry of the log before the loss, if that is known. In an undamaged replica it is
-    /// the floor that a log must reach to get this replica's vote.
+    /// The last entry of the log before the loss, if that is known. An undamaged replica uses the field
+    /// as a floor: a candidate's log must reach this entry to get the replica's vote.
     lost_end: Option<EntryId>,
-    /// The last entry that is known to belong to the same timeline as `lost_end`.
+    /// The last entry that is known to come from the lost log, the one that ended with `lost_end`.
     last_on_lost_timeline: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
@@ -81,9 +82,10 @@ impl Raft {
         }
     }
 
-    /// Confirms a copied replica after all members have reported their highest `term` and their
-    /// most up-to-date log, which ends with `floor`. The copy may lack its last vote or its last
-    /// entries. It therefore votes in later terms only, and only for a log that reaches `floor`.
+    /// Confirms a replica that runs on copied data, which may lack the original's last vote or last
+    /// entries. `term` is the highest term and `floor` the most up-to-date log end after all members
+    /// have reported theirs. The replica then votes only in later terms, and only for a log that
+    /// reaches `floor`.
     pub fn confirm_copy(&mut self, term: Term, floor: EntryId, now: Time) {
         self.now = self.now.max(now);
         if term > self.term {
@@ -168,14 +170,15 @@ impl Raft {
         self.recovery.lost_end = Some(last);
     }
 
-    /// Records that no leader has written to the log since the loss, so the remaining entries belong to
-    /// the same timeline as the lost ones.
+    /// Records that no leader has written to the log since the loss, so the lost entries still continue
+    /// the remaining ones.
     pub fn set_log_untouched(&mut self) {
         self.recovery.last_on_lost_timeline = Some(self.log.last_id());
     }
 
-    /// Makes the next drain persist the term and vote, and withholds messages that depend on them
-    /// until then. Call it if they were restored from a source other than the log.
+    /// Requests that the term and vote be persisted with the next effects, and withholds the messages
+    /// that depend on them until then. Call it if the term and vote were restored from a source other
+    /// than the log.
     pub fn persist_hard_state_again(&mut self) {
         self.storage.hard_state_changed();
     }
@@ -227,9 +230,9 @@ impl Raft {
         if !self.knows_lost_end() || self.role != Role::Follower || !follows || id > lost_end {
             return false;
         }
-        // A later leader may have sent entries of a different timeline, which the lost entries do not
-        // continue. If those entries are committed, refilling is harmless, because this log can win no
-        // election.
+        // A later leader may have sent entries that diverge from the lost log, and the lost entries
+        // must not be appended to those. If that leader's entries are committed, refilling is harmless,
+        // because this log can win no election.
         let is_same_timeline = self.recovery.last_on_lost_timeline == Some(last)
             || [last.term, self.term].contains(&lost_end.term)
             || last.index <= self.commit;
@@ -325,8 +328,8 @@ impl Raft {
         }
     }
 
-    /// Keeps lost votes from counting as repaired until this index is applied, so that the owner knows of
-    /// the loss when it applies the entries before it.
+    /// Keeps a replica that lost its votes marked as damaged until the index `applied` is applied. The
+    /// caller thus still sees the loss while applying the earlier entries.
     #[doc(hidden)]
     pub fn delay_repair_until(&mut self, applied: Index) {
         self.recovery.applied_min = self.recovery.applied_min.max(applied);
@@ -342,7 +345,7 @@ impl Raft {
 
     /// Clears the damage once all restored entries are durable.
     pub(crate) fn settle_repair(&mut self) {
-        // The awaited entry may have been superseded by a shorter log.
+        // A leader may have truncated the log below `applied_min`, so wait at most for the last entry.
         let is_delayed = || self.applied < self.recovery.applied_min.min(self.log.last_index());
         if self.damage == Damage::None || self.damage == Damage::Votes && is_delayed() {
             return;
@@ -355,8 +358,8 @@ impl Raft {
             .is_some()
         {
             if self.knows_lost_end() {
-                // The old end of the log is stored with the hard state. Rewrite that, because the
-                // end is wrong once the replica acknowledges later entries.
+                // The hard state stores where the log ended before the loss. Write it again, because
+                // that position is wrong once the replica acknowledges later entries.
                 self.persist_hard_state_again();
             }
             self.damage = Damage::None;

@@ -287,7 +287,8 @@ impl Raft {
         self.reconfigure(|newest| newest.with_quorum(quorum))
     }
 
-    /// Proposes a configuration with new durability classes.
+    /// Proposes a configuration with new durability classes, which are requirements that a write can
+    /// ask for in addition to the commit quorum.
     pub fn change_classes(&mut self, classes: &[Class]) -> Result<Index, ReconfigureError> {
         self.reconfigure(|newest| {
             let mut next = newest.clone().with_classes(classes.to_vec())?;

@@ -45,7 +45,8 @@ pub enum Step {
 }
 
 impl Raft {
-    /// Proposes a configuration that has the given target. Only the leader accepts the call.
+    /// Proposes a configuration that records `target` as the group's target configuration. Only the
+    /// leader accepts the call.
     ///
     /// # Panics
     /// Panics unless the current configuration [accepts](Membership::accepts) the target.
@@ -163,8 +164,8 @@ fn step(
     }
 }
 
-/// Returns the next quorum sizes on the way to `wanted`. Sizes grow before others shrink, so that
-/// the quorums of each step intersect those of the step before.
+/// Returns the next quorum sizes on the way to `wanted`. All increases come before any decrease, so
+/// that the quorums of each step intersect those of the step before.
 fn towards(present: Quorum, wanted: Quorum) -> Quorum {
     let larger = |size: fn(Quorum) -> usize| size(present).max(size(wanted));
     let both = Quorum::new(

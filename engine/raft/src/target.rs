@@ -20,7 +20,7 @@ pub const ADDRESS_BYTES_MAX: usize = 260;
 pub struct Target {
     /// The sequence number of the operator's change within the cluster, starting at 1.
     pub number: u64,
-    /// The level of formats and operations that the group may use.
+    /// The format level, which determines the formats and operations that the group may use.
     pub level: u8,
     /// The voters, in the order in which leaders are spread over them.
     pub voters: Vec<NodeId>,
@@ -71,7 +71,7 @@ pub enum TargetError {
     /// A voter has the id of a removed node, which cannot be used again.
     #[error("node {0} was removed, and its number cannot be used again")]
     Retired(NodeId),
-    /// The group already has a target with the same or a higher number, or with a higher level.
+    /// The group already has a target with the same or a higher number, or with a higher format level.
     #[error("another change to the cluster was made meanwhile; check the status and try again")]
     Superseded,
 }

@@ -284,7 +284,7 @@ impl Target {
         }
     }
 
-    /// Reads a target that fills `bytes` exactly.
+    /// Reads a target configuration that fills `bytes` exactly.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut from = Reader(bytes);
         let target = from.target()?;
@@ -294,13 +294,13 @@ impl Target {
 }
 
 impl Pool {
-    /// Appends the pool's encoding to `to`. The pool must have passed `Pool::check`.
+    /// Appends the encoding of this pool of nodes to `to`. The pool must have passed `Pool::check`.
     pub fn encode(&self, to: &mut Vec<u8>) {
         self.cluster.encode(to);
         to.push(self.copies);
     }
 
-    /// Reads a pool that fills `bytes` exactly.
+    /// Reads a pool of nodes that fills `bytes` exactly.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut from = Reader(bytes);
         let pool = from.pool()?;

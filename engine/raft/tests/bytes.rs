@@ -71,8 +71,8 @@ fn membership() -> impl Strategy<Value = Membership> {
     )
 }
 
-/// Builds the runs that follow `prev`, and returns them with their last entry. Each size is a
-/// number of entries and the amount by which the term rises.
+/// Builds the runs of same-term entries that follow `prev`, and returns them with their last entry.
+/// Each pair in `sizes` gives a run's number of entries and the amount by which the term rises.
 pub(crate) fn runs_after(prev: EntryId, sizes: Vec<(u64, u64)>) -> (Runs, EntryId) {
     let mut runs = Runs::default();
     let mut last = prev;

@@ -122,7 +122,8 @@ pub(crate) struct Node {
     pub(crate) memory: Contents,
     pub(crate) disk: Disk,
     pub(crate) tasks: VecDeque<Task>,
-    /// The payloads that belong to the current call: the index of the first entry, and the entries.
+    /// The entries, with payloads, that the current call into Raft may append, and the index of the
+    /// first one.
     pub(crate) stash: Option<(Index, Vec<Entry>)>,
     pub(crate) applied: Vec<u64>,
     pub(crate) applied_upto: Index,
@@ -146,7 +147,8 @@ pub(crate) struct Packet {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// A closed timestamp in flight from one incarnation of a leader to another node.
+/// A closed timestamp (a time, and an index that covers all commits before it) in flight from one
+/// incarnation of a leader to another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClosedTimestampMessage {
     pub(crate) from: NodeId,

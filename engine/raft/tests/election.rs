@@ -108,8 +108,8 @@ fn a_restarted_leader_is_followed_by_somebody() {
     cluster.assert_all_applied(command);
 }
 
-/// The node of a resigned leader keeps sending heartbeats, so a replica that followed it again
-/// would never start an election.
+/// Delayed messages must not make a replica follow a leader that has resigned. That leader's node keeps
+/// sending heartbeats, so the replica would never start an election.
 #[test]
 fn a_leader_that_resigned_is_not_followed_again_for_what_it_said_before() {
     let mut cluster = Cluster::of(3);

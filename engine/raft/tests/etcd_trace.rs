@@ -323,9 +323,9 @@ impl Traced {
 
     /// Returns whether the specification can express this arrival.
     ///
-    /// A message that etcd lacks must not bring a new term. Also, the specification's voters forget
-    /// which leader they follow in a term, whereas etcd's and Quorate's voters remember it and
-    /// refuse other candidates.
+    /// It cannot if the message has no equivalent in etcd and brings a new term. Nor can it if a voter
+    /// refuses a candidate only because it already follows a leader of that term: etcd's and Quorate's
+    /// voters remember their leader, but the specification's do not.
     fn is_expressible(&self, to: NodeId, message: &Message, from: NodeId) -> bool {
         let raft = self.cluster.raft(to.0);
         match message.body {

@@ -714,7 +714,7 @@ fn a_late_completion_acknowledges_nothing() {
         Event::Round(0, 2, false),
         Event::Complete(2),
         Event::Crash(0),
-        // Node 1 wins term 2 with the vote of node 0, which forgets all but the vote.
+        // Node 1 wins term 2 with the vote of node 0, which then crashes with only that vote durable.
         Event::Campaign(1),
         Event::Campaign(1),
         Event::Complete(1),

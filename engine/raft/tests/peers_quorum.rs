@@ -11,8 +11,8 @@ use raft::quorum::{Quorum, VoteResult, committed};
 
 use crate::datadriven::{Directive, parse};
 
-/// One quorum case: the voters of each half, and the index or other value that the case gives each
-/// voter.
+/// One quorum case: the voters of each half of a possibly joint configuration, and the index or other
+/// value that the case gives each voter.
 struct Case {
     halves: Vec<Vec<u64>>,
     values: BTreeMap<u64, Option<u64>>,
@@ -92,8 +92,8 @@ fn vote_of(directive: &Directive) -> VoteResult {
         .expect("a half")
 }
 
-/// Computes raft-rs's group commit: the highest committed index that voters of two different groups
-/// store.
+/// Computes what raft-rs calls group commit: the highest committed index that is stored in two
+/// different zones ("groups") of voters.
 fn group_committed_of(directive: &Directive) -> Index {
     let indexes = case(directive, "idx");
     let groups = case(directive, "gid");

@@ -154,8 +154,8 @@ impl Scenario {
                 max_inflight_messages: inflight.unwrap_or(256),
                 ..Config::of(id)
             };
-            // Give the initial snapshot term 0. etcd gives it term 1 but starts its nodes in term
-            // 0, so the elected terms then agree.
+            // etcd gives the initial snapshot term 1, but starts its nodes in term 0. Use term 0 for
+            // the snapshot, so that leaders are elected in the same terms as in etcd.
             let snapshot = EntryId {
                 term: Term(0),
                 index: Index(index),
@@ -395,7 +395,8 @@ impl Scenario {
             return;
         }
         for (id, config) in &self.configs {
-            // A node that etcd starts empty gets its first configuration with the log.
+            // Skip a node that etcd starts empty, because it has no configuration until it receives the
+            // log.
             if config != "voters=()" {
                 let ours = print(self.cluster.raft(*id).membership());
                 assert_eq!(&ours, config, "{}:{line} node {id}", self.name);

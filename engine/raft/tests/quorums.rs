@@ -76,8 +76,9 @@ impl Sets {
         removed.chain(added).collect()
     }
 
-    /// Returns one subset of the nodes for each choice of how many are only old, common and only
-    /// new. Each subset is a bit mask, paired with its complement.
+    /// Returns one subset of the nodes for each combination of three counts: nodes only in the old
+    /// configuration, in both, and only in the new one. Each subset is a bit mask, paired with its
+    /// complement.
     fn picks(self) -> impl Iterator<Item = (u32, u32)> {
         let low = |count: usize| (1_u32 << count) - 1;
         let all = low(self.union());

@@ -269,7 +269,7 @@ impl<'a> Block<'a> {
         row
     }
 
-    /// Returns the word with this number of each row.
+    /// Returns the 8-byte word at index `number` from every row.
     #[doc(hidden)]
     #[inline]
     pub fn column(&self, number: usize) -> impl Iterator<Item = u64> {
@@ -325,8 +325,8 @@ impl<'a> Block<'a> {
     }
 }
 
-/// Unpacks rows by filling them with the template and then inserting the varying bytes from
-/// `packed`.
+/// Unpacks rows by filling them with `template`, which has the bytes common to all rows, and then
+/// inserting the varying bytes from `packed`.
 #[inline(always)]
 fn scatter(spans: &Spans, template: &Row, packed: &[u8], rows: &mut [Row]) {
     rows.fill(*template);

@@ -1,4 +1,4 @@
-//! The periods over which a total is summed.
+//! The periods, such as days or months, over which a rule sums a customer's transfers.
 
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZone;
@@ -49,7 +49,7 @@ pub struct Calendar {
     pub seconds: u32,
     /// The number of seconds by which local time is ahead of UTC, unless there is a zone.
     pub offset_seconds: i32,
-    /// The time zone. The encoding of a policy stores it outside the rkyv archive.
+    /// The time zone. rkyv skips this field, and an encoded policy stores it separately.
     #[rkyv(with = Skip)]
     #[doc(hidden)]
     pub zone: Option<Zone>,
@@ -101,8 +101,8 @@ impl Calendar {
         }
     }
 
-    /// Returns whether every month or year has the day on which a period begins, and the times are
-    /// within a day.
+    /// Returns whether the calendar is valid. In particular, a period's first day must exist in every
+    /// month or year, and the time of day and the UTC offset must be less than a day.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let has_day = match self.every {

@@ -22,8 +22,8 @@ pub struct Facts {
     pub code: u16,
     /// True if the transfer is pending, so that another one must post it.
     pub is_pending: bool,
-    /// The debit account. For an outgoing transfer it is the *payer*, which is the account that the
-    /// chain's first transfer in this region debits.
+    /// The debit account. For an outgoing transfer (one sent to another region) it is the *payer*: the
+    /// account debited by the first local transfer of the same linked chain.
     pub debit: Party,
     /// The credit account. For an outgoing transfer only its id is known.
     pub credit: Party,
@@ -44,8 +44,8 @@ pub struct Party {
     pub ledger: u32,
     /// The account's code.
     pub code: u16,
-    /// The marks of the account and of its owner. Bit `n` is the `n`-th mark that any version of
-    /// the region's rules has named.
+    /// The marks (labels such as `frozen`) of the account and of its owner. Bit `n` is the `n`-th mark
+    /// that any version of the region's rules has named.
     pub marks: u32,
 }
 
@@ -64,7 +64,7 @@ impl Party {
     }
 }
 
-/// A field of a transfer that a rule can sum, or demand to be filled or empty.
+/// A field of a transfer that a rule can sum, or require to be non-zero (filled) or zero (empty).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Field {

@@ -1,4 +1,5 @@
-//! The checks that a policy must pass, both when its file is read and when a node receives it.
+//! The checks that a policy (a compiled file of rules) must pass, both when the file is read and when a
+//! node receives the policy.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ pub enum Flaw {
         "a file needs {APPROVERS_MIN} to {APPROVERS_MAX} approvers with different keys, because nothing can replace a lost key; `quorate rules key` makes one"
     )]
     Approvers,
-    /// The policy names too many marks.
+    /// The policy names too many marks, which are labels on accounts or owners.
     #[error("the rules name more than {MARKS_MAX} marks; let rules share them")]
     Marks,
     /// The rule with this index is invalid.
@@ -49,7 +50,7 @@ pub enum RuleFlaw {
     /// The rule has an exception without a condition.
     #[error("its `unless` has no condition, and would except every transfer; add one or remove it")]
     EmptyException,
-    /// A field must be both filled and empty.
+    /// The rule requires the same field to be both filled and empty.
     #[error("it wants {0} both filled and empty; remove one of the two")]
     FilledAndEmpty(&'static str),
     /// A rule for outgoing transfers uses a setting that would need to see an account or a pending
@@ -58,12 +59,13 @@ pub enum RuleFlaw {
         "`{0}` cannot apply to outgoing transfers, whose accounts are in another region; remove it"
     )]
     NotForOutgoing(&'static str),
-    /// A rule that is not outgoing names the payer's ledger.
+    /// A rule has `payer_ledgers`, although it is not a rule for outgoing transfers.
     #[error(
         "`payer_ledgers` needs `outgoing = true`; for transfers of this region write `ledgers`"
     )]
     OnlyForOutgoing,
-    /// A rule names clients, although its demand is checked when the client is no longer known.
+    /// A rule depends on `clients`, but this demand is checked on stored transfers, which do not record
+    /// their client.
     #[error(
         "`{0}` cannot depend on `clients`, because a stored transfer does not name its client; use a code instead"
     )]
@@ -76,7 +78,7 @@ pub enum RuleFlaw {
         "ledger {0} would have more than {LEDGER_RULES_MAX} rules; name `ledgers` in the rules that need not apply to it"
     )]
     TooManyIn(u32),
-    /// The rule's total exceeds this ledger's limit on the number of totals.
+    /// With this rule, too many rules of this ledger would have a total (a limit on a customer's sum).
     #[error(
         "ledger {0} would have more than {LEDGER_TOTALS_MAX} totals; name `ledgers` in the rules that need not apply to it"
     )]
@@ -179,8 +181,8 @@ impl Policy {
             && self.rules.iter().all(Rule::is_well_formed)
     }
 
-    /// Returns the index of the first rule whose total would be kept in more than one of a
-    /// cluster's groups. Groups share nothing, so a customer could spend up to the total's limit in
+    /// Returns the index of the first rule whose total (its limit on a customer's sum) would be tracked
+    /// in more than one Raft group. Groups share nothing, so a customer could spend up to the limit in
     /// each of them.
     #[must_use]
     pub fn total_over_groups(&self, groups: u64) -> Option<usize> {
@@ -196,7 +198,8 @@ impl Policy {
         })
     }
 
-    /// Returns the index of the first rule that keeps a total for each owner over ledgers which `are_parted`.
+    /// Returns the index of the first rule that limits each owner's sum over ledgers in different
+    /// groups. `are_parted` says whether a set of ledgers spans groups.
     #[doc(hidden)]
     #[must_use]
     pub fn total_over(&self, are_parted: impl Fn(&Numbers) -> bool) -> Option<usize> {

@@ -1,5 +1,5 @@
-//! The check, shared by a property test and a fuzz target, that no bytes make a decoder or a judge
-//! panic.
+//! Checks that no input causes a panic when it is decoded or evaluated as rules. A property test and a
+//! fuzz target share this check.
 
 use raft::caller::Caller;
 
@@ -9,7 +9,8 @@ use crate::policy::Policy;
 use crate::trail::Record;
 use crate::version::Version;
 
-/// Interprets the bytes as a version, as records and as a policy. Returns true if they are a policy.
+/// Decodes the bytes as a signed version of the rules, as audit records and as a policy. Returns true
+/// if they are a policy.
 #[must_use]
 pub fn check(bytes: &[u8]) -> bool {
     if let Some(version) = Version::decode(bytes) {

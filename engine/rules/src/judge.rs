@@ -1,4 +1,5 @@
-//! Decides whether a policy allows a transfer.
+//! Decides whether a policy (a compiled file of rules) allows a transfer. A rule's *total* is its limit
+//! on the sum of one customer's transfers in a period.
 //!
 //! - All matching rules apply, and the first in the file that refuses is reported.
 //! - The judge keeps no sums. Its caller supplies a customer's sum so far, and adds the allowed
@@ -22,7 +23,8 @@ use crate::policy::{Conditions, Policy, Rule};
 use crate::rights::Right;
 use crate::trail::Refusal;
 
-/// The marks that a rule's `when` and `unless` name, for the debit and for the credit account.
+/// Bit masks of the account marks (labels such as `frozen`) that a rule's `when` and `unless` name, for
+/// the debit and for the credit account.
 pub(crate) type MarkBits = [[u32; 2]; 2];
 
 /// The reason why an event was refused.
@@ -66,14 +68,15 @@ pub struct Objection {
     pub cause: Cause,
 }
 
-/// The result for an allowed transfer: the totals in which it counts, and the sites that it needs.
+/// The result for an allowed transfer: the totals in which it counts, and the number of sites that must
+/// store it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Allowed {
     /// The number of sites that must have the transfer before it is answered.
     pub sites: u8,
-    /// The index of each total's rule in 16 bits, the first one lowest. An array would be written in
-    /// parts and read whole, which stalls the processor.
+    /// The indexes of the rules in whose totals the transfer counts, packed in 16 bits each from the
+    /// lowest bits up. An array would be written in parts and read whole, which stalls the processor.
     totals: u64,
     count: u8,
 }
@@ -100,7 +103,8 @@ pub struct Judge {
     marks: Vec<MarkBits>,
     /// The first ledger of each interval of ledgers that have the same rules.
     starts: Vec<u32>,
-    /// The masks of each interval, which are built when it is first needed.
+    /// The bit masks that find the matching rules, for each interval of ledgers. They are built on
+    /// first use.
     masks: Vec<OnceLock<Box<Masks>>>,
     /// The indexes of the rules that have `released_by`.
     holding: Vec<usize>,
@@ -167,7 +171,8 @@ impl Judge {
     }
 
     /// Returns whether the rule with this index matches a transfer. Without a caller, it returns
-    /// whether the rule may match for some caller, even if `unless` names every client that `when` names.
+    /// whether the rule may match for some caller. That is a false positive if `unless` excepts every
+    /// client that `when` names.
     #[must_use]
     pub fn matches(&self, rule: usize, caller: Option<&Caller>, facts: &Facts) -> bool {
         let ([when, unless], rule) = (self.marks[rule], &self.policy.rules[rule]);
@@ -191,7 +196,8 @@ impl Judge {
         }
     }
 
-    /// Returns the indexes of the rules that nodes evaluate and that match a transfer of this region.
+    /// Returns the indexes of the rules that match a transfer of this region, except those that only
+    /// ask for a report.
     #[inline(always)]
     fn matching(
         &self,
@@ -301,8 +307,8 @@ impl Judge {
         Ok(sites)
     }
 
-    /// Judges the user data with which a post or a void replaces those of its pending transfer. `stored`
-    /// describes the pending transfer with the new data.
+    /// Judges a post or a void that replaces the user data of its pending transfer. `stored` describes
+    /// the pending transfer with the new data.
     ///
     /// # Errors
     /// Returns the refusal of the first rule that forbids a new value, or whose total sums a field
@@ -322,7 +328,8 @@ impl Judge {
             {
                 return refuse(Cause::NotEmpty(*field));
             }
-            // The pending transfer may have come from another client than its post.
+            // Match the rule for any client, because the pending transfer and its post may come from
+            // different ones.
             if let Some(field) = rule.total.as_ref().map(|total| total.sum.of)
                 && posts
                 && field.of(stored) > field.of(pending)
@@ -334,7 +341,8 @@ impl Judge {
         Ok(())
     }
 
-    /// Returns the index of the first rule that holds a pending transfer for release.
+    /// Returns the index of the first rule that holds this transfer pending until a client named in
+    /// `released_by` posts it.
     #[must_use]
     #[doc(hidden)]
     pub fn holding_rule(&self, facts: &Facts) -> Option<usize> {

@@ -1,4 +1,5 @@
-//! A region's rules, its clients' rights and its residency, in the form in which nodes store them.
+//! A region's rules for transfers, its clients' rights and its data residency requirements, in the form
+//! in which nodes store them.
 //!
 //! People write a file, which the crate `rulebook` compiles to a [`policy::Policy`]. Two approvers sign
 //! both as a [`version::Version`]. The ledger verifies the signatures, checks each transfer with a

@@ -9,13 +9,14 @@ pub const POLICY_BYTES_MAX: usize = 640 << 10;
 pub const RULES_MAX: usize = 512;
 /// The maximum number of rules that name one ledger, which is the width of a bit mask.
 pub const LEDGER_RULES_MAX: usize = u64::BITS as usize;
-/// The maximum number of rules with a total that name one ledger.
+/// The maximum number of rules for one ledger that have a total (a limit on a customer's sum).
 pub const LEDGER_TOTALS_MAX: usize = 4;
-/// The maximum number of marks that all versions of a region's file name together.
+/// The maximum number of distinct marks (labels on accounts or owners) over all versions of a region's
+/// rules.
 pub const MARKS_MAX: usize = u32::BITS as usize;
 /// The maximum length in bytes of the name of a rule, a mark, an approver, a client or a site.
 pub const NAME_BYTES_MAX: usize = 64;
-/// The highest limit of a total. A row of the table of totals has 96 bits for its sum.
+/// The highest limit that a rule may set on a customer's sum. A stored sum has 96 bits.
 pub const TOTAL_MAX: u128 = (1 << 96) - 2;
 /// The number of steps into which the window of a rolling sum is divided.
 #[doc(hidden)]
@@ -24,10 +25,10 @@ pub const ROLLING_STEPS: u32 = 30;
 #[doc(hidden)]
 pub const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 86_400;
 
-/// The number of approvers who must sign a version.
+/// The number of approvers who must sign a version of the rules.
 pub const SIGNATURES_NEEDED: usize = 2;
 /// The minimum number of approvers. One is spare, because the rules could never be changed again if
 /// too few keys were left.
 pub const APPROVERS_MIN: usize = SIGNATURES_NEEDED + 1;
-/// The maximum number of approvers, and of signatures under a version.
+/// The maximum number of approvers, and of signatures on a version of the rules.
 pub const APPROVERS_MAX: usize = 32;

@@ -27,8 +27,8 @@ impl BitAnd for Met {
 }
 
 impl Met {
-    /// Evaluates one condition for all rules. `is_met` gets a rule's bit, 0 for its `when` or 1 for
-    /// its `unless`, and those conditions.
+    /// Evaluates one condition for all rules. `is_met` gets three arguments: a rule's bit position, the
+    /// clause (0 for `when`, 1 for `unless`), and that clause's conditions.
     fn of(rules: &[&Rule], is_met: impl Fn(usize, usize, &Conditions) -> bool) -> Self {
         let mut met = Self::default();
         for (bit, rule) in rules.iter().enumerate() {
@@ -88,8 +88,8 @@ impl Codes {
     }
 }
 
-/// The masks for the marks of one account. `unmarked` has the rules that ask for no mark, and
-/// `by_mark` has, for each mark, the rules that ask for it.
+/// The masks for an account's marks (labels such as `frozen`). `unmarked` has the rules that require no
+/// mark, and `by_mark` has, for each mark, the rules that name it.
 struct Marks {
     unmarked: Met,
     by_mark: [Met; 32],
@@ -129,7 +129,7 @@ const fn bit_length(number: u128) -> usize {
 
 /// The masks of the rules that nodes evaluate for the transfers of one ledger.
 pub(crate) struct Masks {
-    /// The index in the policy of the rule that has each bit.
+    /// For each bit position, the index of its rule in the policy.
     rules: Vec<usize>,
     ledger: Met,
     codes: [Codes; 3],

@@ -37,7 +37,7 @@ impl Numbers {
         other.0.iter().all(has)
     }
 
-    /// Returns whether the set has a number of another.
+    /// Returns whether the two sets have a number in common.
     #[must_use]
     #[doc(hidden)]
     pub fn overlaps(&self, other: &Self) -> bool {
@@ -63,7 +63,7 @@ impl Numbers {
         self.0.iter().map(|(first, last)| *first..=*last)
     }
 
-    /// Returns the numbers at which membership may change, in ascending order.
+    /// Returns, in ascending order, the first number of each range and the number just after it.
     pub(crate) fn borders(&self) -> impl Iterator<Item = u32> {
         let both = |(first, last): &(u32, u32)| [Some(*first), last.checked_add(1)];
         self.0.iter().flat_map(both).flatten()
@@ -75,8 +75,8 @@ impl Numbers {
     }
 }
 
-/// Returns 0 and every number at which one of the sets begins or has just ended, in ascending order.
-/// All numbers from one of these to the next are in the same sets.
+/// Divides the numbers into intervals within which all numbers belong to the same sets. Returns the
+/// first number of each interval, in ascending order from 0.
 pub(crate) fn intervals<'a>(sets: impl Iterator<Item = &'a Numbers>) -> Vec<u32> {
     let mut starts = Vec::from_iter(sets.flat_map(Numbers::borders).chain([0]));
     starts.sort_unstable();

@@ -1,13 +1,16 @@
-//! The compiled form of a file of rules.
+//! The compiled form of a file of rules. A rule's *total* is its limit on the sum of one customer's
+//! transfers in a period. A *mark* is a label on an account or its owner, such as `frozen`.
 //!
 //! The encoding begins with one byte, which has the number of the format.
 //!
 //! - In format 1, an rkyv archive of [`Policy`] follows.
-//! - Format 2 is for a policy that needs level 6. It has the number of the policy's sums as a
-//!   little-endian u16, then a [`Zone`] or as many zeros for each sum, and then the archive.
+//! - Format 2 is for a policy that needs the cluster's format level 6. It has the count of the policy's
+//!   sums as a little-endian u16, then a [`Zone`] for each sum (all zeros if the sum has none), and
+//!   then the rkyv archive.
 //!
-//! A policy has format 1 whenever it can, because approvers have signed those bytes. A change to the
-//! layout of any type in the archive needs a new number, and a reader for the old one.
+//! A policy is encoded in format 1 whenever possible, so that signatures over that encoding stay valid.
+//! A change to the layout of any type in the rkyv archive needs a new format number, and a reader for
+//! the old format.
 
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -33,7 +36,8 @@ pub struct Policy {
     pub version: u64,
     /// The time from which the version is valid, in nanoseconds since the Unix epoch.
     pub from: u64,
-    /// The people of whom two must sign the next version, and this one if it is the first.
+    /// The people who may approve the next version, which two of them must sign. The first version is
+    /// signed by two of its own approvers.
     pub approvers: Vec<Approver>,
     /// The sites and the object stores that may hold the region's data.
     pub residency: Residency,
@@ -83,7 +87,8 @@ pub struct Rule {
     pub filled: Vec<Field>,
     /// The fields that must be zero.
     pub empty: Vec<Field>,
-    /// If there are any, the transfer must be pending, and only these clients may post it.
+    /// The only clients that may post the transfer. Unless the list is empty, the transfer must be
+    /// pending.
     pub released_by: Vec<String>,
     /// The transfers or sums that `quorate rules report` lists. Nodes ignore it.
     pub report: Option<Report>,
@@ -149,7 +154,8 @@ pub struct Sum {
 }
 
 impl Sum {
-    /// Returns the number under which the sum of a transfer's customer is kept.
+    /// Returns the key of the sum to which a transfer adds: the id of its account, or that account's
+    /// owner.
     #[inline(always)]
     #[must_use]
     #[doc(hidden)]
@@ -192,7 +198,7 @@ pub enum Per {
 }
 
 impl Per {
-    /// Returns the number under which the sum of this account is kept.
+    /// Returns the key of this account's sum, which is the account's id or its owner.
     #[inline(always)]
     #[must_use]
     pub const fn key(self, account: &Party) -> u128 {
@@ -222,7 +228,8 @@ impl Per {
         matches!(self, Self::Owner | Self::CreditOwner)
     }
 
-    /// Returns whether a transfer counts for its credit account.
+    /// Returns whether transfers are summed by their credit account, rather than by their debit
+    /// account.
     #[inline(always)]
     #[must_use]
     #[doc(hidden)]
@@ -237,7 +244,7 @@ impl Per {
 pub enum Report {
     /// Every transfer is listed.
     Each,
-    /// Every sum that exceeds the total is listed.
+    /// Every sum that exceeds the given bound is listed.
     Above(Total),
 }
 
@@ -304,7 +311,8 @@ impl Rule {
         [&self.when].into_iter().chain(&self.unless)
     }
 
-    /// Returns the rule's total and the sum that it reports, as far as it has them.
+    /// Returns the total that the rule enforces and the total above which it reports. Either may be
+    /// absent.
     #[doc(hidden)]
     pub fn totals(&self) -> impl Iterator<Item = &Total> {
         let reported = match &self.report {
@@ -331,7 +339,7 @@ impl Rule {
         self.name == earlier.name && both.is_some_and(|(own, other)| own.sum.continues(&other.sum))
     }
 
-    /// Returns the ledgers of the accounts for which the rule's total counts.
+    /// Returns the ledgers of the accounts whose transfers the rule's total sums.
     #[must_use]
     #[doc(hidden)]
     pub fn customer_ledgers(&self) -> Numbers {
@@ -392,8 +400,8 @@ impl Policy {
         totals.map(|total| &total.sum)
     }
 
-    /// Returns whether a total or a report counts transfers, sums by the credit account, or has weeks, a
-    /// rolling period or a time zone. Nodes below level 6 cannot read such a policy.
+    /// Returns whether the policy uses a feature that nodes below format level 6 cannot read: a count
+    /// of transfers, a sum by credit account, a weekly or rolling period, or a time zone.
     #[must_use]
     #[doc(hidden)]
     pub fn needs_level_6(&self) -> bool {

@@ -25,7 +25,8 @@ pub struct Residency {
 pub struct Site {
     /// The value of the setting `location` on the site's nodes.
     pub name: String,
-    /// If there are any, the address of each of the site's nodes must lie in one of them.
+    /// The networks in which the addresses of the site's nodes must lie. An empty list permits any
+    /// address.
     pub networks: Vec<Network>,
 }
 
@@ -170,8 +171,8 @@ impl Residency {
         self.sites.as_ref().is_none_or(|all| all.iter().any(is_it))
     }
 
-    /// Returns whether the object store with this address may receive objects. Its path must be a
-    /// listed one or lie below it, and it must have every parameter that the list gives.
+    /// Returns whether the object store with this address may receive objects. Its path must equal or
+    /// lie below that of an address in `stores`, and it must have all query parameters of that address.
     #[must_use]
     pub fn permits_store(&self, address: &str) -> bool {
         let (path, parameters) = split(address);

@@ -18,9 +18,9 @@ pub enum Right {
     Open,
     /// The client may set credit limits.
     Credit,
-    /// The client may add to a total what a customer has used elsewhere.
+    /// The client may add amounts that a customer has used elsewhere to a sum that a rule limits.
     Count,
-    /// The client may set marks.
+    /// The client may set marks, which are labels such as `frozen` on accounts or owners.
     Mark,
     /// The client may remove marks.
     Unmark,

@@ -60,8 +60,8 @@ pub struct Head {
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The caller that caused the event. It is empty when a version comes into force, and for a
-    /// restore.
+    /// The caller that caused the event. It is empty when a version of the rules comes into force, and
+    /// for a restore.
     pub caller: String,
     /// The event that is recorded.
     pub event: Event,
@@ -71,23 +71,23 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Event {
-    /// The group has accepted a version.
+    /// The group has accepted a version of the rules.
     Version {
         /// The version's encoding; see [`crate::version`].
         encoded: Vec<u8>,
         /// The names of the approvers whose signatures were valid.
         approved_by: Vec<String>,
     },
-    /// The version has come into force in the group.
+    /// A version of the rules has come into force in the group.
     Switch {
-        /// The time from which the file says that it is valid.
+        /// The time from which the version is valid according to its file.
         from: u64,
     },
     /// An account or an owner has been changed, or a held transfer has been released.
     Change(Box<Change>),
     /// An event has been refused.
     Refusal(Box<Refusal>),
-    /// A chain that had a transfer for another region has ended.
+    /// A chain of linked transfers, one of which was for another region, has been posted or voided.
     Outgoing {
         /// The transfer, with its payer.
         transfer: Box<Facts>,
@@ -130,10 +130,11 @@ pub struct Change {
     pub account: u128,
     /// The account's ledger, or 0 for an owner.
     pub ledger: u32,
-    /// The name of the mark, or of the rule that has the total or has held the transfer.
+    /// The name of the mark that was set or removed, of the rule whose sum was raised, or of the rule
+    /// that held the transfer.
     pub name: String,
-    /// The new credit limit, the value that was counted, the number of a mark's case, or the id of the
-    /// released transfer.
+    /// Depending on `subject`: the new credit limit, the amount added to a rule's sum, the case number
+    /// given with a mark, or the id of the released transfer.
     pub value: u128,
 }
 
@@ -173,11 +174,11 @@ pub enum Subject {
     Account,
     /// A change of a credit limit.
     CreditLimit,
-    /// The setting of a mark.
+    /// The setting of a mark (a label such as `frozen`) on an account.
     Mark,
     /// The removal of a mark.
     Unmark,
-    /// An addition to a total.
+    /// An addition to a customer's sum that a rule limits.
     Count,
     /// The setting of a mark on an owner.
     #[doc(hidden)]
@@ -196,9 +197,11 @@ pub enum Subject {
 pub struct Refusal {
     /// The kind of the refused event.
     pub subject: Subject,
-    /// The event. A resolution has its own id and the other values of its pending transfer.
+    /// The fields of the refused event. A post or a void has its own id, and takes the other values
+    /// from its pending transfer.
     pub facts: Facts,
-    /// The index of the rule in its version, or `None` if a right was missing.
+    /// The index of the refusing rule in its version of the rules, or `None` if the client lacked a
+    /// right.
     pub rule: Option<u16>,
     /// The reason for the refusal.
     pub cause: Cause,

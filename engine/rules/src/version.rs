@@ -10,8 +10,8 @@
 //!    96  for each signature: the public Ed25519 key, and the signature of the version's hash
 //! ```
 //!
-//! The hash covers everything before the signatures. The policy has the numbers of the cluster and
-//! of the version, so a signature is valid for no other.
+//! The hash covers everything before the signatures. That includes the cluster number and the version
+//! number, so a signature is valid for no other cluster or version.
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use zerocopy::little_endian::U32;
@@ -89,8 +89,9 @@ pub enum Rejection {
     Unproven(usize),
 }
 
-/// The eight points of small order, with the sign bit cleared, and the two further encodings that some of
-/// them have. A signature under such a key can be made without any secret.
+/// The weak Ed25519 public keys, for which anybody can forge a signature. They are the eight curve
+/// points of small order, which give five values once the sign bit is cleared, and two non-canonical
+/// encodings.
 const WEAK_KEYS: [&str; 7] = [
     "0000000000000000000000000000000000000000000000000000000000000000",
     "0100000000000000000000000000000000000000000000000000000000000000",
@@ -213,9 +214,9 @@ impl Version {
         }
     }
 
-    /// Acts as [`Self::follows`] with the extra checks of level 6. Signatures by weak keys are
-    /// ignored, and no approver may have a weak key. Every newly added approver must have signed
-    /// too, which proves possession of the key.
+    /// Acts as [`Self::follows`] with the extra checks of format level 6. Signatures by weak
+    /// (forgeable) keys are ignored, and no approver may have a weak key. Every newly added approver
+    /// must have signed too, which proves possession of the key.
     ///
     /// # Errors
     /// Fails as `follows` does, or for the first approver whose key is not proven.
@@ -243,7 +244,7 @@ fn verifies(signature: &Signature, hash: &[u8; 32]) -> bool {
 fn a_signature_under_each_weak_key_can_be_forged() {
     for text in WEAK_KEYS {
         let key = *blake3::Hash::from_hex(text).expect("64 digits").as_bytes();
-        // These bytes are the neutral point, followed by the scalar 0.
+        // This forged signature consists of the curve's neutral point, followed by the scalar 0.
         let bytes = std::array::from_fn(|at| u8::from(at == 0));
         let is_forged = |message| verifies(&Signature { key, bytes }, &[message; 32]);
         assert!(is_weak(&key) && (0..=u8::MAX).any(is_forged), "{text}");

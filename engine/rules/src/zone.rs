@@ -1,7 +1,8 @@
 //! A time zone as a policy carries it.
 //!
-//! The file's reader looks the zone up, and the approvers sign its rule for summer time. Replicas
-//! compute with that rule alone, so differences between their own zone files cannot make them diverge.
+//! The zone is looked up when the file of rules is compiled, and the approvers sign its daylight saving
+//! rule as part of the policy. Replicas compute with that rule alone, so differences between their own
+//! zone files cannot make them diverge.
 
 use jiff::tz::TimeZone;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

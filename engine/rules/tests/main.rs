@@ -1,4 +1,5 @@
-//! Tests the calendar and the residency. The ledger's tests compare the judge with a reference model.
+//! Tests the calendar and the data residency checks. The evaluation of rules is covered by the ledger's
+//! tests, which compare it with a reference model.
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};

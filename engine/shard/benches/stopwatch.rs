@@ -8,7 +8,7 @@ use std::io::Write;
 use shard::stopwatch::{STAGES, Stopwatch};
 
 const REQUESTS: u64 = 5_000_000;
-/// The maximum number of times that a turn reads the clock for one request.
+/// The maximum number of times that a turn of the event loop reads the clock for one request.
 const STAMPS: u32 = 4;
 /// The number of histograms in which one request is recorded.
 const RECORDS: usize = 8;

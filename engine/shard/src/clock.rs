@@ -2,8 +2,8 @@
 
 use raft::ids::Time;
 
-/// A source of time. The shard reads it a few times per turn and passes the readings to Raft, which
-/// never reads a clock itself.
+/// A source of time. The shard reads it a few times per turn of its event loop and passes the readings
+/// to Raft, which never reads a clock itself.
 pub trait Clock {
     /// Returns the reading of this node's monotonic clock, in nanoseconds.
     fn now(&self) -> Time;

@@ -114,7 +114,7 @@ impl<I: Interfaces> Context<'_, I> {
 /// The time at which a background service has to run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextRun {
-    /// The service has work left and needs another turn immediately.
+    /// The service has work left and needs another turn of the event loop immediately.
     Again,
     /// The service can wait for the next I/O event, but no longer than the deadline, if there is
     /// one.
@@ -130,7 +130,7 @@ impl NextRun {
     }
 }
 
-/// The budget of bytes and time that background work may still use in this turn.
+/// The budget of bytes and time that background work may still use in this turn of the event loop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slice {
     pub(crate) bytes: usize,

@@ -11,8 +11,9 @@
 //!    +--- the leader announces that the node is a member ----------------------+
 //! ```
 //!
-//! - A replica that is outside or vacant ignores Raft's messages, and redirects clients.
-//! - A vacant replica counts as having lost its votes. It thus returns in the same way as one on a
+//! - A non-member is *outside* while it still has its data, and *vacant* once it has given that up. In
+//!   both states it ignores Raft's messages, and redirects clients.
+//! - A vacant replica counts as having lost its votes. It thus rejoins its group like a replica on a
 //!   new disk, and what it has forgotten cannot decide an election or a commit.
 
 use raft::ids::{Index, NodeId, Term, Time};
@@ -35,7 +36,7 @@ pub(crate) enum Presence {
     Vacant,
 }
 
-/// The state of a group as it was last announced.
+/// The state of a group as its leader last announced it to this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Announced {
     /// The leader, or `None` if there is none or it has been silent for too long.
@@ -46,7 +47,7 @@ pub(crate) struct Announced {
     pub(crate) is_stalled: bool,
     /// True if the group has open transactions.
     pub(crate) is_unfinished: bool,
-    /// The rows and the limit of each of the state machine's tables.
+    /// The row count and the row limit of each of the state machine's tables.
     pub(crate) tables: [[u64; 2]; TABLES_MAX],
     /// The committed configuration.
     pub(crate) membership: Membership,

@@ -18,8 +18,8 @@
 //! - The head and the payload have the same bytes in the log of every replica.
 //! - `payload_crc` is the checksum of the stored payload. It is the client's own checksum unless
 //!   the leader packed the payload.
-//! - Versions of level 1 ignore `level` but reject a non-zero `guard`, so they cannot misread an
-//!   entry of a higher level.
+//! - Binaries that support only format level 1 ignore `level` but reject a non-zero `guard`, so they
+//!   cannot misread an entry of a higher level.
 
 use bytes::Bytes;
 use raft::ids::{Index, Term};
@@ -112,7 +112,7 @@ pub enum EntryHeadError {
     /// The head says that the payload is packed, but it cannot be unpacked.
     #[error("an entry's packed payload cannot be unpacked")]
     Packing,
-    /// The head has an unknown level or packing, or its reserved bytes are not zero.
+    /// The head has an unknown format level or packing flag, or its reserved bytes are not zero.
     #[error("an entry's head has unknown fields or levels; a newer version may have written it")]
     Reserved,
 }
@@ -135,7 +135,7 @@ impl EntryHead {
         }
     }
 
-    /// Marks the head as that of a payload which the leader packed.
+    /// Records in the head that the leader has packed (compressed) the payload.
     #[must_use]
     pub const fn packed(mut self) -> Self {
         self.packing = 1;

@@ -1,5 +1,6 @@
-//! The files that a group keeps beside the log: the manifest of its durable state, its chapters,
-//! and its sealed segments.
+//! The files that a group keeps beside the log: the manifest of its durable state, its chapters
+//! (immutable files with finished parts of the state), and its sealed segments (immutable files of log
+//! entries).
 //!
 //! - `manifest` is durable, and so is every file that it names. The group's hard state in the log
 //!   contains the manifest's digest.
@@ -56,13 +57,13 @@ pub struct GroupFiles {
 }
 
 impl GroupFiles {
-    /// Records the receipts that recovery has found in the log after the snapshot.
+    /// Records the upload receipts that recovery has found in the log after the snapshot.
     pub(crate) fn recovered(&mut self, receipts: &[Receipt]) {
         self.sealed.skipped_upto = self.snapshot_index().0;
         receipts.iter().for_each(|one| self.received(one));
     }
 
-    /// Records that the entries named by an applied receipt are in the object store.
+    /// Records that the entries named by an applied upload receipt are in the object store.
     pub(crate) fn received(&mut self, receipt: &Receipt) {
         let (first, last) = receipt.range();
         self.sealed.store(first, last);

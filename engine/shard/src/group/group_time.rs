@@ -40,9 +40,9 @@ impl GroupTime {
         self.applied = self.applied.max(time);
     }
 
-    /// Returns the latest time that leaders wrote into the applied entries. Requests may have moved
-    /// the state machine's time, `of_machine`, beyond that. After a restart or a restore the
-    /// difference is unknown, so its maximum is subtracted from `of_machine`.
+    /// Returns the latest time that leaders wrote into the applied entries. Requests may have moved the
+    /// state machine's time, `of_machine`, ahead of that by up to `BEYOND_NS`. After a restart or a
+    /// restore the actual lead is unknown, so the result is `of_machine` minus `BEYOND_NS`.
     pub(crate) fn written(&self, of_machine: u64) -> u64 {
         (self.applied).clamp(of_machine.saturating_sub(BEYOND_NS), of_machine)
     }

@@ -16,10 +16,10 @@
 //! ```
 //!
 //! - Each record contains the full hard state, so only a group's newest record matters.
-//! - With flag 1, the index and term in the log's record header say where the log ended before the
-//!   loss. The index is 0 if that is unknown.
-//! - With flag 8, the index 1 in that header says that the replica is vacant: its group lives on other
-//!   nodes, and its earlier entries and its files are obsolete.
+//! - With flag 1 (entries lost), the index and term in the log's record header say where the log ended
+//!   before the loss. The index is 0 if that is unknown.
+//! - With flag 8 (votes lost), an index of 1 in the record header says that the replica is vacant: its
+//!   group lives on other nodes, and its earlier entries and its files are obsolete.
 
 use raft::config::Damage;
 use raft::effects::HardState;
@@ -61,8 +61,8 @@ pub struct Base {
     pub last: EntryId,
     /// The XXH3 hash of the snapshot's manifest.
     pub digest: u128,
-    /// True if the snapshot was fetched from a peer. The entries that precede it in this node's log
-    /// may then belong to a different timeline.
+    /// True if the snapshot was fetched from a peer. The entries that precede it in this node's log may
+    /// then differ from those that the group committed.
     pub is_fetched: bool,
 }
 

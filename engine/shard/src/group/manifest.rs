@@ -1,5 +1,6 @@
 //! The manifest, which lists the files of a group's state at one log index with their lengths and
-//! hashes.
+//! hashes. The state consists of a snapshot and of chapters, which are immutable files with its
+//! finished parts.
 //!
 //! ```text
 //!  0  4 B  "QRMF"          48  u32 membership bytes    64  file  the snapshot

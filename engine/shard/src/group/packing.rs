@@ -97,7 +97,8 @@ impl<'a> Packed<'a> {
             .map(move |first| BLOCK_ROWS.min(rows - first))
     }
 
-    /// Returns the number of bytes that follow the blocks unpacked.
+    /// Returns the size of the payload's tail, which is stored unpacked after the blocks: the last full
+    /// row and any bytes after it.
     const fn rest_bytes(&self) -> usize {
         ROW_BYTES + self.bytes % ROW_BYTES
     }

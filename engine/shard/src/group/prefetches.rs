@@ -1,5 +1,5 @@
-//! The writes that wait on a group's leader while it prefetches the rows of old history that they
-//! may need.
+//! The writes that wait on a group's leader while it prefetches the rows that they may need from old
+//! history, which is the past transfers that are not kept in memory.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,10 +14,11 @@ use crate::limits;
 #[derive(Debug)]
 pub(crate) struct ParkedWrite {
     pub(crate) request: Request,
-    /// Only the shard's thread uses it. The mutex keeps the public type `Replica` shareable.
+    /// The progress of the search in old history. Only the shard's thread uses it; the mutex just keeps
+    /// the public type `Replica` `Sync`.
     pub(crate) progress: Mutex<QueryProgress>,
-    /// True if the state machine refused the write because a table is full. The refusal is final
-    /// unless the prefetch finds a row of old history that changes it.
+    /// True if the state machine refused the write because a table is full. The refusal is final unless
+    /// the prefetch finds a row of old history that changes the outcome.
     pub(crate) was_refused: bool,
 }
 
@@ -33,10 +34,11 @@ impl ParkedWrite {
 pub(crate) struct Prefetches {
     pub(crate) parked: VecDeque<ParkedWrite>,
     pub(crate) bytes: usize,
-    /// The writes that were refused while they waited for a store or a peer, the oldest first.
+    /// The writes that were refused while they waited for the object store or a peer, oldest first.
+    /// They are kept so that a retry can continue their search.
     pub(crate) deferred: VecDeque<ParkedWrite>,
-    /// The term and the value of `Replica::restores` when the unapplied entries were last passed to
-    /// the state machine, so that it learns how earlier leaders moved the horizon.
+    /// The term and the value of `Replica::restores` when the unapplied entries were last shown to the
+    /// state machine. From those entries it learns how earlier leaders moved the horizon.
     pub(crate) shown: (Term, u64),
     /// The term and the index of the entry with which this replica has last moved the horizon.
     pub(crate) moved: (Term, Index),

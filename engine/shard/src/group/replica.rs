@@ -3,7 +3,7 @@
 //!
 //! - `applied <= commit`, and each entry is applied once and in order.
 //! - `asked` is sorted by index and holds only requests that this replica proposed in `asked_term`.
-//! - The window holds every entry above `min(applied, durable)`.
+//! - The in-memory `window` holds every entry above `min(applied, durable)`.
 //! - While `is_void` is set, the state machine does not hold the state at `applied`. The replica
 //!   then applies no entries and serves no reads.
 
@@ -46,7 +46,8 @@ pub struct Replica<M> {
     pub window: Window,
     /// Write requests that were admitted but not yet proposed, in order of arrival.
     pub waiting: VecDeque<Request>,
-    /// Write requests that wait for old history before they can be proposed.
+    /// Write requests that cannot be proposed until rows of old history, which are not in memory, have
+    /// been prefetched.
     pub(crate) prefetches: Prefetches,
     /// Write requests that were proposed but not yet answered.
     pub asked: VecDeque<Asked>,
@@ -95,17 +96,19 @@ pub struct Replica<M> {
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
     pub(crate) stall: Stall,
-    /// The term of a leader that this replica may follow even though an operator accepted a loss of
-    /// data before that term. It is set once the two logs were compared, or need no comparison.
+    /// After an operator accepts a loss of data, a replica must compare its log with a new leader's
+    /// before following it. This is the term of the leader for which that comparison is done or
+    /// unnecessary.
     pub(crate) compared_term: Term,
     /// True if the group may be newly founded. A new group raises its format level by itself as
     /// soon as all its nodes have connected.
     pub(crate) may_be_new: bool,
     pub(crate) refetched: Refetched,
-    /// The numbers of older chapters that stay in the page cache because the state machine will
-    /// read them again.
+    /// The numbers of older chapters (immutable files of state) that stay in the page cache because the
+    /// state machine will read them again.
     pub(crate) warm: Vec<u64>,
-    /// The index and the first chapter of each older snapshot in `files.retired`.
+    /// The log index and the number of the first chapter file of each older snapshot in
+    /// `files.retired`.
     pub(crate) first_chapters: Vec<(u64, u64)>,
     /// The highest format level that was passed to the state machine.
     pub level: u8,
@@ -119,12 +122,14 @@ pub struct Replica<M> {
     pub is_void: bool,
     /// The number of times that a snapshot began to replace the state machine's state.
     pub(crate) restores: u64,
-    /// The index of the last split whose state this replica has handed down to the new group.
+    /// The log index of the last split of this group for which the replica has offered its state to the
+    /// new group.
     pub(crate) handed_down_at: Index,
-    /// While a snapshot is being installed, the number of splits that the replica had dealt with before, unless it
-    /// may have lost votes.
+    /// The number of group splits that the replica had handled before the snapshot installation in
+    /// progress. It is `None` if the replica may have lost votes.
     pub(crate) splits_before: Option<usize>,
-    /// The version of the directory whose splits the store client knows.
+    /// The version of the ledger-to-group directory when its splits were last reported to the object
+    /// store client.
     pub(crate) version_at_store: u32,
     /// The total time that the core has spent on applying this replica's entries.
     pub(crate) apply_ns: u64,
@@ -181,7 +186,7 @@ pub struct Stamps {
     pub began: Time,
     /// The time at which the request had arrived completely and its checksum was verified.
     pub arrived: Time,
-    /// The time at which a turn validated the request.
+    /// The time at which the event loop validated the request.
     pub received: Time,
     /// The time at which the request was proposed to Raft.
     pub decided: Time,
@@ -208,8 +213,8 @@ impl Stamps {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Returns the bytes of state that wait in memory to be written to a chapter, and their current
-    /// limit.
+    /// Returns the bytes of state that wait in memory to be written to a chapter (an immutable file),
+    /// and their current limit.
     ///
     /// A burst may use the state machine's full limit. A snapshot has to include these bytes, so
     /// the limit falls to a quarter as the log approaches `snapshot_bytes`, where the next snapshot
@@ -223,26 +228,26 @@ impl<M: StateMachine> Replica<M> {
         (waits, most - u64::try_from(taken).unwrap_or(most))
     }
 
-    /// Returns whether chapters must be written urgently. They must when the state that waits in
-    /// memory for them approaches either half of its limit, at which a learner stops accepting
-    /// entries, or the reduced limit that applies before a snapshot.
+    /// Returns whether chapter files must be written urgently, because the unwritten state in memory
+    /// approaches one of two bounds. One is half of its limit, where a learner stops accepting entries.
+    /// The other is the reduced limit that applies before a snapshot.
     pub(crate) fn needs_chapters_soon(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.machine.backlog();
         8 * waits > 3 * most || 4 * waits > 3 * self.backlog(snapshot_bytes).1
     }
 
-    /// Returns whether new writes must wait (backpressure), because the state that waits for a
-    /// chapter has reached its limit and a chapter is due.
+    /// Returns whether new writes must wait (backpressure), because the unwritten state in memory has
+    /// reached its limit and a chapter file is ready to be written.
     #[must_use]
     pub fn is_crowded(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.backlog(snapshot_bytes);
         most > 0 && waits >= most && self.machine.due_chapter().is_some()
     }
 
-    /// Returns whether this follower must stop taking entries because it writes chapters more
-    /// slowly than its leader. A voter stops when the state that waits for chapters exceeds its
-    /// limit by half. A learner stops at half of the limit, so that it has capacity left when it
-    /// becomes a voter or the leader.
+    /// Returns whether this follower must stop taking entries because it writes its state to chapter
+    /// files more slowly than its leader. A voter stops when the unwritten state exceeds 150% of its
+    /// limit. A learner stops at 50%, so that it has capacity left when it becomes a voter or the
+    /// leader.
     pub(crate) fn is_overrun(&self) -> bool {
         let (waits, most) = self.machine.backlog();
         let is_learner = || !self.raft.membership().is_voter(self.raft.id());
@@ -322,7 +327,8 @@ impl<M> Replica<M> {
         }
     }
 
-    /// Replaces the replica by a vacant one with this empty Raft instance and state machine.
+    /// Resets the replica to a vacant one, which holds no data because the group lives on other nodes.
+    /// `raft` and `machine` are its empty replacements.
     pub(crate) fn vacate(&mut self, raft: Raft, machine: M) {
         let window = Window::starting_at(Index(1));
         *self = Self {

@@ -114,7 +114,8 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
-    /// The index of the snapshot that the replica has last loaded. Receipts up to there may be unknown.
+    /// The index of the snapshot that the replica has last loaded. The replica may have missed upload
+    /// receipts in the entries up to that index.
     pub(crate) skipped_upto: u64,
 }
 
@@ -265,9 +266,9 @@ impl SealedSegments {
     /// Returns the first file with entries that are not in the object store, and the range of those
     /// entries.
     ///
-    /// If the store has entries from the middle of the file, the range is the part after them. The
-    /// part before them is handled last, because its file has the same name as the original file
-    /// and will replace it.
+    /// If the store has entries from the middle of the file, the range is the part after them. The part
+    /// before them is handled last: files are named by their first entry, so the file made from that
+    /// part replaces the original.
     pub(crate) fn next_to_store(&self) -> Option<(&SealedSegment, (u64, u64))> {
         self.files.iter().find_map(|file| {
             let (first, last) = self.stored.rest_of(file.first, file.last)?;

@@ -1,10 +1,12 @@
 //! The state of a replica whose group is being split.
 //!
-//! After the entry of a split, a replica applies nothing until it has *handed down* its state, by offering
-//! a snapshot and its chapters to the new group. A restart repeats that, unless it loads a later snapshot.
+//! After applying a split's log entry, a replica applies nothing more until it has *handed down* its
+//! state, by offering a snapshot and its chapter files to the new group. A restart repeats that, unless
+//! it loads a later snapshot.
 //!
-//! A replica that has lost its votes may have voted in the new group before. It hands down nothing, and the new
-//! group's replica on that node begins as one on a new disk.
+//! A replica that has lost its record of votes cannot rule out that its node has already voted in the
+//! new group. It therefore hands down nothing, and the new group's replica on that node starts as if
+//! its disk had been replaced.
 
 use raft::config::Damage;
 use raft::ids::{EntryId, Index, Term};
@@ -15,7 +17,8 @@ use raft::state_machine::StateMachine;
 use crate::group::entry::Entry;
 use crate::group::replica::Replica;
 
-/// The entry that the first snapshot of a new group replaces, as in a cluster that was restored.
+/// The log position of a new group's first snapshot. A cluster that was restored from a backup starts
+/// at the same position.
 pub(crate) const FIRST_ENTRY: EntryId = EntryId {
     index: Index(1),
     term: Term(1),
@@ -27,7 +30,8 @@ pub(crate) fn child_at(machine: &impl StateMachine, applied: Index) -> Option<u6
     machine.ownership()?.child_at(applied)
 }
 
-/// Makes sure that a loss of votes is still known when a split among these entries is applied.
+/// Keeps a replica that lost its votes marked as damaged until every split among these entries is
+/// applied, so that it does not hand down its state.
 #[inline]
 pub(crate) fn expect_splits<'a>(raft: &mut Raft, entries: impl IntoIterator<Item = &'a Entry>) {
     for entry in entries {
@@ -54,7 +58,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns the groups whose splits an installed snapshot has skipped, and in which this node has never voted.
+    /// Returns the groups that were split off this one by entries that a snapshot installation has
+    /// skipped. This node has never voted in them.
     pub(crate) fn take_skipped_heirs(&mut self) -> Vec<u64> {
         let before = self.splits_before.take_if(|_| !self.is_void);
         let splits = before
