@@ -1,4 +1,5 @@
-//! Tests on real processes that evicted history keeps its last copy, and that `status` knows where it is.
+//! Tests on real processes that the last copy of history evicted from the disk is kept, and that
+//! `status` knows where that copy is.
 
 #![allow(
     clippy::unwrap_used,
@@ -32,7 +33,8 @@ fn formatted(nodes: u32) -> Cluster {
     Cluster::of(nodes).io(Io::Glommio).flags(flags).formatted()
 }
 
-/// Waits until the cluster is healthy, with or without the oldest volume on the first disk.
+/// Waits until the cluster is healthy. `is_evicted` says whether the oldest index volume must have left
+/// the first node's disk.
 fn await_health(cluster: &Cluster, is_evicted: bool) {
     cluster.remote().status_when(|status| {
         let away = status["nodes"][0]["history"]["rows_elsewhere"].as_u64();
@@ -40,7 +42,8 @@ fn await_health(cluster: &Cluster, is_evicted: bool) {
     });
 }
 
-/// Leaves the first node stopped and without the oldest volume.
+/// Runs the first node until it has evicted the oldest index volume from its disk, and then kills the
+/// node.
 fn evict_and_stop(cluster: &mut Cluster, stores: &str) {
     cluster.start(0, &format!("{stores} --cold-disk 1MiB"));
     await_health(cluster, true);
@@ -50,7 +53,8 @@ fn evict_and_stop(cluster: &mut Cluster, stores: &str) {
     cluster.kill(0);
 }
 
-/// Waits for a trouble with these words, and checks that the cluster is never healthy before.
+/// Waits until the status reports a trouble with these words, and checks that the cluster is never
+/// healthy until then.
 fn await_trouble(cluster: &Cluster, kind: &str, words: &str) {
     cluster.remote().status_when(|status| {
         assert_ne!(status["healthy"], true, "{status}");

@@ -1,5 +1,5 @@
-//! Tests that a cluster's level rises only to the level of the version that formatted it, or
-//! through `quorate cluster upgrade`.
+//! Tests that a cluster's format level rises by itself only to that of the version that formatted it,
+//! and further only through `quorate cluster upgrade`.
 
 use std::fs;
 use std::path::Path;

@@ -73,7 +73,8 @@ fn a_chain_over_groups_waits_at_a_full_table_and_goes_on() {
     let mut caller = cluster.caller(0, 1);
     caller
         .create_accounts(&[(1, 1), (2, 1), (3, 2), (4, 2)].map(|(id, ledger)| account(id, ledger)));
-    // The creation of each account has taken a row too.
+    // Two transfers fill the table of four rows, because the creation of each account has taken a row
+    // too.
     let filling = [transfer(8, 1, 1, 2), transfer(9, 1, 1, 2)];
     assert_eq!(caller.create_transfers(&filling), [u32::MAX; 2]);
     let mut chain = [transfer(1, 1, 1, 2), transfer(2, 2, 3, 4)];

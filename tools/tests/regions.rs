@@ -1,5 +1,5 @@
-//! Tests payments between regions under cut links, killed nodes and wrong maps. Each region is a
-//! cluster of real processes on the loopback interface.
+//! Tests payments between regions under cut links, killed nodes and wrong maps of regions. Each region
+//! is a cluster of real processes on the loopback interface.
 //!
 //! Each region has two accounts for every other region: one for what it owes, and one for what it
 //! is owed. At the end the balances on both sides must agree.
@@ -143,7 +143,8 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     let mut client = bank.client(0);
     let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
 
-    // The payee posts after the reply, so the test waits for that before it breaks the map.
+    // The payee's region posts its part after the client has the reply, so the test waits for that
+    // before it breaks the map.
     assert_eq!(bank.check(&sent), 1);
 
     // The map of region `us` is changed so that it gives region `de` no account to debit.
@@ -192,7 +193,8 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
 #[test]
 fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
-    // This reservation looks as if it came through the peering port from cluster 77, its decider.
+    // This reservation looks as if it came through the peering port from cluster 77, which decides
+    // whether it commits.
     let head = Reserve {
         number: number(77, 1, 1, 0).into(),
         first_group: transaction::address::of(77, 0).into(),

@@ -14,7 +14,8 @@ use crate::ports::free_address;
 use crate::processes::{CLUSTER, copy, create_accounts, results_of, transfers, until};
 use crate::shell::trouble;
 
-/// Waits until these nodes report a trouble with this name and these words, and returns its remedy.
+/// Waits until these nodes report a trouble (a lasting problem) with this name and these words, and
+/// returns the suggested remedy.
 fn await_trouble(cluster: &Cluster, addresses: &str, what: &str, words: &str) -> String {
     let shell = cluster
         .local()
@@ -154,7 +155,8 @@ fn copies_that_are_started_for_a_trial_stay_out_of_the_running_cluster() {
         [(); 3].map(|()| free_address(1)),
         [(); 3].map(|()| free_address(1)),
     );
-    // The first copy is given a new address of its own, so only its peers can notice it.
+    // The first copy is given a new address of its own, so only its peers can notice that the node runs
+    // twice.
     let _trial = [0, 1, 2].map(|at| {
         let flag = if at == 0 { "--nodes 1=" } else { "--listen " };
         let flags = format!(

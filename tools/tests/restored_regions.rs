@@ -1,7 +1,9 @@
 //! Tests that payments between regions stay atomic, and that clients get correct results, through
-//! restores, map changes and retries.
+//! restores, changes to the map of regions and retries.
 //!
-//! The tests hold a payment at a chosen step by pausing the cluster that it needs next.
+//! The tests hold a payment at a chosen step by pausing the cluster that it needs next. The *decider*
+//! records whether a payment commits, and a *resolver* finishes payments whose coordinator has
+//! disappeared.
 
 use std::time::Duration;
 
@@ -184,7 +186,8 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
     assert!(open[0]["age_ms"].as_u64() > Some(1_000), "{open:?}");
     assert!(open[0]["waits_for"].is_string(), "{open:?}");
 
-    // The payee has the decider void the payment, although the payer's region is still down.
+    // The payee's region asks the decider to void the payment, although the payer's region is still
+    // down.
     bank.start(decider, MAP);
     until("it has ended", || open_transactions(&bank, US).is_empty());
     [DE, THIRD]
@@ -252,13 +255,14 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     let payment = bank.payment(9, DE, &[US, THIRD], 5);
     let _request = hold(&mut bank, &payment, THIRD, US);
     bank[DE].kill(0);
-    // A running node takes a changed map by itself, so this one gets a file that stays as it is.
+    // A running node reloads a changed map by itself, so this node gets a copy of the file, which stays
+    // unchanged.
     copy(bank.path(MAP), bank.path("old.toml"));
     bank.start(THIRD, "old.toml");
     let printed = reconcile(&bank, &[], 3);
     assert_contains!(printed, "region de");
 
-    // The successor has none of the old cluster's payments.
+    // The cluster that replaces `de` has none of the old cluster's payments.
     bank[DE].target.cluster = 50;
     bank[DE].format(0);
     edit_map(&bank, "cluster = 49\n", "cluster = 50\nsucceeds = 49\n");
@@ -431,7 +435,7 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     until("the decider has reserved", || {
         bank.has_open_transactions(THIRD) == Some(true)
     });
-    // This write gives the decider's answer, which is already on its way, time to reach the
+    // This write is only a delay, so that the decider's answer, which is already sent, can reach the
     // gateway.
     north.create_accounts(&[account(PAYER, 2)]);
     bank[THIRD].signal(0, Signal::STOP);

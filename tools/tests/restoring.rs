@@ -29,7 +29,7 @@ use crate::processes::{
 };
 use crate::shell::Shell;
 
-/// The number of the restored clusters.
+/// The cluster id that every restored cluster gets.
 const NEW: u64 = 6;
 
 /// A running node of two groups, the store of its backup, and a shell in their folder.
@@ -117,7 +117,7 @@ fn list(nodes: &[NodeAddress]) -> String {
     Vec::from_iter(nodes).join(",")
 }
 
-/// Returns the time that an error offers last.
+/// Returns the last time that an error message suggests for `--at`.
 fn offered_time(printed: &str) -> &str {
     let rest = printed.split("--at ").last().unwrap();
     rest.split_whitespace().next().unwrap()
@@ -192,13 +192,13 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     ));
     site.json(&format!("{join} --node 4 --address {spare} --data-dir 4"));
     let (_three, _four) = (start("3"), start("4"));
-    // The new disk votes only once it has caught up.
+    // The node with the new disk votes only once it has caught up.
     site.text(&format!("status --addresses {first} --until replicated"));
     site.json(&format!(
         "members --addresses {first} --replace 2=4={spare} --timeout 2m"
     ));
     drop((one, two));
-    // Only the replaced disk and the new member are left.
+    // Only the node with the replaced disk and the new member are left.
     (nodes[1].id, nodes[1].address) = (4, spare);
     assert_eq!(credits(&mut client(&Layout::new(NEW, nodes, 2, 2), 2)), 20);
     assert_eq!(site.files("store"), stored);

@@ -1,4 +1,5 @@
-//! Tests a region's rules on real processes: the manual's procedure, also half done and done wrong.
+//! Tests a region's rules on real processes, by following the manual's procedure completely, partly and
+//! wrongly.
 
 pub(crate) mod border;
 mod copies;
@@ -75,7 +76,7 @@ impl Office {
         text
     }
 
-    /// Writes a version that is valid at once, and signs it.
+    /// Writes a version of the rules that is valid at once, and signs it.
     pub(crate) fn prepare(&self, version: u64, rest: &str) {
         self.write(version, PAST, rest);
         self.sign("compliance");

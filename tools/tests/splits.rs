@@ -17,7 +17,8 @@ const BATCH: u128 = 8_000;
 /// The number of batches after which a node evicts history.
 const BATCHES: u128 = 270;
 
-/// Splits the ledgers of the chains from this group's on off the group before it.
+/// Creates `group` by splitting the group before it. The ledgers that are meant for `group` and for all
+/// later groups move.
 fn split_off(shell: &Shell, group: u32) {
     let line = format!(
         "cluster split --ledgers {}..{}",
@@ -32,7 +33,7 @@ fn client_of(cluster: &Cluster) -> LedgerClient {
     LedgerClient::new(cluster.layout()).expect("a client")
 }
 
-/// Appends the changes after the last of `lines`.
+/// Reads the change stream from after the last of `lines`, and appends the new changes to `lines`.
 fn read_on(shell: &Shell, flags: &str, lines: &mut Vec<Value>) {
     let after = lines
         .last()
@@ -93,7 +94,8 @@ fn groups_split_under_chains_while_nodes_die_and_no_reader_misses_or_repeats_a_c
             .count(),
         paid as usize
     );
-    // The last group has inherited the first changes, but not the accounts of their other ledgers.
+    // The last group has inherited the first changes of the stream, but not the accounts that these
+    // changes name in other ledgers.
     let mut again = Vec::new();
     read_on(&shell, &format!("--ledger {last} --count 8"), &mut again);
     let accounts = |lines: &[Value]| {

@@ -212,7 +212,8 @@ fn what_file_systems_put_into_a_new_mount_keeps_nobody_from_running() {
     assert_eq!(of_folder.expect("it is looked at")["verdict"], "ok");
 
     serve_until_healthy(of_service, &folder, &format!("--io threads --cold {cold}"));
-    // The code is 3 if the node was killed between its first segment and its first restore point.
+    // The exit code is 3 if the node was killed between storing its first segment and its first restore
+    // point.
     let listed = of_service(&["cold", "ls", "--cold", &cold]).output();
     let listed = listed.expect("the binary runs");
     assert!(matches!(listed.status.code(), Some(0 | 3)), "{listed:?}");

@@ -1,5 +1,5 @@
-//! Makes a chapter unreadable while its node has it mapped, and checks that the process survives,
-//! reports the file and fetches it from a peer.
+//! Makes a chapter (an immutable file of transfers) unreadable while its node has it mapped, and checks
+//! that the process survives, reports the file and fetches it from a peer.
 
 use std::fs::{self, OpenOptions};
 

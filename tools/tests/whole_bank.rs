@@ -218,7 +218,7 @@ fn a_bundle_has_the_bank_but_no_secret_account_or_amount() {
     );
     payment[0].debit_account_id = ACCOUNT.into();
     assert_eq!(client.create_transfers(&payment), [CREATED; 2]);
-    // The error in this map quotes the account.
+    // This map of regions is invalid, and the resulting error message quotes the account's id.
     let wrong = bank
         .map()
         .replace("\"us\" = [", &format!("\"us\" = [\"{ACCOUNT}x\", "));

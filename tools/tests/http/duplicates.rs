@@ -1,4 +1,4 @@
-//! Tests that an id stays readable, and is reported, if two groups have it.
+//! Tests that an id which exists in two groups stays readable, and is reported as a duplicate.
 
 use engine::{Account, Client, GroupId};
 use ledger::instruction::operation::CREATE_ACCOUNTS;

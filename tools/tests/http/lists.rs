@@ -17,7 +17,8 @@ fn paged(http: &mut Http, path: &str, limit: usize) -> Vec<Value> {
         assert_eq!(status, 200, "{path}{cursor}");
         let mut page: Vec<Value> = serde_json::from_slice(&body).expect("a list");
         assert!(page.len() <= limit && rows.len() < 100, "{path}{cursor}");
-        // In the sums, this member depends on where a page ends.
+        // In a list of sums, the field `next` depends on where a page ends, so it is left out of the
+        // comparison.
         page.iter_mut().for_each(|row| drop(row["next"].take()));
         rows.extend(page);
         after = headers

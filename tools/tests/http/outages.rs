@@ -1,4 +1,5 @@
-//! Tests what the API's clients and the readers of changes see of a clean stop, and of an outage.
+//! Tests what the API's clients and the readers of the change stream see during a clean stop and during
+//! an outage.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -26,7 +27,7 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
         .expect("it is open");
     let (_, headers, _) = stream.receive_whole().expect("the stream opens");
     assert_eq!(headers["x-accel-buffering"], "no");
-    // The answer 100 shows that the node has begun the request.
+    // The response `100 Continue` shows that the node has begun to handle the request.
     let begin = |http: &mut Http, query: &str, id: u64| {
         let body = json!([transfer(id, 1, 2, 5, 1)]).to_string();
         let headers = format!(
@@ -51,7 +52,8 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
     until("the port is closed", || TcpStream::connect(api).is_err());
     finish(&mut slow, late_body);
     let (status, headers, _) = slow.receive_whole().expect("an answer");
-    // On a machine that stalls for five seconds, this write is given up too.
+    // If the machine stalls for five seconds, the stopping node gives up this write too, with
+    // status 504.
     assert!([200, 504].contains(&status) && headers["connection"] == "close");
     let (status, problem) = waiting.receive().expect("an answer");
     assert!(

@@ -90,7 +90,8 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
             == 504
     });
 
-    // Each round has a payment and an exchange that need the same money, and one that does not.
+    // Each round has a payment and an exchange that need the same money as the open payment, and a
+    // third request that does not.
     let rounds = Vec::from_iter((1..=12).map(|round| {
         let dependent = |id| transfer(100 * round + id, 2, 1, 50, 1);
         let other_group = |id| transfer(100 * round + id, 5, 6, 1, 10);
@@ -150,7 +151,8 @@ fn a_ledger_that_a_new_map_gives_to_another_region_gets_no_accounts_here() {
         .expect("it was written")
         .replace("20..20", "20..29");
     std::fs::write(&map, wider).expect("the folder is ours");
-    // The probe has an invalid code, so that it creates no account while the old map is still in force.
+    // The probe has an invalid code, so that it creates no account while the old map of regions is
+    // still in force.
     let probe = json!([{ "id": 7, "ledger": 25, "code": 0 }]);
     until("the API follows the map", || {
         de.write("/v1/accounts", &probe) == ["ledger_must_not_be_zero"]

@@ -71,7 +71,7 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
     cert("add auditor books --out tls");
     let (tls, api) = (cluster.path("tls"), cluster.ports[0].http);
     cluster.start(0, "--tls tls/node-1");
-    // More silent connections than may wait for their handshake.
+    // Open more silent connections than the node allows to wait for a handshake.
     let _silent = Vec::from_iter((0..270).map(|_| dial(api)));
     let mut shop = connect(api, &tls, Some("client-shop"));
     open_accounts(&mut shop);

@@ -44,7 +44,8 @@ fn writes_that_wait_at_a_full_table_leave_memory_for_other_groups() {
     let filled = http.write("/v1/transfers", &payments(1..61, 1, 2, 1).into());
     assert_eq!(filled[59], "transfers_full");
 
-    // Each request begins with a chain over both groups, which cannot end while the table is full.
+    // Each request begins with a chain over both groups, which cannot end while one group's table of
+    // transfers is full.
     let load = |first: u64| {
         let mut events = payments(first..first + 8_000, 1, 2, 1);
         events[0] = flagged(events[0].take(), "linked");

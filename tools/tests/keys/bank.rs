@@ -72,7 +72,8 @@ pub(super) fn shows(text: &str, key: &[u8]) -> bool {
 /// Creates `count` transfers whose ids follow `after`.
 pub(super) fn pay(client: &mut Client, after: u128, count: u128) {
     let mut transfers = large_transfers(after + 1, count);
-    // Only every second transfer is marked, so that packing cannot split `CANARY` into shared bytes.
+    // Only every second transfer gets `CANARY`. If all had it, packing could split it into shared
+    // bytes, and a search would miss it.
     transfers
         .iter_mut()
         .step_by(2)

@@ -40,7 +40,8 @@ fn encryption_is_turned_on_node_by_node_and_missing_or_different_keys_show() {
         !has(0, "keys_") && !has(1, "keys_")
     });
 
-    // A node with a new disk is refused before it stores anything, unless that is intended.
+    // A node with a new disk and no keys is refused before it stores anything, unless it is started
+    // with `--keys none`.
     cluster.kill(2);
     cluster.format(2);
     for _ in 0..2 {

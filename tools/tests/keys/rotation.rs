@@ -16,10 +16,11 @@ fn shape(text: &str) -> String {
     Vec::from_iter(parts.map(|part| if is_variable(part) { "#" } else { part })).join(" ")
 }
 
-/// Checks every object in the bank's store against the table of kinds, and returns the kinds.
+/// Checks every object in the bank's store against the table of object kinds, and returns the kinds
+/// found.
 fn kinds_in_store(bank: &Bank) -> BTreeSet<Kind> {
     let (store, mut kinds) = (bank.path().join("cold"), BTreeSet::new());
-    // A killed node may leave a file that is no object yet.
+    // A killed node may leave a temporary file, with `#` in its name, which is not an object yet.
     for (path, bytes) in files(&store).iter().filter(|(path, _)| !path.contains('#')) {
         let name = &path[store.as_os_str().len() + 1..];
         let row = Kind::of(name).expect(name).row();

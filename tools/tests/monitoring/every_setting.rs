@@ -161,7 +161,7 @@ fn every_setting_can_be_a_key_in_a_table_and_a_variable_overrides_it() {
             setting.1 = second;
         }
     }
-    // This switch cannot be on together with a list of users.
+    // `tigerbeetle_anywhere` cannot be on together with a list of users.
     let anywhere = settings
         .iter_mut()
         .find(|(key, _)| *key == "tigerbeetle_anywhere");
@@ -308,7 +308,8 @@ fn a_reload_changes_the_settings_that_the_manual_names_and_every_line_has_the_ch
 #[test]
 fn a_refused_start_is_logged_in_the_chosen_format() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    // These are refused by the file's syntax, by a flag's parser, and by the start itself.
+    // These mistakes are caught, in order, by the file's parser, by a flag's parser, and by the
+    // starting node.
     let mistakes = ["log_max =", "log_max = 'much'", "log = 'off'"];
     for (nth, format) in FORMATS.into_iter().enumerate() {
         for (way, mistake) in (nth..).zip(mistakes) {

@@ -105,8 +105,8 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
         return crate::skipping::skip("namespaces", "a small disk cannot be mounted");
     }
     let cluster = Cluster::of(3).formatted();
-    // The first format is made to look interrupted. The second fits on the disk only if it frees
-    // the logs of the first.
+    // The first run of `format` is made to look interrupted. The second run fits on the disk only if it
+    // frees the log files of the first.
     let script = format!(
         "format() {{ \"$0\" format --data-dir node-3 --cluster {CLUSTER} --node 3 --nodes {} --segment 4MiB --preallocate $1 >/dev/null; }}
          mount -t tmpfs -o size=96m tmpfs node-3 && format 80MiB && mv node-3/quorate.toml node-3/quorate.toml.formatting &&
@@ -272,6 +272,6 @@ fn a_watch_pauses_for_its_interval_between_two_reports() {
     let mut watch = KillOnDrop(command.stdout(Stdio::piped()).spawn().expect("it runs"));
     let reports = BufReader::new(watch.0.stdout.take().expect("piped")).lines();
     assert_eq!(reports.take(6).count(), 6);
-    // A slow machine only makes this longer.
+    // This is a lower bound on the time, so a slow machine cannot fail it.
     assert!(engine::clock::SystemClock.now().since(began) >= 1_000_000_000);
 }

@@ -101,7 +101,7 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
     rustix::pipe::fcntl_setpipe_size(&writer, 4096).expect("a page");
     let node = Node::start_as(quorate(&[]), &cluster, 1, "#more", Some(writer.into()));
     node.shows("/ready", &["200 OK"]);
-    // Each reload makes two lines.
+    // Each reload writes two log lines.
     node.reload("#more", "awake_us = 1");
     until("lines are lost", || {
         for _ in 0..100 {

@@ -1,4 +1,5 @@
-//! Tests `quorate debug profile`, the slowest requests and the page Load on busy nodes.
+//! Tests `quorate debug profile`, the list of the slowest requests and the console's page "Load" on
+//! busy nodes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -174,7 +175,8 @@ fn the_console_shows_the_load_that_another_node_has_measured() {
                 create_transfers(&mut payer, &processes::transfers(id, 1));
             }
         });
-        // Only the leader measures the ledgers, and an empty table has no headings.
+        // Only the leader measures the load per ledger, and an empty table has no headings. So the
+        // heading "Ledger" proves that a node shows the leader's figures.
         for node in &nodes {
             node.shows("/load", &["Busy, by core", ">Applying<", ">Ledger<"]);
         }

@@ -159,12 +159,12 @@ fn every_command_runs_as_it_stands() {
     assert!(long.is_empty(), "failed: {long:#?}");
 }
 
-/// An example of the page about disasters, and the procedures that start from it.
+/// An example setup from the page about disasters, and the recovery procedures that start from it.
 struct Example {
     name: String,
     /// The example's first block, which defines variables and functions.
     definitions: String,
-    /// The example's second block, which founds its clusters.
+    /// The example's second code block, which creates its clusters.
     founding: String,
     /// The name and the commands of each procedure.
     procedures: Vec<(String, String)>,
@@ -195,8 +195,9 @@ fn examples(page: &str) -> Vec<Example> {
 }
 
 impl Example {
-    /// Founds the example and fills it once, because evicted history takes long to make. Then runs
-    /// each procedure on a copy, between its functions in `disasters.sh`.
+    /// Creates and fills the example's clusters only once, because evicted history takes long to make.
+    /// Then runs each procedure on a copy, between the procedure's `before_` and `after_` functions in
+    /// `disasters.sh`.
     fn run(&self, functions: &str) {
         let (example, prepared) = (&self.name, tempfile::tempdir().expect("a folder"));
         let run = |steps: &str| {

@@ -22,7 +22,7 @@ pub(crate) const CREATED: u32 = Status::Created.number();
 pub(crate) const PAYER: u128 = 10;
 pub(crate) const PAYEE: u128 = 11;
 
-/// The file name of the map that has all clusters.
+/// The file name of the map of regions that lists all clusters.
 pub(crate) const MAP: &str = "bank.toml";
 
 /// One region, or a decision cluster.

@@ -60,7 +60,7 @@ fn payments_that_wait_for_a_dead_region_hold_up_none_to_a_living_one() {
     let mut waiting = Vec::new();
     for round in 1..=10 {
         waiting.push(pay(&bank, round, 1));
-        // This repetition of the first payment is given up at once.
+        // Repeat the first payment, and abandon that request at once.
         drop(pay(&bank, 1, 1));
         assert!(is_made(pay(&bank, 100 + round, 2)));
     }

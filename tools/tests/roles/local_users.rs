@@ -37,7 +37,7 @@ fn a_gateway_with_tls_warns_unless_it_serves_only_the_listed_users() {
         caller.envelope.cluster = CLUSTER.into();
         caller
     };
-    // More connections arrive at once than may wait for their check.
+    // More connections arrive at once than are allowed to wait for the check of their user.
     let mut callers: Vec<Caller> = (1..=100).map(caller).collect();
     for caller in &mut callers {
         caller.ping();

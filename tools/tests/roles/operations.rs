@@ -1,5 +1,5 @@
-//! Sends every operation and every kind of frame with each role's certificate, and checks that the
-//! others notice nothing. The operations come from their tables, so a new row is checked too.
+//! Sends every operation and every kind of frame with each role's certificate, and checks that other
+//! clients notice nothing. The test reads the tables of operations, so a new operation is checked too.
 
 use std::io::{ErrorKind, Read, Write};
 use std::mem::offset_of;
@@ -38,8 +38,8 @@ const HOLDERS: [&str; 3] = ["client victim", "client other", "auditor a"];
 const VICTIM: u128 = 77;
 /// The latest valid timestamp.
 const FUTURE: u64 = i64::MAX as u64;
-/// The nanoseconds by which the timestamp lanes of two groups may put timestamps ahead of the
-/// clock.
+/// The nanoseconds by which timestamps may be ahead of the clock, because each of the two groups
+/// assigns only those of its own lane.
 const LEAD_NS: u64 = 1_000_000;
 
 /// A view of everything that other clients would notice.
@@ -78,8 +78,8 @@ impl Observer {
         reply
     }
 
-    /// Returns the members, and each group's term, pending transfers and session of the victim.
-    /// Panics if a group's time is ahead of the clock.
+    /// Returns the cluster's members, and for each group its term, its pending transfers and the
+    /// victim's session. Panics if a group's time is ahead of the clock.
     fn look(&mut self, after: &str) -> String {
         let mut seen = format!("{:?}", self.request(&head(CORE, NODES), &[]).1);
         for group in [0, 1] {
@@ -140,7 +140,8 @@ pub(super) fn bodies(row: &Operation) -> Vec<Vec<u8>> {
             elements_max: 0, ..
         } => Some(Vec::new()),
         Body::Elements { bytes, .. } | Body::Filter { bytes, .. } => Some(vec![0x7f; bytes]),
-        // These are answered as busy while their field `after` is far ahead, so clear it.
+        // These operations are answered as busy while their field `after` is far in the future, so
+        // clear that field.
         Body::Framed if matches!(row.number, RESERVE | RESOLVE) => {
             let mut body = special.clone().expect("listed above");
             body[offset_of!(Resolve, after)..][..8].fill(0);

@@ -1,5 +1,5 @@
-//! Tests the separation of senders in single parts: another state machine, the sessions and the
-//! gateway's coordinator.
+//! Tests that single components keep senders apart: a state machine other than the ledger, the sessions
+//! and the gateway's coordinator.
 
 use std::sync::Arc;
 

@@ -23,7 +23,8 @@ use crate::caller::{Caller, batch};
 use crate::processes::results_of;
 use crate::rules::Office;
 
-/// Every row of a forbidden ledger has this number as its amount or as a balance, and so has a marked owner as its id.
+/// A value that reveals a leak. It is the amount or a balance in every row of a forbidden ledger, and
+/// also the id of a marked owner.
 const SECRET: u128 = 0x5EC2_E75E_C2E7;
 /// The id of an account, and that of a transfer, in the forbidden ledger 2.
 const HIDDEN: u128 = 20;
@@ -86,7 +87,8 @@ fn open() -> Bank {
     bank
 }
 
-/// Returns a body that aims at the forbidden ledger, and whether the reply could have its rows.
+/// Returns a request body that addresses the forbidden ledger, and whether the reply could contain that
+/// ledger's rows.
 fn body(row: &Operation) -> (Vec<u8>, bool) {
     macro_rules! filter {
         ($type:ty, $($($field:ident).+ = $value:expr),*) => {{

@@ -21,7 +21,8 @@ use crate::regions::bank::{Bank, CREATED, Plan};
 
 const NAMES: [&str; 4] = ["de", "us", "in", "decider"];
 const PAYMENTS: u64 = 125;
-/// The first two bytes of every known value, which let one pass over the bytes find all of them.
+/// The first two bytes of every value that the test plants in payments, so that a single scan finds all
+/// these values.
 const TAG: u64 = 0xE7C5;
 
 const RULES: &str = "\
@@ -41,7 +42,8 @@ pub(crate) fn has_bytes(folder: &Path, values: &[[u8; 16]]) -> bool {
         .any(has)
 }
 
-/// Returns a known value of a region. It does not compress, so a packed file would show it too.
+/// Returns a value to plant in a region's payment. The value does not compress, so a packed file would
+/// show it too.
 fn value(region: usize, payment: u64, field: u64) -> u64 {
     bench::workload::mix((region as u64) << 32 | payment << 8 | field) << 16 | TAG
 }
@@ -131,7 +133,8 @@ fn relay(bank: &Bank, regions: [usize; 2], to: SocketAddr, received: &Received) 
     address
 }
 
-/// Restarts a region with a map that leads through relays, with a store, and with a detailed log.
+/// Restarts a region with an object store, a detailed log, and a map of regions whose addresses lead
+/// through relays.
 fn behind_relays(bank: &mut Bank, at: usize, received: &Received) {
     let mut map = bank.map();
     for other in (0..NAMES.len()).filter(|other| *other != at) {
@@ -148,7 +151,8 @@ fn behind_relays(bank: &mut Bank, at: usize, received: &Received) {
     bank.start(at, &name);
 }
 
-/// Makes a region's payments, with eight known values each. Returns the values that may leave it.
+/// Makes a region's payments, with eight planted values each. Returns the values that may leave the
+/// region.
 fn pay(bank: &mut Bank, at: usize) -> BTreeSet<u64> {
     let (mut client, ledger, mut permitted) =
         (bank.client(at), bank.regions[at].ledger(), BTreeSet::new());
@@ -190,7 +194,8 @@ fn pay(bank: &mut Bank, at: usize) -> BTreeSet<u64> {
     permitted
 }
 
-/// Returns the known values of a region that it has sent, and those that the others have stored.
+/// Returns the planted values that a region has sent, and those of its values that the other clusters
+/// have stored.
 fn found(bank: &Bank, at: usize, received: &Received) -> [BTreeSet<u64>; 2] {
     let known = BTreeSet::from_iter(
         (0..=PAYMENTS).flat_map(|number| (0..8).map(move |field| value(at, number, field))),
@@ -248,7 +253,8 @@ fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
         "only a token leaves",
     );
 
-    // As a control, put a version without the rule. The test must then detect the leak.
+    // As a control, install a version of the rules without this restriction. The test must then detect
+    // the leak.
     offices[0].put(2, "");
     let (mut chain, leak) = (bank.payment(2, 0, &[1], 5), value(0, PAYMENTS, 7));
     chain[1].user_data_64 = leak.into();

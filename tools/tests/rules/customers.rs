@@ -1,4 +1,5 @@
-//! Tests marks on owners, daily lists, releases and the lookups, by command and over HTTP.
+//! Tests marks (labels such as `sanctioned`) on owners, daily lists of marked owners, releases of held
+//! transfers and the lookups, by command and over HTTP.
 
 use serde_json::json;
 

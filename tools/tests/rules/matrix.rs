@@ -1,6 +1,6 @@
 //! Combines every requirement of a rule with every way to move money, in a region whose rules were
-//! put before an upgrade, and again after that region was restored. Each requirement has a transfer
-//! code of its own.
+//! installed before an upgrade, and again after that region was restored. Each requirement has a
+//! transfer code of its own.
 
 use engine::clock::SystemClock;
 use engine::{Account, Transfer, TransferFlags};
@@ -76,7 +76,7 @@ const WAYS: [Way; 12] = [
 ];
 
 fn rules() -> String {
-    // The year of the totals begins half a year from now.
+    // The rules' yearly totals restart about half a year from now, and so not during the test.
     let far = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(180 * 24);
     let mut text = String::new();
     for (code, (demand, _)) in (1..).zip(DEMANDS) {
@@ -208,7 +208,7 @@ impl Payers<'_> {
             .iter()
             .flat_map(|way| (1..).zip(DEMANDS).map(move |one| (*way, one)))
         {
-            // No rule can hold an outgoing transfer.
+            // No rule can hold a transfer to another region until somebody releases it.
             if way == Way::Outgoing && demand.starts_with("released_by") {
                 continue;
             }
@@ -274,7 +274,8 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
         last_id: 1_000_000,
     };
     payers.try_every_demand(&WAYS);
-    // The pending transfer beside a payment to another region is never posted.
+    // One transfer is not reported: the pending one that accompanies a payment to another region, which
+    // is never posted.
     assert_eq!(reported(&office), WAYS.len() - 1);
 
     office.await_backup();

@@ -28,7 +28,7 @@ fn three(sites: [&str; 3]) -> (Cluster, Office) {
     (cluster, office)
 }
 
-/// Makes a payment that can be recognised in files, and returns those bytes.
+/// Makes a payment, and returns the bytes by which it can be recognised in files.
 pub(super) fn pay_secretly(cluster: &Cluster, id: u128) -> [u8; 16] {
     let payment = large_transfers(id, 1);
     create_transfers(&mut cluster.client(id), &payment);
@@ -39,7 +39,7 @@ impl Office {
     /// Waits until the backup has everything that has been answered so far.
     pub(super) fn await_backup(&self) {
         let now = engine::clock::SystemClock.wall();
-        // An idle cluster stores no further restore point.
+        // An idle cluster stores no further restore point, so make a write.
         self.expect("account create 77777 --ledger 1000", 0, "");
         self.shell
             .status_when(|status| status["backup"]["newest_ns"].as_u64() >= Some(now));

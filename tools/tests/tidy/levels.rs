@@ -1,4 +1,4 @@
-//! Checks that product code tests the fields of `Features` instead of comparing a group's level
+//! Checks that product code tests the fields of `Features` instead of comparing a group's format level
 //! with a constant.
 //!
 //! Two variable levels may be compared, as in the code that raises a group's level.

@@ -1,7 +1,7 @@
 //! Checks that the product reads no file into memory without a limit of size.
 //!
-//! `wal::whole_file::read` takes a limit, and so does a reader with `take`. A path that is written
-//! out and lies in `/proc` or `/sys` needs none, because the kernel makes these files.
+//! `wal::whole_file::read` takes a limit, and so does a reader with `take`. A literal path in `/proc`
+//! or `/sys` needs no limit, because the kernel makes these files.
 
 use proc_macro2::Span;
 use syn::spanned::Spanned;

@@ -76,7 +76,7 @@ fn a_list_or_a_revocation_does_not_pass_without_its_effect() {
     assert!(!list.exists(), "a refusal changes nothing");
     fs::write(&list, "nonsense\n").expect("it is ours");
     assert_fails(base, "cert revoke tls/node-2", "line 1 is not");
-    // The end of the last line is missing, as some editors leave it.
+    // The file lacks its final newline, as with some editors.
     fs::write(&list, "client/old 01").expect("it is ours");
     Shell::new(base).json("cert revoke tls/node-2");
     assert_fails(base, "cert list tls/node-2", "node/2 is revoked");

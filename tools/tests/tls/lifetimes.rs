@@ -1,5 +1,5 @@
-//! Tests with real nodes that a certificate's rights end: with its dates, with its authority, and
-//! with the removal of its node.
+//! Tests with real nodes that a certificate loses its rights when its validity ends, when its
+//! authority's does, and when its node is removed.
 
 use std::fs;
 use std::io::{Read, Write};

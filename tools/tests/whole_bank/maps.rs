@@ -1,4 +1,4 @@
-//! Tests that running nodes take a changed map, and refuse one that would do harm.
+//! Tests that running nodes reload a changed map of regions, and refuse one that would do harm.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -99,7 +99,7 @@ fn reserve_for(bank: &Bank, decider: u64) {
         .expect("an answer");
 }
 
-/// Returns maps that a running node of `de` must refuse, each with words of its reason.
+/// Returns maps that a running node of `de` must refuse, each with a part of the expected error.
 fn harmful_changes(map: &str, own_port: &str) -> [(String, &'static str); 7] {
     let without_decider = &map[..map
         .find("[[region]]\nname = \"north\"")

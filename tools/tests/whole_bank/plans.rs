@@ -60,7 +60,8 @@ fn a_plan_is_run_by_the_benchmark() {
     let (code, plan) =
         plan_of(&[&[&world, "--regions=ea,we", "--deciders=2"], &sizes[..]].concat());
     assert_eq!(code, Some(0), "{plan}");
-    // Each region decides at its own site: three local commits, the payee's, and the decider's.
+    // Each region's decision cluster is at the region's own site. The prediction adds up three local
+    // commits, one at the payee and one at the decision cluster.
     assert_eq!(
         plan["pairs"][1],
         json!({ "from": "ea", "to": "we", "predicted_ms": 30.0 })
@@ -129,7 +130,7 @@ fn a_running_bank_is_planned_within_its_map() {
             .as_str()
             .unwrap_or_default()
     };
-    // Frankfurt and Offenbach fail together, and the map does not permit Mannheim.
+    // Frankfurt and Offenbach fail together, and the map of regions does not permit the site Mannheim.
     assert!(
         plan["clusters"][DE]["now"]["commit_after_loss_ms"].is_null(),
         "{plan}"

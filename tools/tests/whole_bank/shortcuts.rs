@@ -1,6 +1,6 @@
-//! Tests the shortcut, on which the payee's region sends its vote straight to the decider, at real
-//! peering ports. The test acts as the payer's gateway, because regions on one machine are too near
-//! for the shortcut to gain anything.
+//! Tests the shortcut at real peering ports: the payee's region sends its two-phase commit vote
+//! straight to the cluster that decides the payment. The test acts as the payer's gateway, because
+//! regions on one machine are too near for the shortcut to gain anything.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! - It runs for one group and one job at a time, and for each group at most once per interval.
-//! - An object is deleted only after a manifest edit has released it.
+//! - An object is deleted only after a manifest edit has released it, which forbids any later reference
+//!   to it.
 //! - After a crash at any step, the next leader starts again. Nothing is lost, because the inputs
 //!   of a merge are deleted only after the manifest references the merged segment.
 //! - A failed run is counted, and is repeated after the next interval.
@@ -76,7 +77,7 @@ pub struct ChoreCounts {
     pub expired: u64,
     /// The number of small segments that were merged into larger ones.
     pub joined: u64,
-    /// The summed results of all sweeps.
+    /// The summed results of all garbage collections (sweeps).
     pub swept: Swept,
 }
 
@@ -117,8 +118,8 @@ type MaintenanceRun = (Workflow<Result<(), JobError>>, Shared<MaintenanceState>)
 pub struct Chores {
     state: MaintenanceState,
     waiting: VecDeque<u64>,
-    /// The second at which each group was last queued. When the map is full, the groups that are
-    /// due again are removed.
+    /// The second at which each group was last queued. When `last` is full, the groups that are due
+    /// again are removed from it.
     last: BTreeMap<u64, u64>,
     running: Option<MaintenanceRun>,
     paced_max: usize,
@@ -148,17 +149,17 @@ impl Chores {
         if self.last.len() >= self.paced_max {
             self.last.retain(|_, last| second.abs_diff(*last) < every);
         }
-        // The map has space for all groups of a node. If it were full anyway, further groups would
-        // wait, so that none runs too early.
+        // `last` has space for all groups of a node. If it were full anyway, further groups would wait,
+        // so that none runs too early.
         if self.last.len() < self.paced_max || self.last.contains_key(&group) {
             self.last.insert(group, second);
             self.waiting.push_back(group);
         }
     }
 
-    /// Limits the expiry of a group's segments to those that end at or below `upto`. The newest
-    /// segment is then always kept, because a leader compares its log with it. `None` removes this
-    /// limit.
+    /// Limits the expiry of a group's segments to those that end at or below `upto`. The newest segment
+    /// is then always kept, because a leader compares its own log with that segment. `None` removes
+    /// this limit.
     pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
         match upto {
             Some(upto) => self.state.expiry_limits.insert(group, upto),
@@ -319,7 +320,8 @@ impl GroupMaintenance {
         self.scope
             .upload(segment, Arc::new(file), |_| retention)
             .await?;
-        // The edit must start from a manifest that was read before the upload.
+        // Start from a manifest that was read before the upload, so that the job sees any edit that has
+        // released the new object since.
         let put = |context: &mut Context| {
             let (change, wanted) = (stored(segment, retention), Wanted::Range(first, last));
             (context.jobs).publish(change, manifest.clone(), wanted, Bounds::NONE)

@@ -160,7 +160,8 @@ pub fn reseal_text(bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(format!("{{\"blake3\":\"{hash}\"}}\n").as_bytes());
 }
 
-/// Restores the magic and the hash at the start of a page, so that the fuzzer reaches the archive.
+/// Restores the magic and the hash at the start of a page, so that the fuzzer reaches the rkyv data
+/// after them.
 pub fn reseal_page(bytes: &mut [u8]) {
     if let Some((head, archive)) = bytes.split_at_mut_checked(page::HEAD_BYTES) {
         head.copy_from_slice(&[&page::MAGIC[..], &ContentHash::of(archive).0].concat());

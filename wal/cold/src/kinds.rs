@@ -18,7 +18,8 @@ const GROUP: &str = "{group}";
 pub enum Kind {
     /// The number of the cluster that the store belongs to.
     Owner,
-    /// The timeline that the store holds, and the store's own number.
+    /// The timeline (the cluster's line of descent through restores) that the store holds, and the
+    /// store's own number.
     Identity,
     /// An empty object that tests whether a bucket honours conditional puts.
     CreatedOnce,
@@ -38,10 +39,10 @@ pub enum Kind {
     Page,
     /// A restore point, which states that all groups can be restored to one time.
     Moment,
-    /// An empty object whose name records a forward jump of the ledger's time: a span that no node
-    /// saw pass.
+    /// An empty object whose name records a forward jump of the ledger's time, over a span that no node
+    /// observed.
     Leap,
-    /// The table of the blocks of a snapshot and its chapters.
+    /// The list of the blocks that make up a stored snapshot and its chapters.
     State,
     /// A block of a stored snapshot.
     Block,
@@ -49,7 +50,8 @@ pub enum Kind {
     Chapter,
     /// A block of a file of an index volume.
     Volume,
-    /// An empty object whose name says which files a group shares with the one that it was split off.
+    /// An empty object whose name says which files a group shares with the group from which it was
+    /// split.
     Split,
 }
 

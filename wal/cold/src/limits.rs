@@ -32,8 +32,8 @@ pub(crate) const BRANCH_LINKS: usize = 64;
 /// The number of damaged responses after which a page itself counts as damaged.
 pub(crate) const PAGE_READS_MAX: u32 = 3;
 
-/// Once an edit has found this many segments to remove, it opens no further page of the manifest.
-/// Another edit removes the rest.
+/// Once this many segments have been found for one edit to remove, no further page of the manifest is
+/// opened. Another edit removes the rest.
 pub(crate) const GONE_PER_EDIT: usize = 1_024;
 
 /// The number of referenced objects after which a partial sweep ends one of its passes.
@@ -80,7 +80,8 @@ pub const TASKS_MAX: usize = 64;
 /// The maximum number of objects that one listing returns.
 pub const LIST_MAX: usize = 1_000;
 
-/// The maximum number of objects in a short listing.
+/// The maximum number of objects in a short listing, which a caller requests by setting `after` to the
+/// prefix.
 const SHORT_LIST_MAX: usize = 7;
 
 /// Returns the maximum number of objects in the listing of [`crate::store::Task::List`].

@@ -59,8 +59,8 @@ pub enum Answer {
 /// The downloads that lookups share.
 struct Downloads {
     reader: Reader,
-    /// The downloads that ended in this turn. Lookups get a file from here even if it is too large
-    /// for the cache.
+    /// The downloads that ended in this turn of the scheduler. Lookups get a file from here even if it
+    /// is too large for the cache.
     ended: BTreeMap<Segment, Result<Bytes, JobError>>,
 }
 

@@ -12,9 +12,9 @@
 //!   immutable pages, which only saves reads as well. Older versions refuse such an edit, so the
 //!   caller must allow it ([`crate::tier::Tier::allow_pages`]).
 //! - Segments do not overlap. A new segment that covers others replaces them.
-//! - An edit must *release* an object before it is deleted. The order of the edits resolves races
-//!   between a sweep and a writer: a referenced object is not released, and a released object can
-//!   never be referenced.
+//! - Before a sweep (garbage collection) deletes an object, an edit must *release* that object. The
+//!   order of the edits resolves races between a sweep and a writer: a referenced object is not
+//!   released, and a released object can never be referenced.
 
 pub(crate) mod page;
 mod tree;
@@ -259,8 +259,8 @@ impl Manifest {
         self.swept.contains(object)
     }
 
-    /// Returns the file with a copy number whose object name no sweep has released. `taken` is a
-    /// copy number that cannot be used because that object is lost or damaged.
+    /// Returns `file` with a copy number chosen so that no sweep has released the resulting object
+    /// name. `taken` is a copy number that cannot be used because that object is lost or damaged.
     ///
     /// A sweep may release a name and delete the object much later. If that could affect this file,
     /// the copy number is derived from the manifest's number. No earlier writer can have used that

@@ -14,8 +14,8 @@ const NEGLIGIBLE: u64 = 1_024;
 /// adjacent or their retentions differ too much.
 ///
 /// A segment that is larger than all the others together is merged only if it is tiny (see
-/// `NEGLIGIBLE`). Otherwise a merge at least doubles the segment that holds an entry, and the entry
-/// is rewritten only a few times.
+/// `NEGLIGIBLE`). Apart from that case, each merge at least doubles the size of the segment that holds
+/// an entry, so the entry is rewritten only a few times.
 pub(crate) fn bytes_needed(run: &[Stored]) -> Option<u64> {
     let retention = run.first()?.retention;
     let (mut sum, mut largest, mut next) = (0_u64, 0, Some(run[0].segment.first));

@@ -6,8 +6,8 @@
 //! - Segments and pages sort by index, and edits, snapshots and roots by number.
 //! - A segment's name contains the first 128 bits of the file's BLAKE3 hash. Two different files
 //!   therefore never share a name, and an object is never overwritten with other content.
-//! - A name that a sweep has released is never used again, because the sweep may pause before it
-//!   deletes the object. If the file is needed again, it is stored under a new copy number
+//! - A name that garbage collection has released for deletion is never used again, because the deletion
+//!   may happen much later. If the file is needed again, it is stored under a new copy number
 //!   ([`crate::manifest::Manifest::free_name`]).
 
 use std::fmt;

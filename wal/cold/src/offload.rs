@@ -13,8 +13,8 @@
 //! - After a crash at any step, a new upload finds the earlier work, because names are derived from
 //!   content.
 //! - A receipt says how far back the manifest reaches without a gap.
-//! - If a sweep releases an object before it is referenced, the file is stored again under a new
-//!   name.
+//! - If a sweep (garbage collection) releases an object for deletion before the manifest references it,
+//!   the file is stored again under a new name.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Poll;
@@ -107,7 +107,7 @@ pub struct Offloads<S> {
     grace: u64,
     running: Vec<RunningOffload>,
     known: StoreState,
-    /// For each group, the index up to which the stored log is known to be the caller's own.
+    /// For each group, the index up to which the stored log is known to match the caller's log.
     trusted: BTreeMap<u64, u64>,
     ended: VecDeque<Ending>,
     /// Finished jobs of the tier that belong to other users, such as lookups and maintenance.
@@ -171,9 +171,9 @@ impl<S: ObjectStore> Offloads<S> {
         }
     }
 
-    /// Declares that the group's stored log is the caller's own as far as the index `last`. The
-    /// caller's uploads advance that index. After this call an upload replaces no other segment,
-    /// and fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
+    /// Declares that the group's stored log matches the caller's log up to the index `last`. The
+    /// caller's uploads advance that index. After this call an upload replaces no other segment, and
+    /// fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
     pub fn trust_upto(&mut self, group: u64, last: u64) {
         self.trusted.insert(group, last);
     }

@@ -122,8 +122,8 @@ impl Prefetch {
         forget_oldest(&mut self.habits, HABITS_MAX, |habit| habit.read);
     }
 
-    /// Returns at most `most` segments that earlier weeks read in the same hour of the week. `hour`
-    /// is counted from the Unix epoch. Call this shortly before that hour starts.
+    /// Returns at most `most` segments that were read in the same hour of earlier weeks. `hour` is
+    /// counted from the Unix epoch. Call this shortly before that hour starts.
     pub fn due(&mut self, hour: u64, most: usize) -> Vec<Segment> {
         if !self.may_guess() {
             return Vec::new();

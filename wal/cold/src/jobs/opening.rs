@@ -1,6 +1,7 @@
 //! Reads pages of a manifest for another job, and rebuilds those that are missing or damaged.
 //!
-//! - A page is used only if it has the hash that its link states.
+//! - A page is used only if it has the hash that is stated in its link, which is the parent page's
+//!   reference to it.
 //! - Edits are never deleted, and a link says which edits added its segments. A lost page therefore
 //!   costs extra reads, but loses no segment.
 //! - A job that may write pages stores a lost page again, with the same bytes.
@@ -60,7 +61,8 @@ pub(super) enum OnDamage {
 #[derive(Debug)]
 enum Found {
     Page(Bytes),
-    /// The segments below a branch whose two copies are both lost.
+    /// The segments below a branch page, rebuilt from the edits because both copies of that page are
+    /// lost.
     Lines(Vec<Stored>),
 }
 

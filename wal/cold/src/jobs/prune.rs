@@ -1,8 +1,10 @@
-//! The last step of a sweep, which deletes the roots and pages that a manifest no longer needs.
+//! The last step of a sweep (garbage collection), which deletes the roots and pages that a manifest no
+//! longer needs.
 //!
-//! A page's name has the number of the edit for which it was written, and only that edit can bring
-//! it into the tree. So a page that is older than a checkpoint and is not in its tree is in no later
-//! tree either, and no edit has to release it.
+//! A checkpoint is a manifest edit that names the root of a tree of pages. A page's name has the number
+//! of the edit for which it was written, and only that edit can add the page to the tree. So a page
+//! that is older than a checkpoint and is not in that checkpoint's tree is in no later tree either, and
+//! can be deleted without an edit that releases it.
 //!
 //! - Pages are compared with the checkpoint before the newest, which readers fall back on.
 //! - If any page of that checkpoint cannot be read, nothing more is deleted.
@@ -18,8 +20,8 @@ use crate::name;
 use crate::store_port::StorePort;
 
 /// Deletes the roots and pages that the checkpoint `kept` does not need and that were written before
-/// the Unix time `before`, and returns their number. It lists pages once from each index in
-/// `starts`, or all pages if there is no such index.
+/// the Unix time `before`, and returns their number. It requests one listing of pages from each log
+/// index in `starts`, or lists all pages if `starts` is empty.
 pub(super) async fn prune(
     store: &StorePort,
     group: u64,

@@ -8,8 +8,9 @@
 //!   finds the newest. No listing is needed, and a writer that was paused cannot take a used
 //!   number.
 //! - Snapshots and pages only save reads. Each can be rebuilt from the edits.
-//! - The pages of a checkpoint are stored and read back before its edit is created. Every later
-//!   writer continues from that edit's root, so all writers share one tree.
+//! - A checkpoint is an edit that names the root of a tree of pages. These pages are stored and read
+//!   back before the edit is created. Every later writer continues from that root, so all writers share
+//!   one tree.
 //! - An object is complete and verified before an edit references it, and is deleted only after an
 //!   edit has released it. So every referenced segment exists.
 //! - A job that adds a segment reads every edit since its upload began and uses no snapshot,
@@ -180,7 +181,7 @@ impl Wanted {
 /// The job that changes one group's manifest. Its result is the newest manifest.
 #[derive(Debug)]
 pub struct Publish {
-    /// It is `None` after the first step.
+    /// The procedure, until the first step takes it.
     publisher: Option<Publisher>,
     stepper: Stepper<Manifest>,
 }
@@ -421,8 +422,8 @@ impl Publisher {
             self.known.pass_checkpoint();
         }
         if recent_root.is_some() {
-            // The checkpoint's root was unreadable. Its writer has replaced the small leaves, and a
-            // sweep will delete them, so load their content in place of our links to them.
+            // The checkpoint's root was unreadable. The checkpoint has replaced the small leaves that
+            // our manifest still links to, and a sweep will delete them, so load their content now.
             let sizes = self.sizes.unwrap_or(PageSizes::USUAL);
             let small = |known: &Manifest| known.link_to_refill(sizes);
             self.opener.open(store, &mut self.known, small).await?;

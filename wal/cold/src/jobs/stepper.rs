@@ -50,7 +50,7 @@ impl<T> Stepper<T> {
         }
     }
 
-    /// Passes the result of its task to the procedure, and lets it run without a work budget.
+    /// Passes the result of its task to the procedure, and polls the procedure with a work budget of 0.
     pub(super) fn ended(&mut self, result: Result<Outcome, StoreError>) {
         if let (Some((store, _)), Some((token, _))) = (&self.running, self.task.take()) {
             store.answer(token, result);

@@ -10,7 +10,8 @@
 //! - An object is deleted only after an edit has released it. A writer that is about to reference
 //!   the object reads that edit first, and then stores its file under another name. If the writer
 //!   was first, the sweep sees its reference. Safety therefore never depends on clocks.
-//! - The grace period only spares uploads in progress and readers of an older manifest.
+//! - The grace period, a minimum age for deletion, only protects uploads in progress and readers of an
+//!   older manifest.
 //! - If the manifest is absent or lacks edits, the references are unknown and nothing is deleted.
 //! - An expired segment stays while the backup's retention needs its entries. It may have left the
 //!   manifest before the backup began, and a restore finds it by a listing.
@@ -295,8 +296,8 @@ impl Sweeper {
         doomed
     }
 
-    /// Returns whether an unreferenced segment has old entries that the manifest lacks, and that may
-    /// not expire yet.
+    /// Returns whether an unreferenced segment must be kept, because it has old entries that the
+    /// manifest lacks and that are not yet allowed to expire.
     fn is_needed(&self, first: u64, last: u64) -> bool {
         self.expiry_limit.is_some_and(|limit| limit < last)
             && last < self.manifest.last_index()

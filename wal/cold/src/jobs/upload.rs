@@ -44,7 +44,8 @@ pub struct Resume {
 /// The job that uploads one file.
 pub struct Upload {
     plan: UploadPlan,
-    /// The progress that the procedure reports, and a copy of it that can be borrowed.
+    /// The progress that the procedure reports. `resume` is a copy that can be borrowed without the
+    /// lock.
     progress: Shared<Option<Resume>>,
     resume: Option<Resume>,
     stepper: Stepper<Segment>,
@@ -141,7 +142,7 @@ impl UploadPlan {
         }
     }
 
-    /// Returns the interrupted upload if this one can continue it.
+    /// Returns `resume` if this plan can continue that interrupted upload.
     pub(crate) fn usable(&self, resume: Option<Resume>) -> Option<Resume> {
         resume.filter(|resume| resume.key.is_some() == self.is_secret && self.check_size().is_ok())
     }

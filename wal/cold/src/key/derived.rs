@@ -5,8 +5,8 @@
 //! "\0QRTKEY1" | 16 B random salt | the parent key, as the provider wrapped it
 //! ```
 //!
-//! - An object stores this form as its wrapped key. No key file or key program produces it, because
-//!   their wrapped keys never begin with a zero.
+//! - An object stores this form as its wrapped key. The form is unambiguous, because the wrapped keys
+//!   of key files and key programs never begin with a zero byte.
 //! - The object's key is HKDF-SHA-256 of the parent key and the salt. Each object thus has a key of
 //!   its own. That is required because the nonces of its chunks are counters.
 //! - The parent key encrypts nothing itself.

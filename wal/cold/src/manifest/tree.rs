@@ -46,8 +46,8 @@ pub(crate) struct Checkpoint {
     pub(crate) objects: Vec<(String, Bytes)>,
 }
 
-/// Returns how many of the `count` newest items move into full pages of `size` items. One page's
-/// worth stays in the root, because merges still change the newest lines.
+/// Returns how many of the `count` newest items move into full pages of `size` items. One page's worth
+/// stays in the root, because segment merges still change the newest lines.
 const fn finished(count: usize, size: usize) -> usize {
     (count / size).saturating_sub(1) * size
 }
@@ -129,8 +129,9 @@ impl Manifest {
             .find_map(|(first, last)| self.link_in(first, last))
     }
 
-    /// Returns a leaf that is less than half full and is directly followed by a line. Opening it
-    /// before a checkpoint joins the leaves that merges have shrunk.
+    /// Returns a leaf that is less than half full and is directly followed by a line. If it is opened,
+    /// the next checkpoint packs its lines with the following ones, which refills leaves that merges
+    /// have shrunk.
     pub(crate) fn link_to_refill(&self, sizes: PageSizes) -> Option<Link> {
         let is_small = |link: &Link| link.height == 1 && link.segments < sizes.lines as u64 / 2;
         let mut links = self.links.iter().copied().filter(is_small);
