@@ -192,7 +192,7 @@ impl Authority {
     }
 
     /// Creates a key and a certificate for a holder. The certificate follows the X509-SVID standard,
-    /// and ends with its authority at the latest.
+    /// and expires no later than its authority.
     fn issue(
         &self,
         holder: Holder,

@@ -46,8 +46,8 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     Err(Failure::new(&cluster::CERTIFICATE, cause, location).with_fix(vec![fix]))
 }
 
-/// Returns which of the certificates behind `tls` has expired, with a sentence that says so. Only
-/// those links of the chain of certificates are examined that `count` selects.
+/// Returns which of the certificates behind `tls` has expired, with a sentence that says so. It
+/// examines only the certificates for which `count` returns true.
 pub(crate) fn expired(tls: &Tls, count: impl Fn(Link) -> bool) -> Option<(Link, String)> {
     let now = SystemClock.wall() / 1_000_000_000;
     let periods = tls.credentials().periods();

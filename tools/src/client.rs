@@ -45,7 +45,8 @@ impl<'a> Ledger<'a> {
         })
     }
 
-    /// Returns which group had each ledger when this was first called.
+    /// Returns the directory that maps ledgers to groups. It is fetched at the first call, and then
+    /// cached.
     pub(crate) fn directory(&self) -> Result<&Directory, Failure> {
         if let Some(known) = self.directory.get() {
             return Ok(known);
@@ -170,8 +171,8 @@ pub(crate) fn warn_of_duplicates(kind: &str, records: impl Iterator<Item = (u128
     }
 }
 
-/// Returns a new id for a change. It starts with the time in milliseconds, so it increases like time-based
-/// transfer ids, and ends with the low bits of `number`.
+/// Returns a new id for an event that a command sends. It starts with the time in milliseconds, so it
+/// increases like time-based transfer ids, and ends with the low bits of `number`.
 pub(crate) fn fresh_id(number: u128) -> u128 {
     let now = u128::from(SystemClock.wall() / 1_000_000) << 80;
     now | u128::from(std::process::id()) << 48 | number & 0xFFFF_FFFF_FFFF
@@ -198,8 +199,8 @@ pub(crate) const fn is_forbidden(error: &ClientError) -> bool {
     )
 }
 
-/// Returns what a read of the rules has found, or nothing if the cluster is below level 5 or the client may
-/// not read its rules.
+/// Returns the result of a read of the compliance rules, or an empty value if the cluster is below
+/// format level 5 or the client may not read the rules.
 pub(crate) fn rules_if_readable<T: Default>(
     read: Result<T, ReadError>,
     nodes: &Nodes,
@@ -230,7 +231,8 @@ pub(crate) fn unanswered(error: &engine::client::ClientError, location: String) 
     }
 }
 
-/// Runs a command again while splits interrupt it, for about a minute. It must be safe to repeat.
+/// Runs a command again while group splits interrupt it, for about a minute. The command must be safe
+/// to repeat.
 pub(crate) fn despite_splits<T>(run: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
     for _ in 0..300 {
         match run() {

@@ -83,7 +83,8 @@ impl Failure {
         self.entry.code == entry.code
     }
 
-    /// Adds that a write without an answer may have been booked. `retry` says how to repeat it.
+    /// If no node answered, adds to the error that the write may still be booked. `retry` says how to
+    /// repeat the write.
     pub(crate) fn leaving_open(mut self, retry: &str) -> Self {
         if self.is(&cluster::NOBODY_ANSWERS) {
             self.cause += "\nthe outcome is unknown: the request may still be booked";

@@ -1,11 +1,10 @@
 //! Parses and formats points in time, such as `2026-06-30`, `2026-06`, `2026-06-30 14:05`,
 //! `2026-06-30T14:05:00+02:00`, `2026-06-30 14:05 Europe/Berlin`, `2h ago` and `now`.
 //!
-//! - Parsing gives a [`TypedTime`] time. It becomes a [`TimeSpan`] once the time zone for texts without
-//!   one is known.
+//! - Parsing gives a [`TypedTime`]. It becomes a [`TimeSpan`] once the default time zone is known.
 //! - A day or a month means its whole interval, and so do times such as `14:59:59` and `14:29` (the
-//!   last second of a minute, or the last minute of a quarter hour). The start of a period uses its
-//!   first nanosecond, and the end its last.
+//!   last second of a minute, or the last minute of a quarter hour). A period starts at the first
+//!   nanosecond of such an interval, or ends at the last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
 //! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
 

@@ -51,7 +51,8 @@ pub(crate) struct Survey<'a> {
     pub(crate) placements: BTreeMap<u32, Placement>,
     /// The most up-to-date answer from core 0 of any node.
     pub(crate) newest: Progress,
-    /// The pool in that answer, unless every node has every group.
+    /// The pool of nodes over which the groups are spread, according to `newest`. It is `None` if every
+    /// node has every group.
     pool: Option<Pool>,
     /// The newest known voters of each group.
     pub(crate) group_voters: BTreeMap<u64, GroupVoters>,
@@ -120,13 +121,13 @@ impl<'a> Survey<'a> {
         Failure::new(entry, cause, self.given_nodes.addresses_text())
     }
 
-    /// Returns the lowest level of any group, according to the node that is furthest ahead.
+    /// Returns the lowest format level of any group, according to the node that is furthest ahead.
     pub(crate) fn level(&self) -> u8 {
         let lowest = |cores: &Vec<Progress>| cores.iter().map(|core| core.level).min();
         self.answers.values().filter_map(lowest).max().unwrap_or(0)
     }
 
-    /// Fails unless the cluster's level supports membership changes.
+    /// Fails unless the cluster's format level supports membership changes.
     pub(crate) fn check_level(&self) -> Result<(), Failure> {
         match self.level() {
             level if raft::levels::Features::of(level).membership_changes => Ok(()),
@@ -213,8 +214,8 @@ impl<'a> Survey<'a> {
                 Some(lacks) if reached < groups => {
                     open.push(format!("node {node} lacks {lacks} entries"))
                 }
-                // Wait for the archived log too, because a removed node may have the only other
-                // copy.
+                // Also wait until the node has fetched the archived log, because a removed node may
+                // have the only other copy.
                 _ if !self.newest.removed.is_empty()
                     && self.sum(node, |core| core.lacks_history.into()) > 0 =>
                 {
@@ -286,8 +287,9 @@ impl<'a> Survey<'a> {
         Ok(node)
     }
 
-    /// Fails if the leader of group 0 finds that a new change breaks the residency rules. If it does not
-    /// answer, the nodes still refuse such a change later, or withhold their data from the new node.
+    /// Fails if the leader of group 0 finds that a new change breaks the data residency rules. If the
+    /// leader does not answer, the nodes still refuse such a change later, or withhold their data from
+    /// the new node.
     pub(crate) fn check_residency(&self, plan: &Plan) -> Result<(), String> {
         let (present, target) = (self.target(), plan.target());
         if target.number == present.number || !raft::levels::Features::of(self.level()).rules {
@@ -325,7 +327,8 @@ impl<'a> Survey<'a> {
             match Nodes::query_at(host, |address| query_node(self.contact, address, &[])) {
                 Ok((address, (_, mut cores))) => {
                     let mut placement = cores.pop()?.placement;
-                    // The node may resolve its own name to the loopback.
+                    // Use the address at which the node was reached, because it may resolve its own
+                    // name to the loopback.
                     placement.address = Some(address.ip());
                     return Some(placement);
                 }
@@ -388,7 +391,8 @@ impl<'a> Survey<'a> {
             if knowledge(&first.progress) >= knowledge(&self.newest) {
                 self.newest = first.progress.clone();
                 self.pool = Pool::decode(&first.pool).ok();
-                // A node that has left the groups of core 0 may still have the only copies of others.
+                // Add the members that the other cores list. A node that has left the groups of core 0
+                // may still have the only copies of other groups.
                 let members = &mut self.newest.nodes.nodes;
                 for node in cores.iter().flat_map(|core| &core.progress.nodes.nodes) {
                     if self.pool.is_some() && members.iter().all(|one| one.id != node.id) {

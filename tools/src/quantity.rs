@@ -10,8 +10,8 @@ pub(crate) use admin::words::{display_nanos, display_size};
 use engine::config::cluster_number;
 use engine::config::size::ByteSize;
 
-/// Longer durations are capped at these hundred years. Nobody can tell the difference in a timeout
-/// or an interval, and adding it to a clock's time cannot overflow.
+/// Longer durations are capped at this value, a hundred years. Nobody can tell the difference in a
+/// timeout or an interval, and adding it to a clock's time cannot overflow.
 const DURATION_MAX: Duration = Duration::from_secs(36_525 * 86_400);
 
 /// Parses a cluster id of up to 128 bits, as TigerBeetle allows, and maps it to Quorate's 64-bit

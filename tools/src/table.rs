@@ -1,6 +1,6 @@
 //! The tables that the ledger's subcommands print as text, as JSON or as CSV.
 //!
-//! A spreadsheet finds no formula in the CSV, and rounds none of its numbers.
+//! The CSV is escaped so that a spreadsheet treats no cell as a formula, and rounds no number.
 
 use std::fmt::{self, Display, Write};
 

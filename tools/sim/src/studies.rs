@@ -71,7 +71,8 @@ impl std::fmt::Display for Times {
     }
 }
 
-/// Returns the settings with which nodes treat stalling links as the released versions do.
+/// Returns the settings with which nodes do not adapt to the jitter of their links, like the released
+/// versions.
 #[cfg(feature = "mutants")]
 #[must_use]
 pub fn without_adaptation() -> Planted {

@@ -1,5 +1,5 @@
-//! Checks that the round-trip times of the simulated network match the map, by pinging between the
-//! nodes of every cluster.
+//! Checks that the round-trip times of the simulated network match the map of sites, by pinging between
+//! the nodes of every cluster.
 //!
 //! - The pings use a copy of the run's network, before anything has happened in it.
 //! - A mean that differs by more than one percent fails the run.

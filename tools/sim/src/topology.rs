@@ -92,8 +92,8 @@ impl Topology {
             .unwrap_or(0)
     }
 
-    /// Adds spare nodes at the sites of founders. A cluster gets one spare node on a map, and as
-    /// many as it has founders in a single-site topology.
+    /// Adds spare nodes at the sites of the founding nodes. A cluster gets one spare node if the
+    /// topology has several sites, and otherwise one for each founder.
     #[must_use]
     pub fn with_spares(mut self) -> Self {
         let is_map = self.sites.len() > 1;

@@ -34,7 +34,7 @@ pub struct SimTransport {
     /// The connections that stopped reading because no receive buffer was free.
     stalled: BTreeSet<ConnectionId>,
     ready: Vec<(ConnectionId, End)>,
-    /// The instant of the turn, on the node's clock.
+    /// The time of the current turn of the core's event loop, on the node's clock.
     now: u64,
 }
 

@@ -407,7 +407,8 @@ pub enum Broken {
         /// The time of the majority's clocks when the entry was applied.
         right: u64,
     },
-    /// A replica keeps more applied and durable entries in memory than its window allows.
+    /// A replica keeps more applied and durable entries in memory than its cache of recent entries may
+    /// hold.
     #[error(
         "memory is bounded: {scope}: node {node} keeps {bytes} bytes of applied and durable entries in memory, but the limit is {most}"
     )]
@@ -543,7 +544,7 @@ pub enum Broken {
     /// Two runs of the same seed gave these different trace hashes.
     #[error("one seed, one run: two runs gave the trace hashes {0:016x} and {1:016x}")]
     NotDeterministic(u64, u64),
-    /// The network's delays differ from its map.
+    /// The network's delays differ from those of the topology.
     #[error(
         "the map holds: a round trip from {from} to {to} should take {injected_us} us, but took {observed_us} us"
     )]
@@ -552,7 +553,7 @@ pub enum Broken {
         from: String,
         /// The name of the second site.
         to: String,
-        /// The round-trip time according to the map, in microseconds.
+        /// The round-trip time according to the topology, in microseconds.
         injected_us: u64,
         /// The observed round-trip time, in microseconds.
         observed_us: u64,

@@ -7,8 +7,8 @@
 //!   been stepped.
 //! - Nothing is required if no majority of clocks agrees, or if the cluster has already committed a
 //!   time in the future.
-//! - If nodes are added and removed, the members that agree must outnumber all nodes that do not,
-//!   and the last membership change must be complete.
+//! - If nodes are added and removed, the check applies only once the last membership change is
+//!   complete, and only if the members whose clocks agree outnumber all nodes whose clocks do not.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,8 @@
 //! The world, a discrete-event simulation of nodes, network, disks, clocks and clients.
 //!
 //! - The seed determines the order of events that are due at the same instant.
-//! - Anything that arrives during a core's turn is handled in its next turn.
+//! - A *turn* is one pass of a core's event loop. Anything that arrives during a turn is handled in the
+//!   next.
 //! - The checkers run after every turn, and the first violation ends the run.
 
 use std::cmp::Reverse;
@@ -120,7 +121,8 @@ pub struct World {
     /// The clusters that are exempt from further damage, because any good copy in them may be the
     /// last.
     pub(crate) scattered: BTreeSet<usize>,
-    /// The nodes whose loss of data may be recorded only in their watermarks file.
+    /// The nodes whose loss of data may be recorded only in their watermarks file, which says how far
+    /// the log was durable.
     pub(crate) remembering: BTreeSet<usize>,
     /// The bits that were flipped on the disks of running nodes.
     pub(crate) rotting: Vec<SilentCorruption>,
@@ -855,8 +857,8 @@ impl World {
         members.map(line).chain(old).collect()
     }
 
-    /// Checks that queues and windows are within their limits, and that no peer has sent a
-    /// malformed frame.
+    /// Checks that queues and windows (the caches of recent entries) are within their limits, and that
+    /// no peer has sent a malformed frame.
     fn queues(&self) -> Result<(), Broken> {
         for node in &self.nodes {
             for (core, running) in (0_u16..).zip(&node.cores) {

@@ -12,8 +12,8 @@ use crate::seeds::storm;
 
 /// The number of seeds of each fault profile that are tried after the known ones.
 const OTHERS: u64 = 40;
-/// The seeds that are searched for the false alarm. The seed that shows it changes when the
-/// simulator changes.
+/// The seeds that are searched for a run in which a planted bug makes a log falsely report damage. The
+/// seed that shows it changes when the simulator changes.
 const FALSE_ALARMS: std::ops::Range<u64> = 0..80;
 const CANDIDATES_MIN: usize = 36;
 

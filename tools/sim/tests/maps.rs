@@ -1,5 +1,5 @@
-//! Tests that measured and modelled maps work, that wrong delays are detected, and that parse
-//! errors name their line.
+//! Tests that measured and modelled maps of round-trip times work, that wrong delays are detected, and
+//! that parse errors name their line.
 
 use std::fs;
 use std::path::PathBuf;

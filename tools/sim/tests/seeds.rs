@@ -45,7 +45,7 @@ fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
     }
 }
 
-/// From this seed on, entries are applied between any two steps of a read.
+/// From the seed `SMALL_CHAPTERS` on, entries are applied between any two steps of a read.
 #[test]
 fn reads_in_slices_show_the_state_at_their_index() {
     for seed in [SMALL_CHAPTERS, SMALL_CHAPTERS + 101] {

@@ -1,4 +1,4 @@
-//! Tests payments through the production stack while operators restore clusters and change maps.
+//! Tests payments through the production stack while operators restore clusters and change region maps.
 
 use std::collections::BTreeSet;
 

@@ -177,7 +177,7 @@ fn visit(peer: SocketAddr, cluster: Option<u64>, tls: Option<&Tls>) -> PeerProbe
     })
 }
 
-/// Connects to the ports that follow a core's, which belong to its node's further cores.
+/// Connects to the ports after `first`, on which the node's other cores listen.
 fn reach_cores(first: SocketAddr, cores: u16) -> io::Result<()> {
     (1..cores).try_for_each(|core| {
         let address = SocketAddr::new(first.ip(), first.port().saturating_add(core));

@@ -20,7 +20,7 @@ pub(crate) enum Plan {
 }
 
 impl Plan {
-    /// Returns the target of the whole cluster.
+    /// Returns the target configuration of the whole cluster.
     pub(crate) fn target(&self) -> &Target {
         match self {
             Self::Everywhere(target) => target,
@@ -61,9 +61,9 @@ impl Plan {
 }
 
 impl Survey<'_> {
-    /// Returns the change that leads to this target with this many copies of each group, or the reason
-    /// why there is none. It gets the next number if it differs from the current one. If `rebalances`
-    /// is true, groups also move only to make the nodes equal.
+    /// Returns the change that leads to this target configuration with this many copies of each group,
+    /// or the reason why there is none. The change gets the next serial number if it differs from the
+    /// current one. If `rebalances` is true, groups may also move just to even out the nodes' shares.
     pub(crate) fn plan(
         &self,
         mut target: Target,
@@ -122,7 +122,8 @@ impl Survey<'_> {
                     "no node with a copy of group {group} answers; start its nodes"
                 ));
             };
-            // Without a pool, all groups have one target, and its order rotates from group to group.
+            // If every node has every group, all groups share one list of voters, whose order rotates
+            // from group to group.
             let first = if self.pool.is_some() { 0 } else { group };
             let ranks = net::placement::ranks_of(first, wanted.len());
             Ok(ranks.map(|rank| NodeId(wanted[rank])).collect())
@@ -130,8 +131,9 @@ impl Survey<'_> {
         (0..groups).map(of_group).collect()
     }
 
-    /// Fails if a group would get a new copy beside one whose site is unknown, and might thus have two at
-    /// one site. No node knows the site of a peer that has been down since its own start.
+    /// Fails if a group would get a new replica while the site of another of its replicas is unknown,
+    /// because both might be at one site. A node knows a peer's site only if the peer has been up since
+    /// the node started.
     fn check_sites_are_known(
         &self,
         candidates: &[Candidate<'_>],

@@ -107,8 +107,8 @@ impl Settings {
                 })?);
             }
         }
-        // If the check is denied, assume that the file exists, so that reading it reports the
-        // error.
+        // If the file's existence cannot be checked, assume that it exists, so that reading it reports
+        // the error.
         let is_usual = settings.get("data_dir").is_none()
             && Path::new(USUAL_FILE).try_exists().unwrap_or(true);
         settings.file = settings

@@ -30,7 +30,7 @@ pub(crate) fn of_refused(line: impl Iterator<Item = OsString>) -> Format {
         let folder = given("--data-dir", "QUORATE_DATA_DIR");
         let usual = folder.is_none().then(|| USUAL_FILE.into());
         let file = PathBuf::from(given("--config", "QUORATE_CONFIG").or(usual)?);
-        // A pipe cannot be read a second time.
+        // Only a regular file is read, because a pipe cannot be read a second time.
         let text = settings_file::read_text(file.is_file().then_some(&file)?).ok()?;
         let entries = settings_file::parse(&text).or_else(|(line, _)| {
             let before: Vec<&str> = text.lines().take(line - 1).collect();

@@ -107,8 +107,9 @@ struct BalanceLine {
     credits_posted: u128,
     debits_pending: u128,
     credits_pending: u128,
-    /// The time of the last change up to the requested time. For an account that was created later,
-    /// it is the time of its creation. It is null if it is in old rows that cannot be read.
+    /// The time of the last change up to the requested time. For an account that was created later, it
+    /// is the time of its creation. The field is null if that change is in old history that cannot be
+    /// read.
     changed: Option<String>,
     changed_local: Option<String>,
     changed_ns: Option<u64>,

@@ -1,11 +1,12 @@
-//! The payers of a region as callers of one ledger client, like the senders of a node's HTTP API.
+//! Lets the payers of a region share one ledger client, as the users of a node's HTTP API do.
 //!
 //! - The client's production [`Dispatcher`] joins their calls, and sends them to the gateways.
-//! - A caller that waits often gives up and repeats its call, as the status 504 requires.
+//! - A waiting caller often gives up and repeats its call, as it must after the HTTP status 504.
 //! - A *bystander* keeps sending a transfer that depends on nothing. Without faults it must be answered
 //!   within [`BYSTANDER_NS`], whatever the other callers send, repeat or wait for.
-//! - All calls are valid, so the only true HTTP status for one without results is 504, "outcome unknown".
-//! - The callers race for some account ids, each in the ledger of another group.
+//! - All calls are valid, so the only correct HTTP status for a call that returns no results is 504,
+//!   "outcome unknown".
+//! - The callers race to create accounts with the same ids in the ledgers of different groups.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -56,7 +57,7 @@ pub(super) struct LedgerClient {
     dispatcher: Dispatcher,
     actor: Actor,
     chance: Chance,
-    /// The number of the connection, which changes after an eviction.
+    /// The number of the connection, which changes after a session is evicted.
     connection: u64,
     /// The node whose gateway has answered last.
     gateway: usize,

@@ -1,4 +1,5 @@
-//! Message passing between payers, gateways and peering ports, and the schedule of their turns.
+//! Message passing between payers, gateways and the peering ports that connect regions, and the
+//! schedule of when each of them runs.
 //!
 //! A message has the delay of the link between the two machines, and is lost if that link is cut.
 

@@ -1,7 +1,8 @@
-//! Gives running nodes new maps and routes, and checks the maps that they then use.
+//! Gives running nodes new region maps and routes, and checks the maps that they then use.
 //!
 //! - A node adopts every map that the operator has written correctly, without a restart.
-//! - Whatever it is given, its map sends each ledger that it knows to the region that has the accounts.
+//! - Even after a node is given a wrong map, the map in force routes each of its ledgers to the region
+//!   that has the ledger's accounts.
 
 use transaction::address;
 use transaction::regions::Regions;
@@ -69,7 +70,7 @@ impl Stack {
             return Ok(());
         };
         world.note_action(node, "wrong-map-given");
-        // The judge below looks at the map that is in force afterwards, not at this answer.
+        // The result is ignored, because the check below looks at the map that is in force afterwards.
         let _ = process.offer_map(world, &wrong, &mut self.chance);
         let map = process.services.map().expect("it has had a map");
         let owner = |cluster| map.keeper_of(self.bank.ledger(Scope { cluster, group: 0 }));

@@ -4,9 +4,9 @@
 //!
 //! Every version has the same rules, and differs in these points:
 //!
-//! - The total's limit rises with the version's number.
+//! - The limit on the *total*, the sum that an account has paid, rises with the version's number.
 //! - The clients may lack the right to pay in the region's last ledger.
-//! - In a world without faults, the residency may forbid one node.
+//! - In a world without faults, the data residency rule may forbid one node to store the region's data.
 
 use std::fmt::Write;
 
@@ -35,7 +35,7 @@ pub(super) const LARGE: u128 = 60;
 pub(super) const REMOTE_AMOUNT_MAX: u128 = 90;
 /// The node whose site some versions forbid.
 pub(super) const FORBIDDEN_NODE: NodeId = NodeId(2);
-/// The first id of an amendment, which is far above those of the payments.
+/// The first id of the officers' requests (amendments). It is far above the ids of the payments.
 const FIRST_ID: u128 = 1 << 80;
 
 /// Returns the limit of each account's total under a version. In half of the runs most accounts reach it.
@@ -43,8 +43,8 @@ pub(super) fn limit(seed: u64, version: u64) -> u128 {
     Chance::named(seed, "limit").pick(&[150, 1_000]) * u128::from(1 + version)
 }
 
-/// Returns the number of sites that a large transfer needs. With two, the first two nodes share a site,
-/// so a commit is never enough by itself.
+/// Returns the number of sites that must store a large transfer. If that is two, the first two nodes
+/// share a site, so a Raft commit alone does not guarantee enough sites.
 pub(super) fn sites_demanded(plan: &Plan) -> usize {
     let is_fixed = plan.asked.topology.clusters[0].spares == 0 && !plan.asked.faults.is_empty();
     2 + usize::from(is_fixed && Chance::named(plan.seed, "sites").permille(500))
@@ -58,8 +58,8 @@ pub(crate) fn site(plan: &Plan, node: NodeId) -> String {
     }
 }
 
-/// Returns whether the total is rolling, and accounts are frozen through their owners. Each account is then
-/// its own owner.
+/// Returns whether the total covers a rolling window, and accounts are frozen by freezing their owners.
+/// Each account is then its own owner.
 pub(super) fn has_owners(seed: u64) -> bool {
     (FIRST_OWNERS_SEED..FIRST_OWNERS_SEED + 1_000_000).contains(&seed)
 }

@@ -13,8 +13,8 @@
 //! | `site-dark` | In a world without faults, a cluster's first node stops answering, and closes no connection. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 //!
-//! In worlds with backups, the actions of `disasters` take the place of the first four. Below the
-//! seeds of the stack's own worlds, the operator only cuts regions off and loses them.
+//! In worlds with backups, the actions of `disasters` take the place of the first four. With seeds
+//! below `stack::FIRST_SEED`, the only actions are `region-cut` and `region-lost`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ pub(super) struct Operator {
     actions: Vec<Action>,
     /// The probability that the operator acts in one interval, in permille.
     odds: u64,
-    /// The nodes that still have the old map.
+    /// The nodes that still have the old region map.
     outdated: BTreeSet<usize>,
     backups: BTreeMap<usize, Backup>,
     /// The clusters whose nodes have not all recovered from a restore. Their disks suffer no
@@ -307,7 +307,8 @@ impl World {
         *self.faults.entry(name).or_default() += 1;
     }
 
-    /// Lets an idle direct client write to one group, so that the health check has writes to track.
+    /// Lets an idle client that talks directly to the shards write to one group, so that the health
+    /// check has writes to track.
     fn probe_health(&mut self, chance: &mut Chance) {
         let number = chance.place(self.clients.len());
         let groups = self.plan.founding_groups(number / self.plan.clients);
@@ -377,7 +378,7 @@ impl World {
         self.cut_region(&nodes, false, lasts);
     }
 
-    /// Takes a cluster's power and all its links until the faults end.
+    /// Powers a cluster off and cuts all its links until the faults end.
     fn lose_region(&mut self, cluster: usize) {
         let nodes = self.nodes_of(cluster)[0].members.clone();
         self.note_action(nodes[0], "region-lost");

@@ -38,7 +38,7 @@ pub(super) struct Payer {
     session: u64,
     requests: u32,
     view: u32,
-    /// The context of the last reply, which the next request returns.
+    /// The context of the last reply, which the next request echoes.
     context: u128,
     pub(super) has_accounts: bool,
     sent: Option<(Request, Bytes)>,
@@ -90,8 +90,8 @@ impl Payer {
         (self.session, self.sent) = (0, None);
     }
 
-    /// Leaves a cluster that no longer knows the session. It may have been formatted again or restored,
-    /// so the accounts are recreated.
+    /// Starts a new session, because the cluster has forgotten the old one. The cluster may have been
+    /// formatted again or restored, so the accounts are recreated.
     pub(super) fn start_over(&mut self, now: u64, mail: &mut Mail) {
         self.hang_up(now, mail);
         self.has_accounts = false;
@@ -132,8 +132,8 @@ impl Payer {
             };
             let envelope = Envelope {
                 cluster: cluster.into(),
-                // A gateway on a node that does not lead serves a request at once only if the
-                // request's view differs from its own.
+                // The view number of the TigerBeetle protocol is often raised, because a follower's
+                // gateway serves a request at once only if the request's view differs from its own.
                 view: self.view + u32::from(self.chance.permille(600)),
                 release: Release::MAX,
                 replica: 0,

@@ -34,8 +34,8 @@ pub(super) struct Process {
     start: u64,
     /// The number of nodes in the local cluster.
     members: usize,
-    /// The nodes of other regions, in the order in which this process's maps have named them, each with its
-    /// cluster's number.
+    /// The nodes of other regions, in the order in which this process's region maps have named them,
+    /// each with its cluster's number.
     ports: Vec<(u32, usize)>,
     wires: Wires,
     coordinator: Coordinator,

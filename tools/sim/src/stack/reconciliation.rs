@@ -10,7 +10,7 @@ use crate::world::World;
 
 pub(super) struct Reconciliation {
     reconciler: Reconciler,
-    /// A client of each cluster of the map, with that cluster's number.
+    /// A client of each cluster in the region map, with that cluster's number.
     callers: Vec<(u32, Caller)>,
     /// The answers of the current round, the token of its first request, and the number of its
     /// requests that have not ended.
@@ -57,7 +57,8 @@ impl Reconciliation {
             }
         }
         while self.open == 0 && self.result.is_none() {
-            // The command's client would have its reads refused after a split.
+            // After a group split, the production command's reads would be refused, so the answers are
+            // dropped.
             if world.groups_after_splits() > self.groups {
                 self.answers.fill(None);
             }

@@ -1,5 +1,5 @@
-//! The production maker of restore points, which a node runs from the time at which it leads group
-//! 0 until it knows another leader.
+//! The production maker of restore points. A node runs it from when it becomes leader of group 0 until
+//! it learns of another leader.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -107,8 +107,8 @@ impl Maker {
         let due = timer
             .into_iter()
             .chain(self.runner.objects().objects().next_at());
-        // The production thread also polls every `LOOK_NS`. That collects the requests which the
-        // check of the store's identity has refused without sending them.
+        // The production thread also polls every `LOOK_NS`. Polling collects the results of requests
+        // that were never sent, because the check of the store's identity refused them.
         self.due_at = due.fold(now + LOOK_NS, u64::min);
         self.due_at
     }

@@ -16,13 +16,14 @@ use crate::stack::Actor;
 /// for the gateway.
 const RUNNER_SHIFT: u32 = 56;
 
-/// The process that has sent a request to a peering port, with the number of its start.
+/// The process that has sent a request to a peering port, with the number that distinguishes it from
+/// its node's earlier processes.
 pub(super) type Connection = (Actor, u64);
 
 /// The background services of one process.
 pub(super) struct Services {
     resolver: Runner,
-    /// The runner that sends the requests of officers.
+    /// The runner that sends the requests of the compliance officers.
     pub(super) officers: Runner,
     pub(super) port: Option<PeeringService<Connection>>,
 }

@@ -1,7 +1,7 @@
 //! The operator splits groups while all other faults and actions go on.
 //!
-//! Such a cluster is formatted with one group. The splits end with each ledger in the group that it has from the
-//! start in other worlds, so that the same judges check it.
+//! A cluster that will be split is formatted with one group. After the last split, each ledger is in
+//! the same group as in a world without splits, so the same checkers apply.
 
 use ledger::change::{Change, ChangesFilter};
 use ledger::directory::{Directory, Listing, Step};
@@ -44,7 +44,7 @@ impl Plan {
         }
     }
 
-    /// Returns the group off which a later one is split.
+    /// Returns the group from which `group` is split off, if any.
     pub(crate) fn parent_of(&self, group: u64) -> Option<u64> {
         (self.has_splits() && group > 0)
             .then(|| Chance::named(self.seed ^ group << 32, "parent").below(group))
@@ -136,7 +136,8 @@ impl World {
         }
     }
 
-    /// Returns whether a node has a replica of every group that one of its replicas knows, or that some node has.
+    /// Returns whether a node has a replica of every group, including those created by splits that its
+    /// own replicas have applied or that other nodes already run.
     pub(crate) fn has_all_groups(&self, node: &Node) -> bool {
         let splits = node
             .replicas()
@@ -147,7 +148,7 @@ impl World {
                 .fold(node.groups, u64::max)
     }
 
-    /// Returns the group that has the ledger of `scope` at present.
+    /// Returns the group that at present has the ledger which the splits will leave in `scope`.
     pub(super) fn holder(&self, scope: Scope) -> Scope {
         let has_begun = |one: &Scope| {
             self.plan.parent_of(one.group).is_none()
@@ -158,13 +159,14 @@ impl World {
         self.plan.lineage(scope).find(has_begun).unwrap_or(scope)
     }
 
-    /// Returns a group's changes from this number on, with the inherited ones.
+    /// Returns a group's changes from this number on, including those inherited from its parent in a
+    /// split.
     pub(super) fn whole_changes(&self, scope: Scope, first: u64) -> Vec<Change> {
         let all = |ledger: &_| changes_with(ledger, first, ChangesFilter::WITH_INHERITED_ROWS);
         self.newest(scope, all).unwrap_or_default()
     }
 
-    /// Returns false for a ledger that shares the group of `scope` only until a split.
+    /// Returns whether the ledger with this number stays in the group of `scope` after all splits.
     pub(super) fn is_ledger_of(&self, scope: Scope, number: u32) -> bool {
         !self.plan.has_splits() || scope.cluster > 0 || number == ledger(scope, GROUPS)
     }

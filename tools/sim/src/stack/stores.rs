@@ -1,4 +1,5 @@
-//! The worlds in which the object store has the last copy of old rows, and does not always keep it.
+//! The worlds in which the object store has the only copy of a ledger's old rows, and sometimes loses
+//! it.
 //!
 //! One small cluster fills its ledgers until old history leaves the disks. The run then has a few
 //! *rounds*. In each, the operator carries out one of the [`procedures`] while [`faults`] strike. The
@@ -45,7 +46,8 @@ use crate::world::World;
 pub(crate) const TOPOLOGY: &str = "stores";
 pub(crate) const CLIENTS: usize = 3;
 
-/// The time between two steps of the load, the faults and the check of removals.
+/// The time between two steps. Each step sends requests, injects faults and checks the removals of
+/// files.
 const STEP_NS: u64 = 100 * MILLISECOND;
 /// The interval at which a wait polls its condition.
 const LOOK_NS: u64 = 500 * MILLISECOND;
@@ -54,7 +56,7 @@ const LOOK_NS: u64 = 500 * MILLISECOND;
 const SETTLED_NS: u64 = 120 * SECOND;
 /// A retention in seconds under which nothing of a run may expire.
 const DAY: u64 = 86_400;
-/// The number of rows that an index volume of the lowest height covers.
+/// The number of rows that the smallest index volume (an index over eight chapter files) covers.
 const VOLUME_ROWS: u64 = 8 * SMALL_CHAPTER_ROWS as u64;
 
 fn broken(promise: &str, how: impl Display) -> Broken {

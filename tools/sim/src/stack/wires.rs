@@ -60,7 +60,7 @@ impl Wires {
         }
     }
 
-    /// Takes all nodes to have this many cores at first, as a node's own process does.
+    /// Assumes at first that all nodes have this many cores, as a production node does.
     pub(super) const fn expecting(mut self, cores: u16) -> Self {
         self.cores.initial = cores;
         self

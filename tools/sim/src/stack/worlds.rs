@@ -1,4 +1,5 @@
-//! The worlds in which the campaign and the exam run the production stack.
+//! The worlds in which the campaign and the exam (the simulator's mutation test) run the production
+//! stack.
 
 use crate::chance::Chance;
 use crate::faults::Kind;
@@ -23,7 +24,7 @@ pub(super) enum Faults {
     Moving,
     /// Frequent short crashes, partitions, pauses and disk replacements.
     Storm,
-    /// Wrong clocks, and leadership transfers that can make such a node the leader.
+    /// Wrong clocks, and leadership transfers that can make a node with a wrong clock the leader.
     Clocks,
     /// All faults of the object store, with crashes and with stale leaders that still write to it.
     Store,
@@ -97,12 +98,13 @@ const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving
 /// twenty index volumes.
 const HORIZON_RATE: u64 = 40;
 
-/// Returns the size of each ledger's cache of old history. One step of every reader must fit into it,
-/// and those of a reconciliation between regions need the most.
+/// Returns the size of each ledger's cache of old history. It must hold what any read needs for one
+/// step. The reads of a reconciliation between regions need the most.
 pub(crate) fn cache_bytes(seed: u64) -> usize {
     let index = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
     let least = match HORIZON_WORLDS.get(index as usize) {
-        // These histories are longer, and a larger cache lets a reader request more pages at once.
+        // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
+        // at once.
         _ if seed >= super::FIRST_RULES_SEED => return 8 << 20,
         Some((2.., ..)) => 1 << 20,
         _ => 128 << 10,
@@ -258,7 +260,8 @@ pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action
     None
 }
 
-/// Returns whether the planted bug shows only if the horizon moves while a write waits for the store.
+/// Returns whether the planted bug shows only if more history leaves memory while a write waits for the
+/// object store.
 const fn needs_slow_store(_planted: &Planted) -> bool {
     #[cfg(feature = "mutants")]
     if let Some(crate::plan::Mutant::Books(mutant)) = _planted.mutant {

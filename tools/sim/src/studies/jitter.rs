@@ -15,7 +15,7 @@ use crate::world::World;
 
 const DRAW_NS: u64 = 50 * MILLISECOND;
 const DELAY_NS_MAX: u64 = 10 * SECOND;
-/// The time from one stopped leader to the next, in which the node returns and catches up.
+/// The time between the stops of two leaders, in which the stopped node returns and catches up.
 const STOPS_APART_NS: u64 = 40 * SECOND;
 
 /// The size of one run.
@@ -27,7 +27,7 @@ pub struct Size {
     pub scale_ms: u64,
     /// The minutes in which elections are counted.
     pub minutes: u64,
-    /// The number of leaders that are killed, and the number that lose their power.
+    /// The number of leaders that are killed. Equally many lose their power.
     pub stops: usize,
 }
 

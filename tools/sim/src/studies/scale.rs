@@ -1,8 +1,8 @@
 //! The study of a bank with 100 data centres in 20 countries.
 //!
-//! The clusters of a map are repeated until they have enough nodes. After a quiet time under load, the
-//! leaders of all clusters lose their power at the same time. The run then ends like any other,
-//! with recovery and the final checks.
+//! The clusters of a topology are repeated until there are enough nodes. After a time under load
+//! without faults, the leaders of all clusters lose their power at the same time. The run then ends
+//! like any other, with recovery and the final checks.
 
 use serde::Serialize;
 
@@ -65,7 +65,7 @@ impl std::fmt::Display for Figures {
     }
 }
 
-/// Runs the study once on this map, with at least `nodes` nodes.
+/// Runs the study once on this topology, with at least `nodes` nodes.
 ///
 /// # Errors
 /// Returns the first violation.

@@ -80,7 +80,8 @@ impl Every {
         instants.map(|instant| differs(instant) % i128::from(self.unit())) == [0, 0]
     }
 
-    /// Returns the length of which every boundary is a multiple on the zone's clocks.
+    /// Returns a length in nanoseconds such that every period begins at a multiple of it, in local
+    /// time.
     const fn unit(self) -> u64 {
         match self {
             Self::Length(nanos) => nanos,
@@ -154,7 +155,8 @@ mod tests {
         }
     }
 
-    /// The zones change by half an hour, at midnight, a minute after it, and by a whole day.
+    /// Besides an ordinary zone, the test has zones whose clocks change by half an hour, at midnight, a
+    /// minute after midnight, and by a whole day.
     #[test]
     fn periods_adjoin_and_divide_no_interval_wherever_the_clocks_change() {
         let zones =

@@ -1,16 +1,17 @@
-//! Checks that open chains are invisible to others, and that a request's chains keep their order.
+//! Checks that unfinished chains of linked transfers are invisible to other requests, and that a
+//! request's chains keep their order.
 //!
 //! - No account is overdrawn, and every change is one that a client or a reconciliation has caused.
-//! - A refusal for a balance, a closed account or a missing pending transfer is true of the posted
-//!   balances at some point between the request and the row that records the failed id. So no
-//!   transfer is refused because of a chain that is voided later, or for want of what its own chain
-//!   pays in.
+//! - A refusal for a balance, a closed account or a missing pending transfer is justified by the posted
+//!   balances at some point between the request and the row that records the failed id. So no transfer
+//!   is refused because of a chain that is voided later, or for lack of money that its own chain pays
+//!   in.
 //! - A chain sees the effects of all earlier chains of its request, and its rows follow theirs.
-//! - A failed chain spends only the id of the transfer that its answer blames.
+//! - A failed chain uses up only one id: that of the transfer which the answer names as the cause.
 //!
-//! A resolver or a reconciliation ends each transaction on its own. The last two checks therefore
-//! cover only *undisturbed* requests, which were answered before either could take part, and only
-//! the groups of the client's region.
+//! A resolver of abandoned transactions, or a reconciliation, ends each transaction without regard to
+//! the rest of its request. The last two checks therefore cover only *undisturbed* requests, which were
+//! answered before either could take part, and only the groups of the client's region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +59,7 @@ struct Judged<'a> {
 #[derive(Default)]
 pub(super) struct Requests {
     all: Vec<Request>,
-    /// For each group, the number after that of the latest change that was seen.
+    /// For each group, the number of the latest change that was seen, plus one.
     seen: BTreeMap<Scope, u64>,
     /// The payments that were sent in a request for several groups, and so may have been reserved.
     /// The value is a change number of the group, below which all changes preceded the first such
@@ -162,7 +163,8 @@ impl Payments {
         self.judge_accounts_found(world, bank)
     }
 
-    /// Checks that no split has hidden an account. Rules, other regions and restores may do that rightly.
+    /// Checks that no group split has made a transfer fail with `DebitAccountNotFound`. Runs with
+    /// rules, other regions or restores are skipped, because that status can be correct there.
     fn judge_accounts_found(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
         if !world.plan.has_splits()
             || world.plan.has_rules()
@@ -203,8 +205,8 @@ impl Payments {
         })
     }
 
-    /// Checks the refusals and the order of a request's transfers in one group. `denied` has the ids
-    /// of the transfers that were refused for want of a right.
+    /// Checks the refusals and the order of a request's transfers in one group. `denied` has the ids of
+    /// the transfers that were refused because the client lacked a permission.
     fn judge_request(
         &self,
         request: &Request,
@@ -225,7 +227,8 @@ impl Payments {
                 let how = "it was refused for a reason that the posted books never gave";
                 return Err(broken(scope, id, how));
             }
-            // A refusal for want of a right leaves the id free, so a later request may add its row.
+            // A refusal for a missing permission leaves the id free, so a later request may add its
+            // row.
             let adds_row = judged.status == CreateTransferStatus::Created
                 || judged.status.spends_id() && !denied.contains(&id);
             if let Some(&index) = journal

@@ -3,9 +3,9 @@
 //! - A restore leaves no payment within one cluster partial.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
-//! - No part of a posted payment is voided, unless the decider or the home group has lost its own
-//!   transfers. A second restore can then bring back a reservation, which is voided because that
-//!   group has recorded an abort.
+//! - No part of a posted payment is voided, unless the group that decides it or its home group (its
+//!   first group in the client's region) has lost its own transfers. A second restore can then bring
+//!   back a reservation, which is voided because that group has recorded an abort.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +65,8 @@ impl Payment {
 }
 
 impl Payments {
-    /// Checks that a payment of which a restored cluster has posted a part will become whole: the
-    /// other parts are posted, or they are reserved and their decider has decided to post.
+    /// Checks that a payment will become complete if a restored cluster has posted a part of it. The
+    /// other parts must be posted too, or be reserved with a recorded decision to post.
     pub(in crate::stack) fn judge_chains(
         &self,
         cluster: usize,

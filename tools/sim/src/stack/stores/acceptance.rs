@@ -1,6 +1,7 @@
 //! The operator's acceptance of lost rows, as `quorate backup accept-loss` carries it out, and its checks.
 //!
-//! - Every range of rows that a leader reports as lost includes a chapter of which no copy exists.
+//! - Every range of rows that a leader reports as lost includes a chapter (a file of old history) of
+//!   which no copy exists.
 //! - An old transfer is missed by a lookup or created again only if such a range covers its id and
 //!   its time.
 
@@ -19,8 +20,9 @@ use crate::verdict::{Broken, Scope};
 
 const WAY_OUT: &str = "a loss can be accepted";
 
-/// Returns the height of the volume that a file belongs to, or 0 for a chapter. The numbers of a volume's
-/// files are described in docs/internals/formats-ledger.md.
+/// Returns the height of the index volume that a file belongs to, or 0 for a chapter. A volume of
+/// height 1 indexes eight chapters, and a higher one eight volumes. File numbers are described in
+/// docs/internals/formats-ledger.md.
 const fn height_of(file: u64) -> u64 {
     file >> 59 & 15
 }

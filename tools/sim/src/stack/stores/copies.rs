@@ -1,13 +1,15 @@
-//! Knows which disks have an intact copy of each chapter, and checks every removal of a copy.
+//! Tracks which disks have an intact copy of each chapter (an immutable file of history), and checks
+//! every removal of a copy.
 //!
 //! - A node removes a chapter of old history only while its own store has an intact copy that the
 //!   keys can decrypt. The node is not blamed if a fault destroys that copy just after the node has
 //!   read it.
 //! - No node deletes the store's last intact copy of a chapter.
-//! - No node changes the store of another timeline.
+//! - No node changes the store of another timeline, that is, of a cluster with a different line of
+//!   descent.
 //!
-//! A chapter's true content is what the first disk had. No check here relies on the product's own
-//! reports.
+//! A chapter's true content is that of the first copy seen on any disk. No check here relies on the
+//! product's own reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +44,8 @@ pub(super) struct Copies {
 /// The intact chapters on one node.
 #[derive(Default)]
 struct Disk {
-    /// The number of steps that the node's archives had performed at the last look.
+    /// The number of steps that the node's local file stores had performed when they were last
+    /// inspected.
     steps: Option<u64>,
     /// Each chapter, and whether it belongs to the old history and not to a snapshot.
     chapters: BTreeMap<File, bool>,

@@ -44,7 +44,8 @@ pub(super) struct Faults {
     /// The scheduled ends of object store faults. An entry without a kind makes hidden objects
     /// visible again.
     ends: Vec<(u64, SimObjectStore, Option<Kind>)>,
-    /// True if a fault may have delayed a node between a read and a removal.
+    /// True if a fault may have delayed a node between reading the store's copy of a file and removing
+    /// its own.
     pub(super) has_delayed: bool,
     /// True if nodes may have written to a store whose objects were all hidden.
     pub(super) has_hidden_all: bool,

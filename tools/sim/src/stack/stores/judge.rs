@@ -2,10 +2,11 @@
 //!
 //! - A node that reports no problem has every old row on its disk or in its own store.
 //! - Nodes with different stores make the cluster unhealthy.
-//! - With the right settings, the store gets back what a node or the log has, a node without a limit gets
-//!   back all its files, and the cluster is healthy.
+//! - With the right settings, the store gets back every file that a node has or that can be rebuilt
+//!   from the log, a node without a disk limit gets back all its files, and the cluster is healthy.
 //! - Rows that nobody has are reported.
-//! - In the end the backup restores all rows, and an early time unless that has expired.
+//! - In the end the backup can restore all rows, and also the state at an early time of the run unless
+//!   that time has expired.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,8 @@ const REPAIRED: &str = "what anybody has comes back";
 const RESTORABLE: &str = "the backup can be restored";
 
 impl World {
-    /// Returns the highest horizon that a running node knows of a group.
+    /// Returns the highest horizon (the row at which old history ends) that any running node reports
+    /// for a group.
     pub(super) fn horizon_of(&self, group: u64) -> u64 {
         let reports =
             (self.nodes.iter()).filter_map(|node| node.old_history(Scope { cluster: 0, group }));
@@ -238,8 +240,8 @@ impl StoreRun<'_> {
         Ok(())
     }
 
-    /// Checks that the store gets back the index of a volume that has lost single chapters, if a disk has
-    /// it. A restore cannot make such a file again.
+    /// Checks that the store gets back an index file that a disk still has, if only some of the
+    /// chapters that it covers are lost. A restore cannot rebuild such an index.
     fn judge_irreplaceable_indexes(&self) -> Result<(), Broken> {
         let stored = self.store.readable();
         let mut missing = self.copies.stored.difference(&stored);

@@ -1,8 +1,8 @@
 //! The requests of a world whose store loses objects.
 //!
-//! One client sends batches of valid transfers, one after the other, so the n-th transfer of a group
-//! is its n-th row until one is paid twice. Another repeats and reads old transfers. The third is the
-//! operator's.
+//! One client sends batches of valid transfers, one after the other, so the n-th transfer of a group is
+//! its n-th row, until some transfer is booked twice. A second client repeats and reads old transfers.
+//! The third is the operator's.
 
 use std::collections::BTreeMap;
 

@@ -32,7 +32,7 @@ pub(super) enum Procedure {
     MoveStore,
     /// Gives one node an empty store.
     GiveEmptyStore,
-    /// Gives nodes the store of another timeline with the same cluster number.
+    /// Gives nodes the store of a different cluster that has the same cluster number.
     GiveUsedStore,
     /// Starts nodes without a store.
     DropStore,
@@ -121,7 +121,8 @@ impl StoreRun<'_> {
     }
 
     /// Does what `status` and the manual say about a store that nodes wrote to while it was hidden or
-    /// unmounted. It may have been founded a second time, or have manifests that contradict each other.
+    /// unmounted. The store may have been initialised a second time, or have manifests that contradict
+    /// each other.
     pub(super) fn follow_advice(&mut self) -> Result<(), Broken> {
         let status = self.world.status_text(0);
         if status.contains("put that one back, or restart the node") {
@@ -136,8 +137,8 @@ impl StoreRun<'_> {
         }
     }
 
-    /// Returns whether a move is under way that has yet to copy some chapter. Nodes read only one
-    /// previous store, so no further move may begin until then.
+    /// Returns whether a move to a new store has yet to copy some chapter. Nodes read only one previous
+    /// store, so no further move may begin until all are copied.
     fn needs_previous_store(&self) -> bool {
         self.world.nodes[0].previous_store.is_some()
             && !self.only_beyond(&self.store.readable()).is_empty()
