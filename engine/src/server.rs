@@ -73,7 +73,7 @@ impl Server {
         self.gateway
     }
 
-    /// Returns the recorder to which the HTTP API adds the times of its requests.
+    /// Returns the recorder to which the HTTP API adds the latencies of its requests.
     #[doc(hidden)]
     #[must_use]
     pub fn front_ends(&self) -> FrontEnds {
@@ -125,7 +125,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.stopper.stop();
-        // The node has logged any error.
+        // Ignore the result, because the node has already logged any error.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

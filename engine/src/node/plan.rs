@@ -48,8 +48,9 @@ impl Plan {
     ) -> Result<Self, EngineError> {
         let of_gateway = security.of_gateway(options.tigerbeetle.as_ref())?;
         let addresses = addresses.or(Addresses::read(dir)?);
-        // The other nodes' cores are unknown here. So their ports are checked with the smaller of this
-        // node's number and the number with which the cluster was formatted.
+        // The other nodes' numbers of cores are unknown here. So their ports are checked for this
+        // node's number of cores or for the number with which the cluster was formatted, whichever is
+        // smaller.
         let (cores, mut layout) = (layout.cores, layout.clone());
         layout.cores = cores.min(founding_cores);
         let mut layout = addresses.apply(&layout)?;
@@ -148,8 +149,8 @@ impl NodeBuilder {
     }
 }
 
-/// Returns the warning about an address for a node that the layout lacks. It is no error, because
-/// operators hand out the address of a new node before or after they add it.
+/// Returns the warning about an address for a node that is not in the layout. This is no error, because
+/// operators may configure a new node's address either before or after they add the node.
 pub(super) fn not_in_layout(node: NodeId) -> String {
     format!(
         "node {node} is not in the layout, so its address counts only if `quorate cluster members` adds or has added that node"

@@ -116,7 +116,7 @@ impl Security {
     /// Returns the gateway's routing state for remote regions, if the node belongs to a region.
     ///
     /// # Errors
-    /// Returns `Region` if the map lacks the cluster.
+    /// Returns `Region` if the map of regions does not list this cluster.
     pub(crate) fn remote_regions(
         &self,
         layout: &Layout,
@@ -142,14 +142,14 @@ impl Security {
         })
     }
 
-    /// Returns the rules by which the gateway admits clients. It also accepts plain TCP from local
-    /// users, because TigerBeetle's clients do not support TLS. If no users are listed, it admits
-    /// all local users if it listens on the loopback, and otherwise only root and the node's own
-    /// user.
+    /// Returns the rules by which the gateway admits clients. The gateway also accepts plain TCP from
+    /// local users, because TigerBeetle's clients do not support TLS. If no users are listed, a gateway
+    /// on a loopback address admits all local users, and any other gateway admits only root and the
+    /// node's own user.
     ///
     /// # Errors
-    /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
-    /// and without the option that allows it.
+    /// Returns `DoorElsewhere` if the gateway would listen on a non-loopback address without
+    /// certificates and without the option that allows it.
     pub(crate) fn of_gateway(
         &self,
         options: Option<&GatewayOptions>,
@@ -402,7 +402,8 @@ fn open_locally(address: SocketAddr) -> Trouble {
     }
 }
 
-/// Reports invalid new files of a certificate, and a certificate that expires soon.
+/// Reports certificate files that have changed but cannot be loaded, and a certificate that expires
+/// soon.
 fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     if let Some(trouble) = tls.trouble() {
         found.push(Trouble {

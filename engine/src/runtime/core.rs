@@ -219,8 +219,8 @@ impl Cores {
         self.stopper.stop();
         while self.running > 0 {
             match self.news.recv() {
-                // This core was not woken by `stop`, and may have checked the stop flag before it
-                // was set.
+                // Wake this core, because `stop` did not, and the core may have checked the stop flag
+                // before it was set.
                 Ok((_, News::Started(wake))) => wake.wake(),
                 Ok((_, News::Ended(_))) => self.running -= 1,
                 Err(_) => break,

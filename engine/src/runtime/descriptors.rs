@@ -1,4 +1,5 @@
-//! Raises the limit of open files, since each connection, segment and chapter needs one.
+//! Raises the limit of open files, since each connection, log segment and chapter file needs a
+//! descriptor.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -1,4 +1,5 @@
-//! Drivers: one thread per core that waits for I/O and timers, then runs a turn of its shard.
+//! A driver is a core's thread. It waits for I/O and timers, and then runs a *turn*, which is one pass
+//! of the shard's event loop.
 //!
 //! - A driver has no policy: it handles sockets, timers and threads, and the shard handles frames
 //!   and records. The same shard runs under every driver and in the simulator.
@@ -48,7 +49,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// The deadline of a core that has none.
+/// The value that stands for "no deadline".
 const NEVER: Time = Time(u64::MAX);
 
 /// The work that a driver runs on a core, normally a shard.
@@ -69,7 +70,8 @@ pub trait Turn {
         false
     }
 
-    /// Returns the reason why the shard stopped, if it must not store the data of its cluster.
+    /// Returns the reason why the shard stopped, if it stopped because this node is not allowed to
+    /// store the cluster's data.
     fn refusal(&self) -> Option<io::Error> {
         None
     }

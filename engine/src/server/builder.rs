@@ -89,8 +89,8 @@ impl ServerBuilder {
 
     /// Sets the node's number of cores. With `None`, the node keeps the number that it has.
     ///
-    /// If the number is new, the start first copies the logs and moves each group's files to its new
-    /// core. The other nodes may have other numbers of cores. This needs level 6.
+    /// If the number has changed, the start first copies the logs and moves each group's files to its
+    /// new core. The other nodes may have other numbers of cores. A change needs format level 6.
     pub fn cores(mut self, cores: impl Into<Option<u16>>) -> Self {
         self.node = self.node.cores(cores);
         self
@@ -110,8 +110,9 @@ impl ServerBuilder {
         self
     }
 
-    /// Declares that the disk is new, or accepts the loss of halted groups. The declaration holds
-    /// for the first start only, and not for files that are lost while the server runs.
+    /// Declares that the disk is new, or accepts the data loss that has halted some groups. The
+    /// declaration holds for the first start only, and not for files that are lost while the server
+    /// runs.
     pub fn losses(mut self, losses: Losses) -> Self {
         self.node.losses = losses;
         self
@@ -123,8 +124,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Limits the memory for transfers that are not yet in a chapter on disk. `None` means 512 MiB
-    /// for each core, but at most an eighth of the machine's memory.
+    /// Limits the memory for transfers that are not yet written to a chapter (an immutable file on the
+    /// disk). `None` means 512 MiB for each core, but at most an eighth of the machine's memory.
     pub fn transfer_memory(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
         self.memory.transfers = bytes.into();
         self
@@ -146,9 +147,9 @@ impl ServerBuilder {
         Ok(self)
     }
 
-    /// Sets the memory in which all cores together cache old history. The default is a quarter of
-    /// the machine's memory. The cache fills only when old history is read, or when transfer ids
-    /// are random.
+    /// Sets the memory in which all cores together cache old history (past transfers that are otherwise
+    /// not kept in memory). The default is a quarter of the machine's memory. The cache fills only when
+    /// old history is read, or when transfer ids are random.
     pub fn history_cache(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
         self.memory.history_cache = bytes.into();
         self
@@ -221,7 +222,8 @@ impl ServerBuilder {
             .spawn(move || {
                 self.run(|node| {
                     let gateway = node.gateway().map(Gateway::address);
-                    // Nobody listens after the first start.
+                    // Only the first start has a receiver, so the send fails harmlessly after a
+                    // restart.
                     let _ = started.send((node.layout().clone(), gateway));
                 })
             });

@@ -2,13 +2,14 @@
 //! store.
 //!
 //! A chapter is lost if no node and no store has it. The thread works for the groups that its node
-//! leads, on one at a time and at the lowest priority. It only stores the chapter. The maintenance
-//! of the group's index volumes then finds it there, and verifies it like any other.
+//! leads, on one at a time and at the lowest priority. It only uploads the rebuilt chapter. The
+//! maintenance of the group's index volumes (the indexes over its chapters) then finds the chapter in
+//! the store, and verifies it like any other.
 //!
-//! - The replay's files are in a folder of their own, under a key that is never stored if the node
-//!   has keys. The work is given up before it fills the disk.
-//! - It writes into the store only while the node's own uploads are allowed.
-//! - A node that stops does not wait for it.
+//! - The thread replays the log into a separate folder. If the node has keys, these files are encrypted
+//!   with a key that is never stored. A replay is abandoned before it fills the disk.
+//! - The thread writes to the store only while the node's own uploads are allowed.
+//! - A node that stops does not wait for a replay to finish.
 //! - The node's status reports each failed attempt. `quorate backup accept-loss` waits for that
 //!   report.
 
@@ -75,14 +76,15 @@ pub(super) struct Rebuilding {
 
 /// Removes the files of a replay that was interrupted.
 pub(super) fn tidy(dir: &Path) {
-    // The folder is usually absent, and a later start tries again.
+    // Ignore errors: the folder is usually absent, and otherwise a later start tries again.
     let _ = fs::remove_dir_all(dir.join(FOLDER));
 }
 
 /// The reason why an attempt has ended without its chapters, as it is logged.
 type Failure = Box<dyn std::error::Error>;
 
-/// The error for an empty previous store, whose chapters and log could therefore not be examined.
+/// The error for an empty store at the address `--cold-previous`, whose chapters and log could
+/// therefore not be examined.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} in --cold-previous is empty; check its address, and that its share is mounted")]
 struct EmptyStore(String);
@@ -155,7 +157,7 @@ impl Rebuilding {
         log::info!(target: TARGET,
             "no node and no store has chapter {chapter} of group {group}, so this node replays the stored log to rebuild it"
         );
-        // The thread of an earlier start may still be ending in a folder of its own.
+        // Use a new folder, because the thread of an earlier start may still be using its own.
         let scratch = (self.dir.join(FOLDER)).join(SystemClock.wall().to_string());
         let watch = Watch {
             rebuilding: self,
@@ -195,8 +197,8 @@ impl Rebuilding {
         with_sessions(GroupId(group), ledger)
     }
 
-    /// Returns the cluster whose log the previous store has, and the time up to which that log
-    /// belongs to this cluster's timeline.
+    /// Returns the number of the cluster whose log is in the previous object store, and the time up to
+    /// which that log is also this cluster's history.
     async fn timeline_in_previous(&self, store: &Store) -> Result<(u64, u64), Failure> {
         let route = catalog::route(store, None).await?;
         let (cluster, own) = (route.moment.source().cluster, self.node.layout.cluster);

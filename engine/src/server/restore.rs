@@ -1,6 +1,7 @@
 //! Restores a backup into the data folder of a node of a new cluster, and keeps a standby.
 //!
-//! Every node of the new cluster restores the same time, and is then started like any other.
+//! Every node of the new cluster is restored to the same point in time, and is then started like any
+//! other.
 //!
 //! ```no_run
 //! use engine::Server;
@@ -19,8 +20,8 @@
 //!   can be repeated, and keeps the files that it has fetched.
 //! - A standby is a restore that does not finish: [`follow`] applies each new restore point, and
 //!   [`restore`] on the same folder takes over.
-//! - A restore produces the requested time with its whole history, or fails. It goes back to an
-//!   earlier time only if that time is named.
+//! - A restore produces the state at the requested time with its whole history, or fails. It never
+//!   falls back to an earlier time unless the caller names that time.
 
 mod copy;
 mod core;
@@ -107,8 +108,9 @@ pub fn is_unfinished(dir: &Path) -> bool {
 /// without the store.
 ///
 /// # Errors
-/// Fails if the options, the folder or the store cannot be used, or if the time is not kept. Without `at`, it
-/// also fails if the newest restore point is lost, or is earlier than the standby's state.
+/// Fails if the options, the folder or the store cannot be used, or if the backup does not cover the
+/// time. Without `at`, it also fails if the newest restore point is lost, or is earlier than the
+/// standby's state.
 pub fn restore(
     options: &RestoreOptions,
     at: Option<u64>,
@@ -160,7 +162,8 @@ fn restore_saved(
     run.finish().map(Some)
 }
 
-/// Restores a time from the store. `earlier` is the record that the folder had.
+/// Restores a point in time from the store. `earlier` is the record that an unfinished restore has left
+/// in the folder.
 fn restore_stored(
     options: &RestoreOptions,
     earlier: Option<&Record>,
@@ -243,9 +246,10 @@ pub fn follow(
     run.checkpoint()
 }
 
-/// Saves the state of a standby that ends with an error, because the store may not have it.
+/// Saves the state of a standby that ends with an error, because the store may be unable to restore
+/// that state.
 fn keeping_state(run: &mut RestoreRun<'_>, mut error: RestoreFailure) -> RestoreFailure {
-    // The error that ends the standby says more than a failure to save.
+    // Ignore a failure to save, because the error that ends the standby is more informative.
     let _ = run.checkpoint();
     if let RestoreFailure::OtherHistory { saved_at, .. } = &mut error {
         *saved_at = run.saved_at();

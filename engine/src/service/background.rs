@@ -69,7 +69,8 @@ impl Calls {
         self.shared.directory.borrow().groups()
     }
 
-    /// Returns the newest version of the directory that the service knows.
+    /// Returns the newest version of the directory (the assignment of ledgers to groups) that the
+    /// service knows.
     pub(crate) fn directory(&self) -> Rc<Directory> {
         self.shared.directory.borrow().clone()
     }
@@ -147,7 +148,8 @@ impl Calls {
             return Bytes::new();
         };
         if map.has_lost(cluster) {
-            // A region that the map declares lost is treated as if it had come back with empty disks.
+            // A region that the map of regions declares lost is treated as if it had come back with
+            // empty disks.
             let count = call.body.len() / size_of::<Resolve>();
             return Answer::default().as_bytes().repeat(count).into();
         }
@@ -188,8 +190,9 @@ impl std::fmt::Debug for Runner {
 }
 
 impl Runner {
-    /// Creates a runner without procedures for the node at the index `node_index`. The ids of its requests follow
-    /// `first_id`, and the peering ports of a map get their node indexes as in [`Coordinator::in_region`].
+    /// Creates a runner without procedures for the node at the index `node_index`. The ids of its
+    /// requests begin after `first_id`. The peering ports in the map of regions get their node indexes
+    /// as in [`Coordinator::in_region`].
     #[must_use]
     pub fn new(
         layout: &Layout,
@@ -228,7 +231,7 @@ impl Runner {
         self.caller = Some(caller);
     }
 
-    /// Returns the caller whose name must accompany the request with this id.
+    /// Returns the caller in whose name the request with this id must be sent.
     #[must_use]
     pub fn caller_of(&self, id: u64) -> Option<Caller> {
         self.caller.filter(|_| self.open.contains_key(&id))

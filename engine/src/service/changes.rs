@@ -35,7 +35,8 @@ pub enum ChangesError {
          ledger; read it again from an earlier cursor"
     )]
     UnknownCursor(Cursor),
-    /// This group does not contain the last event that a [`Position`] has seen of it.
+    /// This group does not contain the event that a [`Position`] records as the last one read from the
+    /// group.
     #[error(
         "group {0} does not contain what this cursor has seen of it: the ledger was restored from a \
          backup, the cursor is that of another cluster, or the client may no longer read that change's \
@@ -79,8 +80,8 @@ pub trait Source {
     /// Fails if the group cannot be read.
     fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError>;
 
-    /// Returns a directory with all reassignments that concern a group, or `None` if there are none. The one for
-    /// group 0 has those of all groups.
+    /// Returns a directory with all reassignments of ledgers that concern this group, or `None` if
+    /// there are none. The directory of group 0 has the reassignments of all groups.
     #[doc(hidden)]
     fn reassignments(&mut self, group: GroupId) -> Result<Option<Directory>, ClientError> {
         match self.query(group, GET_DIRECTORY, &[]) {

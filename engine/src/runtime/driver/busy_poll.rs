@@ -67,8 +67,8 @@ impl BusyPoll {
         self.last
     }
 
-    /// Yields to other threads between two turns of a busy thread, because they may produce what it
-    /// waits for.
+    /// Yields the CPU between two turns of a busy event loop, because other threads may produce the
+    /// events that the loop waits for.
     pub(crate) fn give_way() {
         thread::yield_now();
     }

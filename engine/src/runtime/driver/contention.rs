@@ -2,8 +2,8 @@
 //!
 //! - Nodes in other containers may pin a core to the same processor, and are invisible here. But
 //!   the kernel counts how long a thread was ready to run and waited.
-//! - Checked once a second while there is work. Two busy cores on one processor wait half of the
-//!   time each; occasional other work causes short waits only.
+//! - The check runs once a second while there is work. Two busy cores on one processor each wait half
+//!   of the time, whereas occasional other work causes only short waits.
 //! - An unpinned core stays unpinned: the scheduler places it. A core whose processor an operator
 //!   named stays pinned.
 #![expect(unsafe_code, reason = "the processors of a thread have no safe call")]
@@ -16,7 +16,8 @@ use raft::ids::Time;
 
 /// The interval between checks, in nanoseconds.
 const LOOK_NS: u64 = 1_000_000_000;
-/// A check later than this followed an idle period and is ignored.
+/// A check that comes more than this long after the previous one follows an idle period, and is
+/// ignored.
 const REST_NS: u64 = 2 * LOOK_NS;
 /// The CPU is contended if the thread waited for it for more than `1 / WAITED_PART` of the time.
 const WAITED_PART: u64 = 3;

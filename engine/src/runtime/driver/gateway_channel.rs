@@ -33,8 +33,8 @@ const LOOK_BYTES: usize = 8 << 20;
 /// The maximum number of requests that one poll takes from a gateway thread.
 const POLL_REQUESTS_MAX: usize = 1024;
 
-/// Both directions between one core and the gateway. One per core of a node with a gateway; cloning
-/// clones the handle.
+/// The two-way channel between one core and the gateway. If the node has a gateway, each core has one
+/// channel. Clones share the same queues.
 #[derive(Clone, Debug)]
 pub struct GatewayChannel {
     pairs: Arc<[QueuePair]>,

@@ -87,7 +87,8 @@ pub(crate) fn run<B: Build>(
 fn executor(config: &CoreConfig) -> Result<LocalExecutor, EngineError> {
     let core = config.core;
     ensure_locked_memory(core)?;
-    // Without /sys, as in a chroot, glommio panics when it is to pin a thread.
+    // glommio panics if it has to pin a thread without /sys, as in a chroot, so the core then stays
+    // unpinned.
     let cpu = config.cpu.filter(|_| glommio::CpuSet::online().is_ok());
     let placement = cpu.map_or(Placement::Unbound, Placement::Fixed);
     let builder = LocalExecutorBuilder::new(placement)

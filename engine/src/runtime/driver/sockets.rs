@@ -158,7 +158,8 @@ impl Transport for Sockets {
     }
 
     fn close(&mut self, connection: ConnectionId) {
-        // The channel stays open: unanswered requests are repeated.
+        // Only sockets are closed. The channel to the gateway stays open, and the gateway repeats its
+        // unanswered requests.
         self.tcp.borrow_mut().close(connection);
     }
 

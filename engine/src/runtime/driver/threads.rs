@@ -2,8 +2,8 @@
 //! or a timer wakes it.
 //!
 //! - For machines where io_uring is forbidden or missing.
-//! - No wake-up is lost: the waker is a counter in the kernel, and it does not sleep while the
-//!   transport has events that a turn itself caused.
+//! - No wake-up is lost: the waker is a counter in the kernel, and the thread does not sleep while the
+//!   transport has events that the shard itself has caused.
 
 use std::net::TcpListener;
 use std::sync::Arc;

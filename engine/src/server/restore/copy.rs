@@ -56,9 +56,9 @@ impl GroupCopy {
     }
 
     /// Replays the group's log up to the backup barrier (the log entry that the restore point of
-    /// `route` names), and compares the state's digest with the cluster's. `progress` is called
-    /// with the bytes of each step. Like a restore, it does without an object that is lost if it
-    /// can, and logs that.
+    /// `route` names), and compares the state's digest with the cluster's. `progress` is called with
+    /// the bytes of each step. Like a restore, the replay works around a lost object if it can, and
+    /// logs the loss.
     ///
     /// # Errors
     /// Fails if an object or the folder cannot be used, or if the digests differ.

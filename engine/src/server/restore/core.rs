@@ -1,4 +1,5 @@
-//! The part of a restore that belongs to one core: its archive and the replays of its groups.
+//! The part of a restore that belongs to one core: its archive of snapshots and chapter files, and the
+//! log replays of its groups.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,8 @@ use crate::storage::log;
 /// The function that creates the empty state machine of a group.
 pub(super) type NewMachine<'a> = &'a (dyn Fn(u64) -> Sessions<Ledger> + Sync);
 
-/// The treatment of the old history.
+/// How a restore treats the old history, which is the past transfers that a node does not keep in
+/// memory.
 #[derive(Clone, Copy)]
 pub(super) struct OldHistory {
     /// True if it is copied to the disk, instead of being left in the store.
@@ -39,7 +41,7 @@ impl OldHistory {
     }
 }
 
-/// The target of a core's groups, and the options for reaching it.
+/// The point in the backup to which a core's groups are restored, and the options for reaching it.
 #[derive(Clone, Copy)]
 pub(super) struct Goal<'a> {
     pub(super) route: &'a Route,

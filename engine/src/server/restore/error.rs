@@ -72,7 +72,8 @@ pub enum RestoreFailure {
         /// The time of the folder's state, if it has saved one.
         saved_at: Option<u64>,
     },
-    /// Neither the store nor its log has a chapter of the old history.
+    /// A chapter (a file of old transfers) is missing from the store, and cannot be rebuilt from the
+    /// stored log.
     #[error(
         "{cause}; it has old transfers of group {group}, which the stored log cannot give either"
     )]
@@ -97,7 +98,7 @@ pub enum RestoreFailure {
     )]
     #[doc(hidden)]
     SiteForbidden(String),
-    /// The store cannot be used, and the standby has left old history there.
+    /// The store cannot be used, and the standby needs old transfers that it has not copied from there.
     #[error(
         "{cause}; this standby has left old transfers in the store, and cannot take over without it"
     )]
@@ -134,8 +135,8 @@ impl RestoreFailure {
         }
     }
 
-    /// Adds the time of a standby's checkpoint to a store's failure, as a time that can still be
-    /// restored, unless the failure already suggests a later one.
+    /// Extends a store's error with the time of the standby's checkpoint, which can still be restored.
+    /// An error that already suggests a later time is left unchanged.
     pub(super) fn offering(self, saved_at: Option<u64>) -> Self {
         let is_offered = |saved_at: &u64| match &self {
             Self::Route(RouteError::TooEarly { .. } | RouteError::Gap { .. }) => false,

@@ -45,10 +45,10 @@ pub struct RestoreOptions {
     /// True if the old history stays in the store, and is not copied to the folder. The new nodes
     /// then need [`crate::ServerBuilder::cold_previous`].
     pub is_in_place: bool,
-    /// True if a restore in place goes on although chapters of the old history are lost for good.
-    /// It reports them as [`super::Progress::Lost`].
+    /// True if a restore with `is_in_place` continues although chapters (files of old transfers) are
+    /// permanently lost. It reports them as [`super::Progress::Lost`].
     pub accepts_loss: bool,
-    /// The site of a standby, which the rules must permit if they list sites.
+    /// The site of a standby. If the data residency rules list sites, they must permit this one.
     pub location: String,
 }
 
@@ -85,7 +85,8 @@ impl RestoreOptions {
     /// except for keys, `accounts_dir`, `is_in_place`, `accepts_loss` and `location`.
     ///
     /// # Errors
-    /// Fails with `NoStandby` or `Finished` if the folder holds no such thing.
+    /// Fails with `NoStandby` or `Finished` if the folder holds neither a standby nor an unfinished
+    /// restore.
     pub fn of_standby(dir: &Path) -> Result<Self, RestoreFailure> {
         let record = Record::read(dir)?;
         let record = record.ok_or_else(|| RestoreFailure::NoStandby(dir.to_owned()))?;

@@ -1,9 +1,9 @@
 //! The file `restore.json`, which marks a folder as an unfinished restore, and the file
 //! `take-over`, which signals a standby to stop.
 //!
-//! The record is written before any other file of a restore, and is removed once the folder's
-//! description has been written. It holds the standby's checkpoint, so that all groups change to a
-//! new one at once.
+//! The *record*, `restore.json`, is written before any other file of a restore, and is removed once the
+//! folder's description has been written. It holds the standby's checkpoint, so that all groups switch
+//! to a new checkpoint atomically.
 
 use std::path::Path;
 use std::time::Duration;
@@ -53,7 +53,8 @@ impl Backup {
     }
 }
 
-/// The restore point that a folder has reached, by which it recognizes its timeline in a store.
+/// The restore point that a folder has reached. It shows whether a store holds the same timeline (fork
+/// of the cluster) as the folder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Reached {
     pub(super) time: u64,
@@ -159,7 +160,8 @@ impl Record {
         self.manifests().map(|(time, _)| time)
     }
 
-    /// Returns the index that each group of the checkpoint has applied, or nothing without one.
+    /// Returns the index that each group of the checkpoint has applied, or an empty list if there is no
+    /// checkpoint.
     pub(super) fn applied(&self) -> Vec<u64> {
         let manifests = self.manifests().into_iter().flat_map(|(_, all)| all);
         let resumed = manifests.map(|one| Replay::<Sessions<Ledger>>::resume(one, 1, 0));
@@ -218,7 +220,7 @@ pub(super) fn lock(dir: &Path, takes_over: bool) -> Result<Lock, RestoreFailure>
             }
             Err(error) => return Err(error.into()),
             Ok(lock) => {
-                // The request is usually absent.
+                // Ignore errors, because the file `take-over` is usually absent.
                 let _ = fs::remove_file(&request);
                 return Ok(lock);
             }

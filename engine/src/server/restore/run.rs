@@ -46,7 +46,8 @@ pub(super) struct RestoreRun<'a> {
     time: Option<u64>,
     /// The last restore point that all groups have reached.
     reached: Option<Reached>,
-    /// False for a standby, which cannot afford a snapshot to verify each restore point.
+    /// True if the run completes the restore. It is false for a standby, which cannot afford to take a
+    /// snapshot to verify each restore point.
     finishes: bool,
     keys: Option<FolderKeys>,
     _lock: Lock,
@@ -78,7 +79,7 @@ impl<'a> RestoreRun<'a> {
             (record.checkpoint, record.reached) = (earlier.checkpoint, earlier.reached);
             record.history = earlier.history;
         }
-        // The record comes first, because the folder must never hold other files without it.
+        // Write `restore.json` first, because the folder must never hold other files without it.
         if !Record::exists(dir) {
             record.write(dir)?;
         }
@@ -359,7 +360,8 @@ impl<'a> RestoreRun<'a> {
         }
         folder::describe_restored(dir, &self.format, origin, self.keys.is_some())?;
         Record::remove(dir);
-        // The checkpoint was needed until now. If its files stay, the node deletes them.
+        // Delete the checkpoint's files, which were needed up to this point. If that fails, the node
+        // deletes them.
         let _ = self.cores.iter_mut().try_for_each(Core::tidy);
         Ok(origin)
     }

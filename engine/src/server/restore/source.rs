@@ -25,7 +25,8 @@ use crate::storage::keys::{Provider, read_cold_keys};
 /// take about two seconds if the store refuses connections. Downloads retry as usual.
 const ROUTE_ATTEMPTS: u32 = 5;
 
-/// The longest time between two polls of a procedure, in nanoseconds.
+/// The longest time between two polls of a procedure (an `async` function that uses the store), in
+/// nanoseconds.
 const POLL_NS_MAX: u64 = 50_000_000;
 
 /// The number of low bits of a token that a procedure may use.
@@ -51,7 +52,7 @@ struct Access {
 
 struct ReadOnly {
     remote: Remote,
-    /// The number of the current procedure. It keeps the late answers of earlier ones apart.
+    /// The number of the current procedure, by which late answers to earlier procedures are recognized.
     procedure: u64,
     refused: Vec<Ended>,
 }
@@ -100,7 +101,7 @@ impl Source {
     }
 
     fn with(access: Access) -> Result<Self, RestoreFailure> {
-        // A missing folder would look like an empty store.
+        // Refuse a missing folder, which would otherwise look like an empty store.
         if let Location::Folder(folder) = &access.location
             && !folder.is_dir()
         {

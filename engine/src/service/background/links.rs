@@ -20,7 +20,7 @@ use crate::service::gateway::limits::SWEEP_NS;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::region::remote::RemoteRegions;
 
-/// The token of the one other source for which the thread may wait.
+/// The poll token for one further event source on which the thread may wait, besides its connections.
 pub(crate) const OTHER_SOURCE: Token = Token(usize::MAX);
 
 /// The connections of one thread.

@@ -5,9 +5,9 @@
 //! 120000-0-5f3c09d1a2b47e66   the change's number, the distance to its anchor, and a hash of both
 //! ```
 //!
-//! A change with a timestamp is unique to one timeline. The change that records a failed transfer
-//! id has no timestamp, and could recur under the same number after a restore. The hash therefore
-//! also covers the *anchor*, which is the latest change with a timestamp.
+//! A change with a timestamp never recurs after a restore. The change that records a failed transfer id
+//! has no timestamp, and could recur under the same number. The hash therefore also covers
+//! the *anchor*, which is the latest change with a timestamp.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,8 +27,8 @@ pub struct Cursor {
 
 impl Cursor {
     /// Checks that `found`, the ledger's change with this cursor's number, is the change that the
-    /// cursor was made for. Returns its anchor if so, and `None` if the ledger has another
-    /// timeline. `read` returns the ledger's change with a given number.
+    /// cursor was made for. Returns its anchor if so, and `None` if the ledger's history has diverged.
+    /// `read` returns the ledger's change with a given number.
     ///
     /// # Errors
     /// Returns the error of `read`.

@@ -49,8 +49,8 @@ impl Event {
         }
     }
 
-    /// Returns the transfer, the expiry, the change of a credit limit, or the id that a failed
-    /// transfer has spent.
+    /// Returns the transfer, the expiry, the change of a credit limit, or the id that a failed transfer
+    /// has spent (made unusable).
     #[must_use]
     pub const fn change(&self) -> Option<&ChangeEvent> {
         match &self.0 {
@@ -91,7 +91,8 @@ pub struct Stream {
     position: Position,
     pages: Vec<Page>,
     ahead: usize,
-    /// The version of the directory under which all pages were read.
+    /// The version of the directory (the assignment of ledgers to groups) under which all pages were
+    /// read.
     directory: Directory,
     /// The groups that have events in their page, by the timestamp of the first.
     ready: BinaryHeap<Reverse<(u64, usize)>>,
@@ -211,7 +212,8 @@ impl Stream {
     fn schedule(&mut self, group: usize) {
         let page = &self.pages[group];
         match page.events.front() {
-            // A spent id has no timestamp, and must still follow the events before its group's split.
+            // The spent id of a failed transfer has no timestamp. Sort it at the time when its group
+            // was split off, so that it follows the events from before the split.
             Some(first) if first.timestamp() == 0 => self
                 .ready
                 .push(Reverse((self.directory.born_at(group as u64), group))),
@@ -243,7 +245,7 @@ fn read_page(
         Err(ChangesError::UnknownCursor(_)) => return Err(unknown),
         changes => changes?,
     };
-    // The accounts are read second, so they include all that the changes name.
+    // The accounts are read after the changes, so they include every account that those changes name.
     let (mut filter, first) = (
         QueryFilter::new_zeroed(),
         seen.account.map(|account_cursor| account_cursor.timestamp),
@@ -266,7 +268,8 @@ fn read_page(
         events: VecDeque::with_capacity(changes.len() + accounts.len()),
         is_full: changes.len() == rows || accounts.len() == rows,
     };
-    // A change after a full page of accounts may name an account that has not been read.
+    // If the page of accounts is full, stop at its last timestamp, because a later change may name an
+    // account that has not been read.
     let known_until = accounts
         .get(rows - 1)
         .map_or(u64::MAX, |last| last.timestamp.get());

@@ -2,10 +2,10 @@
 //!
 //! - A client loses its connection if it sends an invalid message, stalls in the middle of one, or
 //!   does not read its replies. Other clients are not affected.
-//! - The number of connections is limited. At the limit, a new connection replaces the oldest one
-//!   that has not sent a valid message yet. If there is none, the client identity (holder, user or
-//!   address) with the most connections loses its longest idle one. If the new connection comes
-//!   from that client identity, the new one is closed.
+//! - The number of connections is limited. At the limit, a new connection replaces the oldest one that
+//!   has not sent a valid message yet. If there is none, the client identity (certificate holder, local
+//!   user or address) with the most connections loses the one that has been idle longest. If the new
+//!   connection comes from that same identity, it is closed instead.
 
 mod refused;
 mod secured;
@@ -241,8 +241,8 @@ impl ClientConnections {
             .filter(|connection| connection.id.turn == id.turn)
     }
 
-    /// Returns the connection's id after a read. Its client identity changes once, from its address
-    /// to its certificate's holder, before its first message.
+    /// Returns the connection's id after a read. The client identity in the id changes once, before the
+    /// first message, from the source address to the certificate's holder.
     pub(crate) fn identified(&self, id: ClientConnectionId) -> ClientConnectionId {
         let open = self.slots[id.place as usize].as_ref().map(|open| &open.id);
         let mut known = open.into_iter().chain(self.gone.iter().rev());

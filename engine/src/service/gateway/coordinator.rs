@@ -23,8 +23,8 @@
 //!   write only once per session and request number.
 //! - The first answer to a sub-request counts, and later ones are ignored.
 //! - Nodes are identified by their index in the layout, which the public interface calls `place`.
-//! - Each thread of a gateway and each ledger client has one coordinator, and so has each
-//!   background service.
+//! - Each thread of a gateway, each ledger client (Quorate's own typed client) and each background
+//!   service has one coordinator.
 
 mod affinity;
 mod answers;
@@ -146,7 +146,7 @@ pub struct Coordinator {
     sub_requests: SubRequests,
     replies: Replies,
     pub(super) notes: Notes,
-    /// The calls that have ended, and that their service has not taken yet.
+    /// The outcomes of a background service's calls that the service has not collected yet.
     outcomes: Vec<(u64, calls::Outcome)>,
     counters: Arc<Counters>,
 }
@@ -207,9 +207,9 @@ impl Coordinator {
         (self.sessions).send_keep_alives(&mut self.sub_requests, now, out);
     }
 
-    /// Allows chains to the other regions of a map, if the map contains this cluster. Node indexes
-    /// beyond the layout's nodes then refer to the peering ports of the other regions, in the order
-    /// of the map. The caller must call [`Self::give_up`] as often as [`Self::sweep`].
+    /// Allows chains that reach other regions, if the map of regions contains this cluster. Node
+    /// indexes beyond the layout's nodes then refer to the peering ports of the other regions, in the
+    /// order of the map. The caller must call [`Self::give_up`] as often as [`Self::sweep`].
     #[must_use]
     pub fn in_region(mut self, map: &Arc<Regions>) -> Self {
         let Routing { layout, remote, .. } = &mut self.sub_requests.routing;
@@ -218,9 +218,10 @@ impl Coordinator {
         self
     }
 
-    /// Replaces the map of [`Self::in_region`] by one that [does no harm](Regions::check_change), and sets
-    /// the routes. The peering ports that no earlier map had get the next node indexes. A request in flight
-    /// goes on with the new map, as it would if its client repeated it at another gateway.
+    /// Replaces the map of regions given to [`Self::in_region`] by one that [has passed the check for
+    /// harmful changes](Regions::check_change), and sets the routes. The peering ports that no earlier
+    /// map had get the next node indexes. A request in flight goes on with the new map, as it would if
+    /// its client repeated it at another gateway.
     pub fn change_map(&mut self, map: &Arc<Regions>, routes: Routes) {
         if let Some(remote) = &mut self.sub_requests.routing.remote {
             remote.change(Arc::clone(map), None, routes);
@@ -240,7 +241,8 @@ impl Coordinator {
         self.requests.next_caller = caller;
     }
 
-    /// Returns the caller whose name must accompany the [`Effect::Ask`] with this id in its head.
+    /// Returns the caller in whose name an [`Effect::Ask`] must be sent. `id` is the request id in the
+    /// effect's `head`.
     #[must_use]
     pub fn caller_of(&self, id: u64) -> Option<Caller> {
         self.requests.has_callers.then_some(())?;
@@ -504,7 +506,8 @@ impl Coordinator {
         };
         let routing = &mut self.sub_requests.routing;
         if routing.own.is_none() {
-            // A ledger client outlives a cluster that is put back to a time before a split.
+            // Forget which group has each ledger, because the cluster may have been reset to a time
+            // before a split while this ledger client kept running.
             routing.directory = Directory::new(routing.layout.groups).into();
         }
         self.notes.add(connection, note, routing);

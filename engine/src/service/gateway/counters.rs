@@ -60,7 +60,7 @@ macro_rules! counters {
 }
 
 impl Counters {
-    /// Returns new counters, whose gateway records the times of its requests.
+    /// Returns new counters, whose gateway records the latencies of its requests.
     pub(crate) fn timed_by(front_ends: &FrontEnds) -> Arc<Self> {
         Arc::new(Self {
             front_ends: Some(front_ends.clone()),
@@ -68,14 +68,14 @@ impl Counters {
         })
     }
 
-    /// Returns the encoded histograms of the node's front ends.
+    /// Returns the encoded latency histograms of the node's gateway and HTTP API.
     pub(crate) fn histograms(&self) -> Vec<u8> {
         self.front_ends
             .as_ref()
             .map_or_else(Vec::new, FrontEnds::histograms)
     }
 
-    /// Counts a reply, and records the time of its request if that is one of the ledger's.
+    /// Counts a reply, and records the request's latency if the request is a ledger operation.
     pub(crate) fn replied(&self, timed: impl FnOnce() -> Option<TimedRequest>) {
         self.replies.add(1);
         if let Some(front_ends) = &self.front_ends

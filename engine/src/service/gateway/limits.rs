@@ -52,8 +52,9 @@ pub const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 pub const PARTS_MAX: usize = 65_536;
 /// The maximum number of unanswered sub-requests per core. Further ones wait in the gateway.
 pub const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
-/// The maximum bytes of all threads' unanswered requests at a core of this node, though each thread
-/// may always have one. Further requests wait in the gateway, so that the core does not refuse them as busy.
+/// The maximum bytes of unanswered requests that all threads together may have at one core of this
+/// node. Each thread may always have one request, whatever its size. Further requests wait in the
+/// gateway, so that the core does not refuse them as busy.
 pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
 /// The maximum number of one read's sub-requests that are in flight.
 pub(crate) const READ_WINDOW: usize = 128;

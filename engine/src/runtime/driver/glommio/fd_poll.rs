@@ -1,9 +1,10 @@
 //! Polls a descriptor while the executor sleeps, on a ring of its own, and writes to the
 //! executor's wake fd when it is ready.
 //!
-//! - Armed before the core sleeps: a running core polls itself, without interruptions.
-//! - The poll is hard-linked to a write of one byte to the wake fd; what was ready before it was
-//!   armed counts too.
+//! - The poll is armed only before the core sleeps. A running core checks the descriptor itself, and is
+//!   not interrupted.
+//! - The poll is hard-linked to a write of one byte to the wake fd. It also fires if the descriptor was
+//!   ready before the poll was armed.
 //! - It fires once, and is armed again before the next sleep.
 #![expect(unsafe_code, reason = "the ring is shared memory with the kernel")]
 

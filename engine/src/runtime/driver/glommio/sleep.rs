@@ -1,9 +1,10 @@
-//! The sleep of a core between two turns.
+//! The sleep of a core between two turns of its event loop.
 //!
 //! - Every event makes the epoll of the core's sockets ready.
 //! - A core under load waits in that epoll itself. Parking the executor takes several system calls
 //!   more, which cost as much as a whole turn with small requests.
-//! - The executor takes the long sleeps, and those shorter than the millisecond that epoll counts in.
+//! - The executor handles the long sleeps, and those shorter than a millisecond, which is the
+//!   resolution of epoll's timeout.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};

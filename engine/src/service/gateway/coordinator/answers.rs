@@ -93,7 +93,8 @@ impl Coordinator {
             return;
         };
         let is_refused = is_permanent(head.status);
-        // A node that names no leader may only lack the group, and the next try goes to another.
+        // If the node names no leader, it may merely lack the group. The sub-request then does not
+        // count as misrouted, and its next try goes to another node.
         let is_misrouted =
             head.status == Status::UnknownGroup && head.leader != 0 && sub_request.names_version;
         match sub_request.in_flight {
@@ -139,8 +140,8 @@ impl Coordinator {
             let is_final = is_from_leader && may_refuse;
             return !is_final && !is_planted(Mutant::AnyRefusalIsFinal);
         }
-        // A write can pass admission and still find a table full, if requests admitted at the same
-        // time have filled it.
+        // A write can pass admission and still find one of the ledger's tables full, if requests
+        // admitted at the same time have filled that table.
         let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
         let lacks_room = sessions::lacks_room(body) && LEDGER_ONCE.iter().any(is_once);
         let waits = lacks_room || head.status == Status::StateFull;
@@ -217,7 +218,7 @@ impl Coordinator {
     pub fn give_up(&mut self, now: Time, out: &mut Vec<Effect>) {
         self.sub_requests.probe_deciders(now, out);
         for id in self.sub_requests.silent(now) {
-            // The request may have ended because of another region.
+            // Giving up on another region earlier in this loop may already have ended the request.
             let Some(sub_request) = self.sub_requests.all.get(&id) else {
                 continue;
             };

@@ -14,7 +14,7 @@ use crate::service::gateway::coordinator::{Coordinator, Effect, plan};
 pub(crate) type Outcome = Result<Bytes, Status>;
 
 impl Coordinator {
-    /// Makes the ids of all requests follow this one.
+    /// Makes the ids of all requests begin after `id`.
     pub(crate) const fn numbered_from(mut self, id: u64) -> Self {
         self.sub_requests.last_id = id;
         self

@@ -142,8 +142,9 @@ impl ClientRequest {
         }
     }
 
-    /// Returns the client identity of the session that this request registers. A session that serves many
-    /// callers is registered for [`Caller::LOCAL`], and must not count as that of a local user.
+    /// Returns the client identity of the session that this request registers. A session that serves
+    /// many callers is registered for [`Caller::LOCAL`]. It gets the identity of the loopback address,
+    /// so that it does not count as a local user's session.
     pub(super) fn new_origin(&self) -> Origin {
         match self.caller {
             Some(Caller::LOCAL) => origin_of(Ipv4Addr::LOCALHOST.into()),
@@ -151,7 +152,8 @@ impl ClientRequest {
         }
     }
 
-    /// Returns the times of the request, which is answered now, unless it only registers a session.
+    /// Returns the timings of this request, whose reply is sent at `now`, or `None` if it only
+    /// registers a session.
     pub(super) fn timed(&self, now: Time) -> Option<TimedRequest> {
         let operation = self.request.operation;
         let kind = match Operation::find(operation)?.writes {
@@ -173,7 +175,8 @@ impl ClientRequest {
         Features::of(self.level.unwrap_or(0))
     }
 
-    /// Returns true if this request's cross-group chains use intents, which need format level 5.
+    /// Returns true if this request's cross-group chains use intents (prepared parts of a two-phase
+    /// commit), which need format level 5.
     pub(super) fn has_intents(&self) -> bool {
         self.features().intents
     }
@@ -197,7 +200,8 @@ impl ClientRequest {
             .collect()
     }
 
-    /// Returns the version of the directory with which the request was last planned.
+    /// Returns the version of the directory (the assignment of ledgers to groups) with which the
+    /// request was last planned.
     pub(super) fn directory<'a>(&'a self, routing: &'a Routing) -> &'a Directory {
         self.rerouting
             .directory
@@ -236,7 +240,8 @@ impl ClientRequest {
         self.follow(plan)
     }
 
-    /// Enters a planned phase. The parts of a request with suspended transactions were executed before.
+    /// Enters a planned phase. If the request has suspended transactions, the planned writes are left
+    /// out, because they were already executed.
     pub(super) fn follow(&self, plan: (Phase, Vec<PlannedRequest>)) -> RequestStep {
         let (phase, mut planned) = plan;
         if self.rerouting.suspended.is_some() && phase.is_write() {
@@ -297,8 +302,8 @@ impl ClientRequest {
         Ok((withdrawn.flatten()).unwrap_or_else(|| body.slice(..results.len())))
     }
 
-    /// Replies to a create request. If a group below level 2 has reported a full table, the gateway
-    /// evicts the session, because TigerBeetle clients abort on unknown statuses.
+    /// Replies to a create request. If a group below format level 2 has reported a full table, the
+    /// gateway evicts the session, because TigerBeetle clients abort on unknown statuses.
     pub(super) fn created(&self, joined: Option<Bytes>, routing: &Routing) -> RequestStep {
         let knows_all_statuses = routing.own.is_none() || self.is_of_ledger_client();
         match joined {

@@ -97,7 +97,7 @@ impl ClientSessions {
             let bytes = answer.get(at..at + 4)?.first_chunk::<4>()?;
             Some(u32::from_le_bytes(*bytes))
         };
-        // The answer has four 32-bit fields: session, last request, client identity and level.
+        // The answer has four 32-bit fields: session, last request, client identity and format level.
         // Older versions omit the last fields.
         let session = match number_at(0) {
             Some(session) if u64::from(session) == checked.request.session => session,
@@ -128,8 +128,8 @@ impl ClientSessions {
         let session = u32::try_from(request.index).unwrap_or(u32::MAX);
         self.presence.given(session);
         self.presence.seen(connection, client, session.into());
-        // Cache the session only if no request can reach several groups. Such requests need the
-        // format level and the client identity from group 0, because another gateway may have
+        // Cache the session only if no request can reach several groups. A request for several groups
+        // needs the format level and the client identity from group 0, because another gateway may have
         // registered the session first.
         if routing.directory.groups() == 1 && routing.remote.is_none() {
             self.remember(

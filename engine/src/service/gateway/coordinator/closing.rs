@@ -1,16 +1,16 @@
 //! Makes the pages of a time-ordered query over several groups final, so that no later write adds a
 //! row to a page.
 //!
-//! Each group has its own clock, so a slow group could later create a row that sorts before the end
-//! of a page. To prevent this, the coordinator first requests every group to *close its time*: the
-//! group promises that future timestamps are later than the one it answers. Groups that are behind
-//! are then requested to advance to the latest answer. Finally, the query is limited to the
-//! earliest closed time.
+//! Each group has its own clock, so a slow group could later create a row that sorts before the end of
+//! a page. To prevent this, the coordinator first asks every group to *close its time*: the group
+//! returns a timestamp, and promises to assign only later ones. Groups that are behind are then asked
+//! to advance to the highest of these timestamps. Finally, the query is limited to the earliest closed
+//! time.
 //!
-//! A request from an auditor never advances a group's time. One from a client advances it at most
-//! to the time on some node's clock. If a group is still a little behind, the coordinator waits
-//! until its time has passed the latest answer (commit wait), so that the query sees every write
-//! that was acknowledged before it.
+//! A request with the role of an auditor never advances a group's time. One with the role of a client
+//! advances it at most to the time on some node's clock. If a group is still a little behind, the
+//! coordinator waits until that group's time has passed the highest timestamp (commit wait), so that
+//! the query sees every write that was acknowledged before the query began.
 
 use bytes::Bytes;
 use ledger::change::ChangeEventsFilter;
@@ -27,8 +27,8 @@ use crate::service::gateway::coordinator::routing::Routing;
 
 /// The maximum number of rounds in which the groups are requested to close a timestamp.
 const ROUNDS_MAX: u32 = 5;
-/// The most nanoseconds by which a group may be behind for a query to wait for it. Beyond that, the
-/// query ends at that group's time.
+/// A query waits for a group that is at most this many nanoseconds behind. If the group is further
+/// behind, the query's time range ends at that group's time.
 const BEHIND_NS_MAX: u64 = 2_000_000_000;
 
 /// The progress of one query in obtaining a closed timestamp from every group.
@@ -40,14 +40,14 @@ pub(super) struct Closing {
     queried: Vec<u64>,
     /// The number of rounds that have ended.
     rounds: u32,
-    /// The latest answer of the first round, which all groups should reach.
+    /// The highest closed timestamp of the first round, which all groups should reach.
     goal: u64,
     /// The nanoseconds to wait before the current round.
     pub(super) pause_ns: u64,
 }
 
 impl Closing {
-    /// Records the answers of a round. Returns the time at which the query ends, or `None` if the
+    /// Records the answers of a round. Returns the end of the query's time range, or `None` if the
     /// groups in `queried` need another round.
     fn answered(&mut self, answers: &[Bytes]) -> Option<u64> {
         for (group, answer) in self.queried.iter().zip(answers) {

@@ -112,7 +112,8 @@ impl ClientRequest {
         self.join_crossings(&crossings, routing, notes)
     }
 
-    /// Gives the suspended transactions the groups of their events in a new plan of the request.
+    /// Resumes the suspended transactions, and reroutes their events to the groups that the request's
+    /// new plan names.
     fn resume(&mut self, replanned: &Spread, routing: &Routing) -> Box<Crossings> {
         let mut crossings = self
             .rerouting
@@ -197,7 +198,8 @@ fn leaves_region(groups: &[u64]) -> bool {
     groups.iter().any(|group| address::cluster(*group) != 0)
 }
 
-/// Returns the groups of a request's events, with the cluster's number for those in chains between regions.
+/// Returns the group of each of a request's events. In chains between regions, the group's address also
+/// includes its cluster's number.
 fn addresses(groups: &[u64], chains: &[ChainSpan], routing: &Routing) -> Vec<u64> {
     let mut groups = groups.to_vec();
     let Some(remote) = &routing.remote else {
@@ -230,8 +232,8 @@ fn coordinator_of(
     let (events, groups) = (spread.events(), addresses(&spread.groups));
     if !in_flight.has_intents() {
         let chain = |chain: ChainSpan| Chain {
-            // Use the older numbering, because a gateway of an older version may be executing the
-            // same request.
+            // Number the transaction as older versions do, because a gateway of such a version may be
+            // executing the same request.
             number: number(cluster, session, request, chain.events.start as u16),
             events: chain.events.map(|at| (groups[at], events[at])).collect(),
             across: chain.across,

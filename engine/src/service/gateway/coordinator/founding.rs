@@ -2,10 +2,10 @@
 //! until its founding nodes have met, and has no transactions until then.
 //!
 //! - A chain over several groups waits.
-//! - Accounts wait only if another group has one of their ids. Two clients that race for an id can
-//!   still both create it, which only a transaction could prevent.
-//! - A cluster that stays at level 0 refuses the query that waits for a higher level, and the write then goes
-//!   ahead.
+//! - New accounts wait only if another group already has one of their ids. Two clients that race for an
+//!   id can still both create it, which only a transaction could prevent.
+//! - A write waits by sending a query that group 0 answers only above format level 0. A cluster that
+//!   stays at level 0 refuses this query, and the write then goes ahead.
 
 use std::collections::BTreeMap;
 

@@ -10,9 +10,9 @@ use crate::service::gateway::coordinator::plan::{self, Phase};
 use crate::service::gateway::route::Ledgers;
 use crate::service::gateway::shapes::shape_of;
 
-/// Plans a request, and joins its own body as if groups had answered with it. The first byte is the
-/// operation, the second chooses the client's release, the number of groups and the level.
-/// Returns whether it is accepted.
+/// Plans a request, and then merges the groups' answers, using the request's body in place of each
+/// answer. The first byte is the operation. The second chooses the client's release, the number of
+/// groups and the format level. Returns whether the request is accepted.
 ///
 /// # Panics
 /// If an event is lost or doubled, or a sub-request goes to a group that does not exist.

@@ -1,12 +1,13 @@
 //! The reads that some requests for transfers need before they can be split over groups.
 //!
-//! - A post or a void may omit its ledger, so its pending transfer is looked up. From level 5 on
-//!   its own id is looked up too, because the group that has used the id must answer.
-//! - A chain may have an event in a ledger that the node's map does not know. If that ledger has
-//!   the event's account here, it is a local ledger. Otherwise it may belong to a region that only
-//!   other nodes know so far, and one of them may be carrying the chain out. So the chain is
-//!   treated as a transaction with a part in an unknown region, and is refused only once no node
-//!   can commit it any more.
+//! - A post or a void may omit its ledger, so its pending transfer is looked up. From format level 5
+//!   on, the event's own id is looked up too, because an event whose id is already used must go to the
+//!   group that has used it.
+//! - A chain may have an event in a ledger that is not in the node's map of regions. If this cluster
+//!   has the event's account in that ledger, the ledger is local. Otherwise it may belong to a region
+//!   that only other nodes know so far, and one of those nodes may be executing the chain. So the chain
+//!   is treated as a transaction with a part in an unknown region, and is refused only once no node can
+//!   commit it any more.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -29,7 +30,7 @@ pub(super) struct Lookups {
     /// those after them that contain used ids. The remaining answers contain accounts.
     transfer_answers: usize,
     id_answers: usize,
-    /// The events in ledgers that the map does not know, each with its index in the request.
+    /// The events whose ledgers are not in the map of regions, each with its index in the request.
     unmapped: Vec<(usize, Transfer)>,
 }
 
@@ -84,8 +85,8 @@ impl Lookups {
         let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
         let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
         let (mut pendings, mut used) = (FxHashMap::default(), FxHashMap::default());
-        // If several groups have the id, use the lowest group, as a lookup does. Below level 5, use
-        // the highest, as older gateways do.
+        // If several groups have the id, use the lowest group, as a lookup does. Below format level 5,
+        // use the highest, as older gateways do.
         for answer in transfers {
             for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
                 if !ledgers.has_intents || !pendings.contains_key(&one.id.get()) {

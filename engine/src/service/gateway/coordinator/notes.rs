@@ -22,7 +22,7 @@ pub(crate) enum Note {
     },
     /// A chain over several groups was refused for a mistake in it.
     ChainRefused(CreateTransferStatus),
-    /// A group's level is too low for a chain over several groups.
+    /// A group's format level is too low for a chain over several groups.
     ChainTooEarly,
 }
 

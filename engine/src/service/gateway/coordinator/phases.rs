@@ -89,8 +89,8 @@ impl Coordinator {
     ) {
         let (request, sub_requests) = (self.requests.get_mut(id), &mut self.sub_requests);
         request.stages.begin(phase.stage(), now);
-        // A query must see every write up to its closed timestamp, so it cannot use a stale
-        // replica.
+        // A query must see every write up to the timestamp that the groups have declared final
+        // (closed), so it cannot use a stale replica.
         request.may_be_stale &= !matches!(phase, Phase::Close(_));
         let may_be_stale = request.may_be_stale && sub_requests.routing.own.is_some();
         let target = match (&phase, self.stale_reads.bound_ms) {
@@ -201,7 +201,8 @@ impl Coordinator {
             Phase::Directory(_) => self.directory_read(id, &answers[0]),
             Phase::Session => match self.sessions.confirm(request, &answers[0], now) {
                 Ok(known) => self.step_in_session(id, known, now),
-                // The session may be too new for the local node, so only the leader can deny it.
+                // The local replica may not know a new session yet, so check with the leader before
+                // evicting the client.
                 Err(_) if std::mem::take(&mut request.may_be_stale) => self.first_step(id, now),
                 Err(reason) => RequestStep::Evict(reason),
             },
@@ -256,7 +257,8 @@ impl Coordinator {
 }
 
 impl ClientRequest {
-    /// Returns a sub-request of the current phase, with the sender by which its group recognises it.
+    /// Returns a sub-request of the current phase, with the client id and request number by which its
+    /// group recognises a retry.
     fn sub_request(&self, planned: PlannedRequest, routing: &Routing, now: Time) -> SubRequest {
         let is_transaction = [RESERVE, RESOLVE].contains(&planned.operation);
         let names_version = self.phase.names_version() && !is_transaction;

@@ -1,7 +1,7 @@
 //! Plans a request: checks its body, and decides which groups get which part.
 //!
 //! - An invalid body is refused without contacting any group.
-//! - The plan of a write is a function of its bytes, the map, and what was looked up for it.
+//! - The plan of a write depends only on its bytes, the map of regions, and the results of its lookups.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -31,10 +31,11 @@ pub(super) enum Phase {
     Register,
     /// Group 0 is new (format level 0), and all groups are queried for the ids of the new accounts.
     AccountIds,
-    /// The request waits for group 0 to leave format level 0, with a query that it answers only
-    /// then.
+    /// The request waits for group 0 to leave format level 0, by sending a query that the group answers
+    /// only at a higher level.
     Founding,
-    /// Group 0 is queried for the directory, after a pause of this many nanoseconds.
+    /// Group 0 is queried for the directory (the assignment of ledgers to groups), after a pause of
+    /// this many nanoseconds.
     Directory(u64),
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
@@ -47,8 +48,8 @@ pub(super) enum Phase {
     /// The gateway has asked the leader of group 0 for the read lease, so that no other gateway
     /// executes the same read.
     ReadLease,
-    /// Each group is closing a timestamp, so that no later write can add a row to the query's
-    /// result.
+    /// Each group is closing a timestamp (promising to assign only later ones), so that no later write
+    /// can add a row to the query's result.
     Close(Closing),
     /// The groups are answering a lookup or a query.
     Read(ReadPlan),

@@ -5,9 +5,10 @@
 //! for the request ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
 //!
 //! - A read lease is renewed while its read makes progress, so a gateway that is cut off loses it.
-//! - A read lease outlasts its reply briefly, because copies may still be on their way.
-//! - A read lease is released when its read is refused, and when the connection for the reply
-//!   closes, which may have lost the reply.
+//! - A read lease is kept briefly after the reply, because copies of the request may still be on their
+//!   way to other gateways.
+//! - A read lease is released when its read is refused. It is also released when the client's
+//!   connection closes, because the reply may have been lost.
 //! - An older node grants no read leases, and the read begins without one.
 
 use std::collections::hash_map::Entry;
@@ -131,7 +132,8 @@ impl ReadLeases {
         });
     }
 
-    /// Notes the connection on which a request has ended, since it may have moved to another.
+    /// Records the connection on which a request has ended, which may differ from the one on which it
+    /// began.
     pub(super) fn note_end(&mut self, id: u64, ended: &ClientRequest) {
         let lease = self.0.get_mut(&ended.request.client);
         if let Some(lease) = lease.filter(|lease| lease.request == id) {

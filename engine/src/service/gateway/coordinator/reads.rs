@@ -3,7 +3,8 @@
 //! - A request reserves memory for its answers before any group is queried, and has only a *window*
 //!   of its sub-requests in flight. Reads therefore never fill the connection to a core, which they
 //!   share with writes.
-//! - A connection's only read never waits, but may get a window of one.
+//! - A read never waits if its connection has no other read, but its window may be only one
+//!   sub-request.
 //! - A slow sub-request is probed, and is not sent again while its core says that it is in
 //!   progress, whichever node leads by then.
 //! - A sub-request that is given up or sent elsewhere is cancelled.
@@ -280,8 +281,8 @@ impl Reads {
         }
     }
 
-    /// Handles a core's answer that says nothing about a group: that to a probe or a cancellation,
-    /// or the refusal of an earlier attempt at a read. Returns false for any other answer.
+    /// Handles a core's answer to a probe or to a cancellation, or its refusal of an earlier attempt at
+    /// a read. These answers say nothing about a group. Returns false for any other answer.
     pub(super) fn take_answer(
         &mut self,
         head: &ReplyHead,

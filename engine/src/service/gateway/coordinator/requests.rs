@@ -50,7 +50,7 @@ impl Requests {
     pub(super) fn caller_of(&self, id: u64) -> Option<Caller> {
         self.has_callers.then_some(())?;
         // Sub-requests without a client request renew the open transactions of all callers, and are
-        // sent in the resolver's name.
+        // sent in the name of the transaction resolver.
         (self.all.get(&id)).map_or(Some(Caller::RESOLVER), |request| request.caller)
     }
 

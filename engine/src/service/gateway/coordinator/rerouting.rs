@@ -1,9 +1,11 @@
-//! Follows ledgers that have moved to other groups.
+//! Reroutes requests whose ledgers have moved to other groups. The versioned *directory* says which
+//! group has each ledger.
 //!
-//! - Every reply tells its client the newest version of the directory, and the client's next request names
-//!   that version. All coordinators split a write by the version that it names, so each repetition of it finds
-//!   the replies and the transactions of the first attempt.
-//! - If a group refuses its part of a write, those events run as transactions, which can change their groups.
+//! - Every reply tells its client the newest version of the directory, and the client's next request
+//!   names that version. All coordinators split a write by the version that the write names, so every
+//!   retry finds the replies and the transactions of the first attempt.
+//! - If a group refuses its part of a write, those events run as transactions, because a transaction
+//!   can be rerouted to other groups.
 //! - A read is split by the newest known version. It tells each group which version it expects there, and begins
 //!   again if a group has another.
 
@@ -18,11 +20,13 @@ use crate::service::gateway::coordinator::crossing::Crossings;
 use crate::service::gateway::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
 
-/// The upper half of a reply's `context` that holds a version. TigerBeetle's clients return the context as the
-/// `parent` of their next request, and any other context is a checksum.
+/// The upper half of a reply's `context` has this value if the context holds a directory version. Any
+/// other context is a checksum. TigerBeetle's clients return the context as the `parent` of their next
+/// request.
 const VERSIONED: u128 = (u64::from_le_bytes(*b"QRTDIREC") as u128) << 64;
 
-/// The amount by which each read of the directory lengthens the pause before a request's next one.
+/// Each time a request reads the directory, its pause before the next such read grows by this many
+/// nanoseconds.
 const PAUSE_NS: u64 = 5_000_000;
 const PAUSE_NS_MAX: u64 = 100_000_000;
 
@@ -47,7 +51,8 @@ pub(crate) const fn take_version(field: u128) -> (u32, u128) {
 pub(super) struct Rerouting {
     /// The version by which a write is split.
     pub(super) version: u32,
-    /// The newest version when the request was last planned. Its reads are split by that one.
+    /// The newest version of the directory when the request was last planned. The request's reads are
+    /// split by this version.
     pub(super) directory: Option<std::sync::Arc<Directory>>,
     /// The groups that have refused their parts.
     pub(super) moved: Vec<u64>,
@@ -76,9 +81,11 @@ impl ClientRequest {
     pub(super) fn after_refusal(&mut self, routing: &Routing) -> RequestStep {
         self.level = self.level.max(Some(ORIGINS_LEVEL.into()));
         match std::mem::replace(&mut self.phase, Phase::Session) {
-            // A coordinator that knows of only one group has not looked for the pending transfers of posts.
+            // A coordinator that knows of only one group has not looked up the pending transfers of
+            // posts, so it must read the directory first.
             Phase::Whole | Phase::Spread(_) if routing.directory.groups() == 1 => {}
-            // Credit limits cannot run as transactions, so their client needs the new version.
+            // Changes of credit limits cannot run as transactions, so their client needs the new
+            // version of the directory. Other writes are split again at once.
             Phase::Whole | Phase::Spread(_) if self.request.operation != SET_CREDIT_LIMITS => {
                 return self.split(routing);
             }
@@ -102,7 +109,8 @@ impl Coordinator {
         };
         if published.version() > routing.directory.version() {
             routing.directory = published.into();
-            // The sessions of a cluster with one group were cached without their client identities.
+            // Clear the cache, because sessions are cached without their client identities while the
+            // cluster has only one group.
             self.sessions.known.clear();
         }
         let (newest, is_own_client) = (routing.directory.version(), request.is_of_ledger_client());
@@ -113,7 +121,8 @@ impl Coordinator {
             && !is_own_client
             && !rerouting.moved.is_empty()
         {
-            // A client of an earlier release cannot take events back.
+            // A client of an earlier release cannot resend events that are returned to it unexecuted,
+            // so its session is evicted.
             return RequestStep::reply(None);
         }
         request.split(routing)

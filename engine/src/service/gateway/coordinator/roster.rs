@@ -28,8 +28,8 @@ const RANKS_MAX: usize = 6;
 /// A node whose connection was lost is skipped for this many attempts, which take about a second.
 /// The reason is that a restarting node accepts connections but does not answer.
 const TRIES_ELSEWHERE: u32 = 24;
-/// After this time a lost node is tried like any other: it may be the only one that a client
-/// reaches.
+/// After this time, a node whose connection was lost is tried like any other, because it may be the
+/// only one that a client can reach.
 const LOST_NS: u64 = 10_000_000_000;
 
 /// The number of Raft terms in an era. When an operator accepts a loss of data, the term jumps to a

@@ -21,7 +21,7 @@ use crate::service::gateway::coordinator::roster::Roster;
 use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequest, Target};
 use crate::service::region::remote::RemoteRegions;
 
-/// The node index of a sub-request for a region that the map lacks.
+/// The node index of a sub-request for a region that is not in the map of regions.
 pub(super) const NO_ROUTE: usize = usize::MAX;
 
 /// The number of tries after which a background service's call stops relying on the local node to
@@ -32,7 +32,8 @@ const TRIES_AT_OWN_NODE: u32 = 8;
 #[derive(Debug)]
 pub(crate) struct Routing {
     pub(super) layout: Layout,
-    /// The newest version of the directory that a request has needed.
+    /// The newest version of the directory (the assignment of ledgers to groups) that a request has
+    /// needed.
     pub(crate) directory: Arc<Directory>,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
@@ -63,8 +64,8 @@ impl Routing {
         }
     }
 
-    /// Returns true if another node leads group 0, and TigerBeetle clients can address both that and the local
-    /// one.
+    /// Returns true if another node leads group 0, and TigerBeetle clients can address both that node
+    /// and the local node.
     pub(super) fn is_at_follower(&self) -> bool {
         let is_listed = |node| self.roster.rank_of(node).is_some();
         self.own.is_some_and(|own| {

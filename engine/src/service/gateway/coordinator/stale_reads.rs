@@ -4,8 +4,9 @@
 //!   leader, whose answer satisfies every bound.
 //! - A client sees the writes that it has made through this gateway, because after each write its
 //!   reads go to the leader until the staleness bound has passed.
-//! - A stale read needs no read lease, and its session is checked at the local node too. It thus
-//!   needs no message to another site, unless it has to close the groups' time.
+//! - A stale read needs no read lease, and its session is checked at the local node too. It thus needs
+//!   no message to another site, unless it is a query for which every group must first close a
+//!   timestamp (promise to assign only later ones).
 
 use raft::ids::Time;
 use rustc_hash::FxHashMap;

@@ -2,7 +2,7 @@
 //!
 //! - After a refusal, a lost connection or a timeout, a sub-request is retried with exponential backoff.
 //! - If another region does not answer in time, the transaction continues without its answer. The same
-//!   happens, without anything being sent, if the map lacks the region.
+//!   happens, without anything being sent, if the region is not in the map of regions.
 //! - While clients are connected, the gateway polls its own node for the leader of group 0.
 
 use std::collections::BTreeSet;
@@ -52,7 +52,8 @@ pub(super) struct SubRequest {
     pub(super) began_at: Time,
     /// True if it may share a message with others; see [`super::joining`].
     pub(super) may_join: bool,
-    /// True if it is a read that its group refuses unless it has the expected version of the directory.
+    /// True if this is a read that the group refuses unless the group has the expected version of the
+    /// directory of ledgers.
     pub(super) names_version: bool,
     pub(super) state: SubRequestState,
 }
@@ -390,7 +391,8 @@ impl SubRequests {
         late.map(|(id, _)| *id).collect()
     }
 
-    /// Returns the sub-requests to regions that have not answered for too long, or that the map lacks.
+    /// Returns the sub-requests to regions that have not answered for too long, or that are not in the
+    /// map of regions.
     pub(super) fn silent(&self, now: Time) -> Vec<u64> {
         let timeout_ns = self
             .routing
@@ -406,8 +408,9 @@ impl SubRequests {
         silent.map(|(id, _)| *id).collect()
     }
 
-    /// Probes a new or an unresponsive decision cluster with a dummy transaction. An answer makes the
-    /// cluster eligible again, without risking a real payment on it.
+    /// Sends a dummy transaction to a decision cluster (which records whether payments between regions
+    /// commit) that is new or unresponsive. An answer makes the cluster eligible again, without risking
+    /// a real payment on it.
     pub(super) fn probe_deciders(&mut self, now: Time, out: &mut Vec<Effect>) {
         let remote = self.routing.remote.as_mut();
         let Some(group) = remote.and_then(|remote| remote.take_probe(now)) else {

@@ -1,16 +1,17 @@
 //! Hands events back to a ledger client, unexecuted, if they would block its session.
 //!
-//! A session has one request at a time, and a ledger client joins unrelated calls in it. So nothing in
-//! that request may wait for an open chain, for another region or for the object store.
+//! A session has one request at a time, and a ledger client batches unrelated calls into that request.
+//! So nothing in the request may wait for an open chain, for another region or for the object store.
 //!
-//! - If a group's part of the request has to wait (is *held*), it is *withdrawn*, and the client
-//!   sends its calls again separately.
+//! - If a group's part of the request has to wait (is *held*), the part is *withdrawn*: it is returned
+//!   unexecuted, and the client sends its calls again separately.
 //! - The coordinator does not start a chain over several groups. The client sends the chains of each call
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
 //!
-//! Another copy of a held part may still be on its way. The part is then first replaced by an empty
-//! one under the same number. A group executes only one of them, and its answer shows which.
+//! Another copy of a held part may still be on its way to the group. In that case, the coordinator
+//! first sends an empty part under the same request number. The group executes only one of the two, and
+//! its answer shows which.
 
 use bytes::Bytes;
 use ledger::status::CreateResult;
@@ -77,8 +78,9 @@ impl ClientRequest {
         Some(results.into())
     }
 
-    /// Returns how the request's chains over several groups are executed. Below level 6, a gateway of an
-    /// earlier release may be running them for the same request.
+    /// Returns how the request's chains over several groups are executed. Below format level 6, a
+    /// gateway does not return them to the client, because a gateway of an earlier release may be
+    /// running them for the same request.
     pub(super) fn chains(&self, routing: &Routing) -> Chains {
         let is_alone = routing.own.is_none() && self.has_intents();
         match self.request.parent {
