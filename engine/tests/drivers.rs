@@ -314,7 +314,7 @@ fn peers_find_each_other_again_after_a_restart(io: Io) {
         )
         .expect("a core")
     };
-    // Each end of a connection sends one envelope when it opens.
+    // Each end of a connection between peers sends one message when the connection opens.
     let met = |node: u32, expected: u64| {
         let mut wire = connect(addresses[node as usize - 1], CLUSTER).expect("a connection");
         let until = deadline();

@@ -25,15 +25,17 @@ pub(crate) const PEERS: u8 = 2;
 /// Reply after as many milliseconds as the request's group field says, woken only by the timer.
 pub(crate) const LATER: u8 = 3;
 pub(crate) const PANIC: u8 = 4;
-/// Reply with the number of turns so far.
+/// Reply with the number of turns of the event loop so far.
 pub(crate) const TURNS: u8 = 5;
 /// Run as many busy turns as the request's group field says, and reply with how often the thread
 /// slept meanwhile.
 pub(crate) const SPIN: u8 = 6;
 
-/// Requests taken in one turn; the rest wait for the next one, which follows at once.
+/// The number of requests taken in one turn of the event loop. The rest wait for the next turn, which
+/// follows at once.
 const PER_TURN_MAX: usize = 256;
-/// Replies held for one connection with a full queue, before it is closed.
+/// The number of replies that may wait for a connection whose send queue is full, before the connection
+/// is closed.
 const HELD_MAX: usize = 64;
 const SEGMENT_BYTES: u64 = 1 << 20;
 const MILLISECOND: u64 = 1_000_000;
@@ -249,7 +251,7 @@ impl<T: Transport> Echo<T> {
         }
     }
 
-    /// Replies with the request's own bulk, or with other bytes.
+    /// Replies with the request's own payload, or with `other` if it is given.
     fn reply(&mut self, connection: ConnectionId, frame: &Frame, other: Option<Vec<u8>>) {
         let request = RequestHead::decode(&frame.head).expect("decoded before");
         let (bulk, bulk_crc) = match other {

@@ -20,7 +20,7 @@ use crate::refusals::summing;
 /// namespace.
 const DISK_VARIABLE: &str = "QUORATE_SMALL_DISK";
 const DISK_MIB: usize = 96;
-/// The free space that the ballast leaves, which is enough for one or two log segments.
+/// The free space that the `Ballast` file leaves, which is enough for one or two log segments.
 const ROOM_BYTES: usize = 6 << 20;
 const WRITE_BYTES: usize = 900_000;
 

@@ -81,7 +81,7 @@ fn chains_keep_their_order_and_moments_go_on_when_one_group_is_a_month_ahead() {
         io: Io::Threads,
         ..Options::default()
     };
-    // This leaves an entry from the future in the log of group 0 alone.
+    // Only the log of group 0 gets an entry whose timestamp is in the future.
     let machine = move |group, _| Stamper(ahead * u64::from(group == GroupId(0)));
     let node = Node::start(&path, &options, machine).expect("a formatted node");
     let closed = Client::new(layout, 1).request(GroupId(0), CLOSE_TIME, vec![0; 8]);

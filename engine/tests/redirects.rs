@@ -16,7 +16,8 @@ use net::transport::Outgoing;
 use crate::bad_streams::bytes_of;
 use crate::gateway::caller::CLUSTER;
 
-/// Starts a mock of a node that believes `leader` to lead, and accepts requests if that is itself.
+/// Starts a mock node that believes `leader` to be the leader. It accepts requests only if `leader` is
+/// its own id.
 fn mock(id: u32, leader: u32) -> NodeAddress {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("it is bound");

@@ -1,4 +1,4 @@
-//! Tests that an idle core takes no turns, and that a busy core does not sleep.
+//! Tests that an idle core runs no turns of its event loop, and that a busy core does not sleep.
 
 use bytes::Bytes;
 use engine::config::Io;

@@ -32,7 +32,7 @@ fn paid(folder: &Path, amount: u128) -> Server {
 #[test]
 fn a_server_keeps_its_folder_and_refuses_that_of_another_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
-    // These are the remains of an interrupted format.
+    // Create the files that an interrupted formatting of the folder leaves behind.
     std::fs::create_dir(folder.path().join("core-000")).expect("room");
     for name in ["LOCK", "quorate.toml.formatting"] {
         std::fs::write(folder.path().join(name), "").expect("room");

@@ -201,7 +201,8 @@ impl ClientConnection {
         Ok(self.session.request(head, bulk, crc)?)
     }
 
-    /// Acts as [`ClientConnection::queue`] for the caller with this name; see [`Session::request_for`].
+    /// Acts as [`ClientConnection::queue`], on behalf of the caller with this name; see
+    /// [`Session::request_for`].
     pub fn queue_for(
         &mut self,
         caller: &str,

@@ -30,8 +30,8 @@ pub struct TransportConfig {
     pub codec: Codec,
     /// The address on which this core listens.
     pub listen: SocketAddr,
-    /// The ids of the other nodes, each with the address of its core that has the same number as
-    /// this one, whether or not it has that many.
+    /// The ids of the other nodes, each with the address of its core that has the same number as this
+    /// one. The address is given even if that node has no such core.
     pub peers: Vec<(u32, SocketAddr)>,
     /// The limits on connections, buffers and timeouts.
     pub limits: Limits,

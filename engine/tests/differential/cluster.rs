@@ -40,17 +40,18 @@ pub(super) struct Cluster {
     index: u64,
     session: u64,
     number: u32,
-    /// The context of the last reply, and the one that the present request returns.
+    /// The `context` field of the last reply, and the value that the current request sends back as its
+    /// `parent`.
     context: u128,
     parent: u128,
-    /// The operator and the node services of a cluster whose groups are split.
+    /// The stand-in for the operator and the node services, if this cluster's groups are being split.
     pub(super) splitter: Option<Splitter>,
     layout: Layout,
 }
 
 impl Cluster {
-    /// Creates a cluster, and registers its only client. Groups at level 0 behave as in a cluster
-    /// whose founding nodes have not met.
+    /// Creates a cluster, and registers its only client. Groups at format level 0 behave as in a
+    /// cluster whose founding nodes have not yet contacted each other.
     pub(super) fn new(groups: u64, level: u8) -> Self {
         Self::with_transfers_max(groups, level, LIMITS.transfers_max)
     }
@@ -101,7 +102,7 @@ impl Cluster {
         self.repeat(operation, batches).expect("a reply")
     }
 
-    /// Sends a request under the last number. Returns `None` if it gets no reply.
+    /// Sends a request under the previous request's number. Returns `None` if it gets no reply.
     pub(super) fn repeat<T, R>(&mut self, operation: u8, batches: &[&[T]]) -> Option<Vec<R>>
     where
         T: IntoBytes + Immutable,
@@ -142,8 +143,9 @@ impl Cluster {
             origin: 0,
         };
         let mut out = Vec::new();
-        // A repeated request may reach a gateway that knows no split yet. A ledger client's own coordinator
-        // cannot stand in for it, because from level 6 on it relies on beginning each request only once.
+        // Sometimes start a new coordinator, because a repeated request may reach a gateway that knows
+        // of no split yet. It must be a gateway's coordinator: from format level 6 on, a ledger
+        // client's coordinator relies on beginning each request only once.
         if self.splitter.is_some() && (self.number == 1 || self.index.is_multiple_of(5)) {
             self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
         }

@@ -28,7 +28,8 @@ impl Splitter {
         }
     }
 
-    /// Sometimes begins a split, or takes its next step as the entry with this index.
+    /// Sometimes begins a split, or applies the next step of the current split as the log entry with
+    /// this index.
     pub(super) fn advance(&mut self, groups: &mut Vec<Sessions<Ledger>>, index: Index, time: u64) {
         let Some(step) = self.next_step else {
             return self.begin_sometimes();
@@ -67,7 +68,8 @@ impl Splitter {
 
     fn begin_sometimes(&mut self) {
         if self.random.below(self.directory.groups().pow(3) * 40) == 0 {
-            // The last ledger stays in group 0, where the posts of unknown transfers spend its ids.
+            // The last ledger stays in group 0, because posts of unknown transfers get ids of that
+            // ledger, and use them up by failing in group 0.
             let ledgers = [(); 2].map(|()| 1 + self.random.below(LEDGERS - 1) as u32);
             if let Ok(next) = self
                 .directory

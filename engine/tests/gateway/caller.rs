@@ -125,8 +125,8 @@ impl Caller {
         }
     }
 
-    /// Repeats a request with this number until it is answered, and stores the reply's context. The
-    /// first gateway may leave it to a leader that is gone.
+    /// Repeats a request with this number until it is answered, and stores the reply's context. Repeats
+    /// are needed because a gateway may ignore the request in favour of a leader that is gone.
     pub(crate) fn repeat_until_answered(&mut self, bytes: &[u8], number: u32) -> (Reply, Bytes) {
         let deadline = SystemClock.now().plus(TIMEOUT.as_nanos() as u64);
         while SystemClock.now() < deadline {
@@ -148,7 +148,7 @@ impl Caller {
         panic!("request {number} is not answered");
     }
 
-    /// Waits for a reply and takes its context.
+    /// Waits for a reply, and stores its `context` for the next request.
     pub(crate) fn reply(&mut self) -> (Reply, Bytes) {
         let frame = self.receive().expect("the gateway is open");
         match frame.announced.message {

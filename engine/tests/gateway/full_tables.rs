@@ -1,4 +1,5 @@
-//! Tests that a gateway's clients wait when a table is full, while native clients get the status.
+//! Tests that a gateway's clients wait when a ledger's table is full, while native clients get a status
+//! that says so.
 
 use engine::gateway::once::CREATE_ACCOUNTS_ONCE;
 use engine::gateway::with_sessions;

@@ -10,12 +10,13 @@
 //! Screen --> Reserve --> CheckIds ----------> Decide --> Follow --> Done     (accounts)
 //! ```
 //!
-//! The *home group* is the chain's first group in the client's region. The ledger's interface calls
-//! it the *gate*. On the *shortcut*, the payee's region votes straight to the deciding group. A
-//! chain with intents (level 5) goes through the step `HomeGroup` if another cluster decides, or if
-//! the chain is aborted before the home group has reserved. Such a chain starts another attempt if,
-//! and only if, the home group's record says [`RESTARTED`], or that a resolver has voided it. All
-//! coordinators of a request therefore agree on whether it has ended.
+//! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
+//! the *gate*. On the *shortcut*, the payee's region sends its vote straight to the deciding group.
+//! From format level 5 on, each group prepares its part as an *intent*, whose events are validated but
+//! not executed. A chain with intents goes through the step `HomeGroup` if another cluster decides, or
+//! if the chain is aborted before the home group has reserved. Such a chain starts another attempt if,
+//! and only if, the home group's record says [`RESTARTED`], or that a resolver has voided the attempt.
+//! All coordinators of a request therefore agree on whether the chain has ended.
 
 mod account_ids;
 mod intents;
@@ -56,8 +57,8 @@ pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.nu
 /// `pending_transfer_expired`, but the records must distinguish it from [`GIVEN_UP`].
 pub(crate) const EXPIRED_PENDING: u32 = 1105;
 
-/// The status of a combined attempt after which the request is split at the failed event. Clients
-/// never see it.
+/// The status with which a combined attempt (all chains of a request as one transaction) ends if the
+/// request is to be split at the failed event. Clients never see it.
 const SPLIT: u32 = 1107;
 
 /// Returns whether a status says something about a customer, so that only the regions of the client and
@@ -98,7 +99,8 @@ pub(crate) enum CommitStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Backoff {
     No,
-    /// A table is full, so the coordinator retries after a short pause, a limited number of times.
+    /// A table in the group's ledger is full, so the coordinator retries after a short pause, a limited
+    /// number of times.
     Briefly,
     /// The chain has this position in an account's wait queue, and that queue is advancing. The pause
     /// is proportional to the position.
@@ -137,8 +139,9 @@ pub(crate) struct CommitAttempt {
 }
 
 impl CommitAttempt {
-    /// Creates the first attempt of a chain. `groups` has the group of each event. It omits the
-    /// last event of a chain that is not closed, which no group needs to see.
+    /// Creates the first attempt of a chain. `groups` has the group of each event. If the chain is not
+    /// closed (its last event is flagged `linked`), `groups` omits that event, which no group needs to
+    /// see.
     pub(crate) fn new(
         number: u128,
         events: Vec<Transfer>,
@@ -339,8 +342,8 @@ impl CommitAttempt {
             CommitStep::ReserveRemote => self.after_vote().or_else(|| self.after_remote_reserve()),
             CommitStep::HomeGroup => self.after_home_group(),
             CommitStep::Decide => self.outcome_at(self.decider).or_else(|| {
-                // If this coordinator cannot reach the decider, a resolver that can may already have
-                // applied the outcome at the home group.
+                // This coordinator may be unable to reach the decider, while a resolver has reached it
+                // and has already applied the outcome at the home group.
                 self.intents?;
                 self.outcome_at(self.home_part)
             }),
@@ -353,8 +356,8 @@ impl CommitAttempt {
 
     fn enter(&mut self, step: CommitStep) {
         if matches!(step, CommitStep::Delegate | CommitStep::HomeGroup) {
-            // Discard the home group's earlier answer, because only a new one proves that it has
-            // processed the delegation or withdrawal.
+            // Discard the home group's earlier answer, because only a new one proves that the group has
+            // handed the transaction to the decider or withdrawn it.
             self.parts[self.home_part].answer = None;
         }
         self.step = step;
@@ -434,8 +437,8 @@ impl CommitAttempt {
         Some(self.after_reserving())
     }
 
-    /// Returns the step after the request to the home group to delegate or to withdraw, or `None` to
-    /// repeat the request.
+    /// Returns the next step after the home group was asked to hand the transaction to the decider or
+    /// to withdraw it. Returns `None` to repeat that request.
     fn after_home_group(&mut self) -> Option<CommitStep> {
         if !self.parts[self.home_part].is_reserved() {
             return self.outcome_at(self.home_part);
@@ -488,8 +491,8 @@ impl CommitAttempt {
 
     /// Adopts the decider that the groups have recorded, and aborts the attempt if they disagree.
     ///
-    /// A group keeps the first decider that it is given, which may come from another coordinator
-    /// with a different map. Only that decider may end the transaction, so a transaction whose
+    /// A group keeps the first decider that it is given, which may come from another coordinator with a
+    /// different map of regions. Only that decider may end the transaction, so a transaction whose
     /// groups recorded different deciders cannot be posted.
     fn adopt_recorded_decider(&mut self) {
         let first = self.local_parts().find(|part| part.is_reserved());
@@ -508,8 +511,8 @@ impl CommitAttempt {
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
-                // Below level 5, no local group can withdraw the transaction, so this part is left
-                // to the deciding group that it recorded.
+                // Below format level 5, no local group can withdraw the transaction, so this part is
+                // left to the deciding group that it recorded.
                 part.is_left = !has_intents;
                 differs = true;
             }
@@ -536,7 +539,9 @@ impl CommitAttempt {
         // first failed event is unknown.
         let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
         let first_failed_event = self.first_failed_event().map(|found| match self.intents {
-            // A post without a ledger fails in the former group of a pending transfer that only the new one knows.
+            // With an outdated routing, any failure counts as `MOVED`. A post that names no ledger may
+            // have failed in the ledger's former group because only the new group has the pending
+            // transfer.
             _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
             Some(intents) if intents.splits_from.is_some_and(|first| found.0 >= first) => {
                 (found.0, SPLIT)
@@ -589,9 +594,9 @@ impl CommitAttempt {
         Some((event.min(self.events.len() - 1), status))
     }
 
-    /// Returns the failure that is reported to the client. For a repeated payment between regions,
-    /// only local groups are asked. Their `exists` is moved to the chain's first event, where a
-    /// single group would report it.
+    /// Returns the failure that is reported to the client. For a repeated payment between regions, only
+    /// local groups are asked. The status `exists` of the first local event is therefore reported for
+    /// the chain's first event, as a single group would report it.
     fn reported(&self, event: usize, status: u32) -> Reason {
         let is_first_local = event == self.parts[self.home_part].first_position();
         match is_first_local

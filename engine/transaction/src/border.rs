@@ -9,11 +9,13 @@
 //!
 //! - A malicious region can therefore take no more than the limits of the accounts that other
 //!   regions keep for it.
-//! - Numbers below level 5 can be guessed, so knowing one grants no rights. Only the regions of a chain
-//!   know a hashed number, and each of them could have refused the chain anyway. A payee can thus end a
-//!   payment whose payer died before the decision cluster heard of it.
-//! - Nobody may reserve, post or void a transaction of a cluster that has a successor. A surviving
-//!   node of that cluster has the region's certificate, but only numbers of the old cluster.
+//! - Transaction numbers from before format level 5 can be guessed, so knowing one grants no rights. A
+//!   hashed number is known only to the regions of its chain, and each of them could have refused the
+//!   chain anyway. A payee can thus end a payment whose payer died before the decision cluster heard of
+//!   the payment.
+//! - Nobody may reserve, post or void a transaction of a cluster that a restore has replaced. This
+//!   fences off a surviving node of the old cluster, which has the region's certificate, but uses only
+//!   the old cluster's transaction numbers.
 //! - The answer to a query of the state does not say why a transaction has failed.
 //! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
@@ -48,14 +50,14 @@ pub enum Reason {
     /// Another region began the transaction.
     #[error("the transaction was begun by another region")]
     NotItsOwn,
-    /// The request names a deciding group that, according to the map, may not decide this
+    /// The request names a deciding group that, according to the map of regions, may not decide this
     /// transaction.
     #[error("it names cluster {0} as its decider, which this region's map does not allow")]
     UnknownDecider(u32),
     /// The group does not keep the ledger.
     #[error("ledger {0} does not belong to this region, or was sent to the wrong group")]
     NotKeptHere(u32),
-    /// The map does not allow the region to debit this account.
+    /// The map of regions does not allow the sending region to debit this account.
     #[error("it may not debit account {0}: the map does not name it in accounts_of")]
     NotItsAccount(u128),
     /// A transaction of another region may need this id for a row of its own.
@@ -172,8 +174,9 @@ impl Border<'_> {
         (!is_its).then_some(Reason::NotItsAccount(debited))
     }
 
-    /// Returns whether the number or id lies in the range of a cluster in the map other than the
-    /// sender's. A cluster from which the sender was restored counts as another.
+    /// Returns whether the number or id lies in the range of a cluster that is in the map of regions
+    /// and is not the sender's. A cluster from which the sender was restored does not count as the
+    /// sender's.
     fn is_anothers(&self, from: &Region, number: u128) -> bool {
         let owner = address::owner(number);
         owner != from.cluster as u32 && self.regions.answering_for(owner).is_some()
@@ -203,7 +206,8 @@ impl Border<'_> {
     }
 }
 
-/// Returns whether a region may have the group at this address. The map does not count the groups from splits.
+/// Returns whether a region may have a group at this address. The map of regions does not count the
+/// groups that splits have added, so the check allows for them.
 const fn may_have(region: &Region, group: u64) -> bool {
     let splits = if region.decides {
         0
@@ -214,7 +218,8 @@ const fn may_have(region: &Region, group: u64) -> bool {
 }
 
 /// Returns the facts that a region may state about its chain: the fingerprint, the number of groups, a
-/// home group of its own, the order of the request, and the time since which it has waited.
+/// home group if it lies in that region, whether the chain must follow the previous one, and since when
+/// it has waited.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;

@@ -1,4 +1,4 @@
-//! The chains that a coordinator runs, and the coordinator for clusters below level 5.
+//! The chains that a coordinator runs, and the coordinator for clusters below format level 5.
 
 use ledger::transfer::Transfer;
 

@@ -54,7 +54,7 @@ pub struct Inquiry {
 }
 
 impl HistoryCheck {
-    /// Begins to check the partners of a group of the cluster `local_cluster`.
+    /// Creates the check for one group of the cluster `local_cluster`.
     #[must_use]
     pub const fn new(local_cluster: u32, group: u64) -> Self {
         Self {
@@ -70,7 +70,7 @@ impl HistoryCheck {
     pub fn inquiries(&self, payments: &[PartnerPayment], map: &Regions) -> Vec<Inquiry> {
         let inquiry = |payments: &[PartnerPayment]| {
             let partner = payments[0].partner.get();
-            // A successor answers for the payments of the cluster from which it was restored.
+            // A restored cluster answers for the payments of the cluster that it replaces.
             let current = map.current_address(partner)?;
             let is_remote = address::cluster(current) != self.local_cluster;
             if !is_remote || payments.iter().any(PartnerPayment::is_missing) {
@@ -108,7 +108,8 @@ impl HistoryCheck {
             !is(&answers[0], State::Posted) || answers[0].timestamp.get() != confirmed.posted_at
         });
         let all = || inquiry.payments.iter().zip(answers.iter());
-        // A partner that has only reserved may still void, if it was restored to that state.
+        // Only posted payments count as confirmed. A partner that was restored to the reserved state
+        // may still void the payment.
         let posted = || all().take_while(|(_, answer)| is(answer, State::Posted));
         if went_back {
             // The next round checks all payments.

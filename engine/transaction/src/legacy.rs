@@ -1,5 +1,5 @@
-//! The coordinator for clusters below level 5, which stays because a cluster keeps its level until it is
-//! upgraded.
+//! The coordinator for clusters below format level 5. It is needed because a cluster keeps its level
+//! until it is upgraded.
 
 pub(crate) mod carrier;
 pub(crate) mod reservations;

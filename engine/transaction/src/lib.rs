@@ -20,9 +20,10 @@
 //!   reports straight to the decision cluster ([`votes`]).
 //! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It queries the
 //!   deciding group, which voids the transaction if it is still undecided.
-//! - From level 5 on, [`sequence::IntentCoordinator`] runs a request's chains with the results that they have
-//!   in one group. A chain may take several attempts, each of which is a transaction with its own
-//!   number ([`numbers`]). Below that level, [`carrier::ReservationCoordinator`] runs the chains.
+//! - From format level 5 on, [`sequence::IntentCoordinator`] gives a request's chains the results that
+//!   they would have in a single group. A chain may take several attempts, each of which is a
+//!   transaction with its own number ([`numbers`]). Below that level,
+//!   [`carrier::ReservationCoordinator`] runs the chains.
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 

@@ -29,12 +29,13 @@ pub enum Mutant {
     UnknownIsAnEnd,
     /// The number of a transaction depends on the session counter, which a restore winds back.
     NumberFromCounter,
-    /// A request for a cluster that is missing from the map is sent to the local cluster.
+    /// A request for a cluster that is missing from the map of regions is sent to the local cluster.
     UnroutedGoesHome,
-    /// A chain with a ledger that is missing from the map is refused without checking whether its
-    /// transaction was posted.
+    /// A chain with a ledger that is missing from the map of regions is refused without checking
+    /// whether its transaction was posted.
     UnknownLedgerRefused,
-    /// A reader of changes continues behind its cursor although the ledger is on another timeline.
+    /// A reader of changes continues after its cursor although the ledger's timeline has forked, as it
+    /// does in a restore.
     CursorUnchecked,
     /// The gateway takes "unknown operation" from any replica as the end of all chains.
     AnyRefusalIsFinal,
@@ -53,7 +54,8 @@ pub enum Mutant {
     CauseTravels,
     /// A deciding group posts at once, even before the earlier chains of the request.
     PostsOutOfOrder,
-    /// A coordinator lets resolvers void the intents of a long request.
+    /// A coordinator does not renew the intents (prepared parts) of a long request, so resolvers void
+    /// them.
     IntentsNotRenewed,
     /// Two regions that wait for each other begin their next attempts without a pause.
     RegionsRestartTogether,
@@ -64,7 +66,7 @@ pub enum Mutant {
     /// The payee votes straight to the deciding group although the payer's region may still
     /// withdraw the payment.
     ShortcutUndelegated,
-    /// A running node accepts a map that gives a ledger to another region.
+    /// A running node accepts a map of regions that gives a ledger to another region.
     LedgerMayMove,
     /// A ledger client's session stays busy while the chains of its request wait.
     ChainsKeepSession,
@@ -72,7 +74,8 @@ pub enum Mutant {
     FirstPortPreferred,
     /// A gateway withdraws a waiting part of a request although a copy of it may still be executed.
     WithdrawnUnfenced,
-    /// A new account is checked against the accounts of other groups, but not against their intents.
+    /// A new account's id is checked against the accounts of other groups, but not against those that
+    /// open transactions have prepared there.
     RacingAccountUnseen,
     /// The HTTP API reports a write with an unknown outcome as one that has changed nothing.
     UnknownOutcomeDenied,

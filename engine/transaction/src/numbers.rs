@@ -1,4 +1,5 @@
-//! Transaction numbers from level 5 on, which are the idempotency keys of cross-group transactions.
+//! Transaction numbers from format level 5 on, which are the idempotency keys of cross-group
+//! transactions.
 //!
 //! ```text
 //!  127        96 95  94          19 18    0
@@ -70,8 +71,9 @@ pub(crate) fn next(number: u128, fingerprint: u64) -> u128 {
     )
 }
 
-/// Returns the id for one attempt to book the counter-entry of a transaction's transfer. A ledger
-/// uses up the id of a transfer that it refuses, so each attempt needs its own.
+/// Returns the id for one attempt to book a counter-entry, with which a reconciliation offsets a
+/// transaction's transfer. A ledger uses up the id of a transfer that it refuses, so each attempt needs
+/// its own.
 pub(crate) fn counter_entry(number: u128, transfer: u128, attempt: u32) -> u128 {
     /// The bits that mark a kind of row that transactions do not use. Peering ports refuse such ids
     /// from other regions.

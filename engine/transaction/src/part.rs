@@ -17,13 +17,13 @@ pub(crate) struct Part {
     /// The indexes of this group's events in the chain. The list is empty for a group that only
     /// records the decision.
     pub(crate) positions: Vec<usize>,
-    /// The indexes of the events in other regions, if this group is the home group and checks them
-    /// against its rules.
+    /// The indexes of the events in other regions, if this is the chain's first local group, which
+    /// checks them against its rules.
     pub(crate) outgoing: Vec<usize>,
     /// True if the group is in a remote region.
     pub(crate) is_remote: bool,
-    /// True if this coordinator leaves the group to others, because the group recorded a different
-    /// decider or lost its reservation.
+    /// True if this coordinator does not finish the transaction in this group, because the group
+    /// recorded a different decider or lost its reservation.
     pub(crate) is_left: bool,
     /// True if the group's last answer was that another transaction holds one of the ids.
     pub(crate) is_held: bool,
@@ -77,7 +77,8 @@ impl Part {
         self.has_outcome() && !self.answer.is_some_and(|answer| answer.is_deferred())
     }
 
-    /// Returns whether the group's void blames no event, which means that no coordinator requested it.
+    /// Returns whether the group's record of the void names no failed event, which means that no
+    /// coordinator requested the void.
     pub(crate) fn was_abandoned(&self) -> bool {
         /// The value that a void's record has in place of the failed event's hash, if no event
         /// failed.
@@ -97,7 +98,8 @@ impl Part {
         position.copied().unwrap_or(self.first_position())
     }
 
-    /// Returns the event that violates a rule and its status, if the group's intent has one.
+    /// Returns the index and the status of the event that violates a rule, if the group's prepared part
+    /// has one.
     pub(crate) fn failed_event(&self) -> Option<(usize, u32)> {
         let answer = (self.answer).filter(|answer| self.is_reserved() && answer.status != 0)?;
         let status = match self.status() {

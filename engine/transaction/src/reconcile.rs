@@ -10,8 +10,8 @@
 //! - It keeps no state of its own, and every write is idempotent. It may be interrupted, repeated,
 //!   or run twice at once, also while payments flow.
 //! - It holds one page of payments and the cases that it reports, however long the period is.
-//! - Before it runs, every node's map must say which clusters were replaced, because otherwise a
-//!   surviving node of an old cluster could still post. The caller checks that.
+//! - Before it runs, every node's map of regions must say which clusters were replaced, because
+//!   otherwise a surviving node of an old cluster could still post. The caller checks that.
 
 mod booking;
 mod exchange;

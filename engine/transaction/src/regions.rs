@@ -222,7 +222,8 @@ impl Regions {
         Some(address::of(region.cluster, address::group(group)))
     }
 
-    /// Returns a region's line with `succeeds`, or an empty text if it succeeds no cluster.
+    /// Returns the TOML line for a region's `succeeds`, or an empty text if the region was not restored
+    /// from another cluster.
     fn succeeds_line(&self, region: &Region) -> String {
         match &self.recovery(region).succeeds[..] {
             [] => String::new(),

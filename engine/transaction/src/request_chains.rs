@@ -1,7 +1,8 @@
 //! The chains of one request, as ranges of its events.
 //!
-//! A request may have thousands of chains, which usually run as one combined attempt. A chain therefore
-//! has no memory of its own, and its number is computed only if it runs alone.
+//! A request may have thousands of chains, which usually run together as one transaction, the *combined
+//! attempt*. A chain therefore has no allocation of its own, and its transaction number is computed
+//! only if it runs alone.
 
 use std::ops::Range;
 use std::slice;
@@ -23,10 +24,11 @@ pub struct RequestEvents {
     pub events: Vec<Transfer>,
     /// The group of each event.
     pub groups: Vec<u64>,
-    /// The group of each event under each later version of the directory that changes one of them. A *routing* is a
-    /// position among these lists, where 0 means `groups`.
+    /// The group of each event under each later version of the ledger directory that moves one of the
+    /// events. A *routing* is a position among these lists, where 0 means `groups`.
     pub later_groups: Vec<Vec<u64>>,
-    /// The routing of first attempts, which is that of the last combined attempt.
+    /// The routing with which each chain's first attempt begins. It is the one that the last combined
+    /// attempt used.
     pub routing: usize,
     /// The cluster, the client and the request, as [`numbers::first`] takes them.
     pub origin: (u64, u128, u64),

@@ -9,13 +9,14 @@
 //! A transaction that spans regions has a longer timeout. Only the region that began it, or its
 //! decision cluster, knows the outcome. The reservation stays until one of them answers.
 //!
-//! From level 5 on, the resolver queries the transaction's home group as well as its decision cluster
-//! ([`Resolver::asking_gates`]). The home group knows about a withdrawal that never reached the
-//! decider, and about a post that the decider has lost in a restore.
+//! From format level 5 on, the resolver queries both the decision cluster and the transaction's *home
+//! group*, its first group in the client's region ([`Resolver::asking_gates`]). The home group knows if
+//! the transaction was withdrawn before it reached the decider, and knows about a post that the decider
+//! has lost in a restore.
 //!
-//! The successor of a restored cluster may have lost a decision to post. The resolver therefore follows
-//! an outcome that the successor has recorded, but never requests a void from it, and otherwise leaves
-//! the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
+//! A *successor*, which is a cluster restored from another's backup, may have lost a decision to post.
+//! The resolver therefore follows an outcome that the successor has recorded, but never requests a void
+//! from it, and otherwise leaves the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
 
 use std::collections::BTreeMap;
 
@@ -111,8 +112,8 @@ impl Resolver {
         (resolver, request)
     }
 
-    /// Makes the round also query each transaction's home group (gate), which is its first group in
-    /// the client's region. The resolver's group must run a version that knows level 5.
+    /// Makes the round also query each transaction's home group (gate), which is its first group in the
+    /// client's region. The resolver's group must run a version that supports format level 5.
     #[must_use]
     pub const fn asking_gates(mut self) -> Self {
         self.queries_home_groups = true;
@@ -292,7 +293,8 @@ impl Resolver {
         home_group: u64,
         at_home_group: Option<Answer>,
     ) -> Option<Resolve> {
-        // A home group that has lost the transaction in a restore says nothing about the decision.
+        // Ignore the answer of a home group that has lost the transaction in a restore, because it says
+        // nothing about the decision.
         let at_home_group = at_home_group.filter(|end| end.state.get() != State::Unknown as u32);
         let ends = [
             (decided, open.first_group.get()),

@@ -5,8 +5,9 @@
 //! shortcut:   payer -> payee -> decider -> payer
 //! ```
 //!
-//! On the *shortcut* the payee sends its [vote](crate::votes) straight to the decider. The payment
-//! must then be delegated before the decider has answered, so it cannot fail over to another one.
+//! On the *shortcut* the payee sends its [vote](crate::votes) straight to the decider. The payer's
+//! region must then hand the decision over before the decider has answered, so the payment cannot fail
+//! over to another decider.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
-//! The coordinator from level 5 on, which gives a request's chains the results that they have when
-//! one group executes them in order.
+//! The coordinator from format level 5 on, which gives a request's chains the results that they would
+//! have if one group executed them in order. An *intent* is a group's prepared part of a transaction.
 //!
 //! 1. **Combined attempt.** All events first run as one transaction, as if they were a single chain. If
 //!    none fails, that takes three round trips, however the chains depend on each other.
-//! 2. **Splitting.** If an event of a large request fails, the chains before its chain and those
-//!    after it get a combined attempt each, from level 6 on.
+//! 2. **Splitting.** From format level 6 on, a large request is split if an event fails. The chains
+//!    before the failed chain get one combined attempt, and those after it get another.
 //! 3. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
 //!    order of the request, and stops at the first one whose result depends on an open intent. The
 //!    chains before that one are decided together, and the others are then sent again.
@@ -37,11 +37,11 @@ pub use self::IntentCoordinator as Sequence;
 /// The smallest number of events that are worth the round trips of splitting a request. All
 /// coordinators of a request must agree on it, so it does not depend on the build.
 const SPLIT_EVENTS_MIN: usize = 256;
-/// The number that takes its place after [`split_small_requests`].
+/// The number that replaces `SPLIT_EVENTS_MIN` after [`split_small_requests`].
 const SMALL_SPLIT_EVENTS_MIN: usize = 12;
 /// The number of times that a request may be split. Each split sends the rest of the request again.
 const SPLITS_MAX: usize = 3;
-/// The smallest number of chains that are sent after some had to wait.
+/// The smallest window (the number of chains that a round may send) after some chains had to wait.
 const WINDOW_MIN: usize = 8;
 /// After a request has waited for another, its window starts at one chain, and grows by one whenever this
 /// many chains have ended.
@@ -106,7 +106,7 @@ pub struct IntentCoordinator {
     stalls: u32,
     /// The groups' time at the first answer, or at the last renewal of the intents.
     renewed_at: Option<u64>,
-    /// The local cluster if a chain leaves it, and otherwise 0.
+    /// The local cluster's number if any chain spans regions, and otherwise 0.
     local_cluster: u32,
     /// The later chains that are releasing their intents.
     yielding: Vec<usize>,
@@ -114,13 +114,13 @@ pub struct IntentCoordinator {
     begun: usize,
     /// True if, in new attempts, the payee's region votes straight to the deciding group.
     takes_shortcut: bool,
-    /// The number of groups that must not have the ids of new accounts, or 0 if ids are not checked.
+    /// The number of groups that are checked for the ids of new accounts, or 0 if ids are not checked.
     groups: u64,
     /// The chains whose ids the round in flight checks.
     checking: Vec<usize>,
     /// True if no other coordinator can be running the same request.
     is_alone: bool,
-    /// The number of times that the request was split, or `None` below level 6.
+    /// The number of times that the request was split, or `None` below format level 6.
     splits: Option<usize>,
     /// The runs of chains that follow `members`, last run first. Each is executed like a request of
     /// its own.
@@ -228,8 +228,9 @@ impl IntentCoordinator {
                 false => SPLIT_EVENTS_MIN,
             };
             let is_worth_it = splits < SPLITS_MAX && self.chains[0].ids().count() >= events_min;
-            // A failure of the first event suggests a repeated request, and one soon after another suggests
-            // many failures. Both are served faster chain by chain.
+            // A failure of the first event suggests a repeated request, and a failure soon after the
+            // last split suggests many failures. Neither splits the request, because both are served
+            // faster chain by chain.
             let first = if splits == 0 { 1 } else { events_min };
             self.chains[0].use_last_agent(is_worth_it.then_some(first));
         }
@@ -271,7 +272,8 @@ impl IntentCoordinator {
         }
         // The groups in which a chain must wait for an earlier chain of the request.
         let mut behind: Vec<u64> = Vec::new();
-        // Only the chains that leave the region have the cluster in the addresses of local groups.
+        // Normalize the addresses of local groups, which include the cluster only in chains that span
+        // regions.
         let local_cluster = u64::from(self.local_cluster);
         let in_full = |group| match address::cluster(group) {
             0 => address::of(local_cluster, group),
@@ -283,9 +285,9 @@ impl IntentCoordinator {
             let mut sub_requests = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders, self.takes_shortcut);
-                // Chains that are releasing their intents count as behind in every group, because
-                // another coordinator may have decided them, and they must not be posted out of
-                // order.
+                // Chains that are releasing their intents are treated in every group as waiting for an
+                // earlier chain. Another coordinator may have decided them, and they must not be posted
+                // out of order.
                 let yields = !self.yielding.is_empty();
                 let is_behind = |group| yields || behind.contains(&in_full(group));
                 sub_requests = chain.sub_requests(self.round.after, is_behind);
@@ -559,8 +561,9 @@ impl IntentCoordinator {
             .is_some_and(CommitAttempt::is_unrouted)
     }
 
-    /// Continues after the directory was read again, between two rounds or in place of the answers about ids.
-    /// The cluster has `groups` groups now, and `is_settled` says that no further version is in progress.
+    /// Continues after the ledger directory was read again. Call it between two rounds, or instead of
+    /// passing the answers to a check of account ids. `groups` is the current number of groups, and
+    /// `is_settled` says that no further change of the directory is in progress.
     #[doc(hidden)]
     pub fn reroute(&mut self, later_groups: Vec<Vec<u64>>, groups: u64, is_settled: bool) {
         self.request.later_groups = later_groups;

@@ -1,7 +1,8 @@
 //! Carries each version of the rules from group 0, which has accepted it, to the other groups.
 //!
-//! Every node's resolver does this, and all steps are idempotent. A group checks the signatures
-//! itself, and takes the versions one by one, because each is signed by the approvers of the one before.
+//! Every node's resolver does this, and all steps are idempotent. A group checks the signatures itself,
+//! and accepts the versions one by one, because each is signed by the approvers that the previous
+//! version names.
 //!
 //! A group's time is first advanced past the time at which group 0 accepted the version. If the
 //! group's clock is slow, a restore to an earlier time could otherwise leave it with a version that

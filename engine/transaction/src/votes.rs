@@ -24,7 +24,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::round::put;
 use crate::{Ask, address};
 
-/// The flag of a reservation's context that requests a vote from the payee's port.
+/// The flag of a reservation's context that requests a vote from the payee's peering port.
 pub(crate) const REQUESTS_VOTE: u16 = 1 << 15;
 /// The flags of a `Resolve` that is a vote, and of one that waits for a vote. Both have the voting
 /// group in `after`, which peering ports otherwise ignore.
@@ -36,7 +36,8 @@ const WAIT_NS: u64 = 1_000_000_000;
 /// The number of votes that are kept for one region. Beyond it, its oldest ones are dropped.
 const VOTES_MAX: usize = 1 << 16;
 
-/// The status in a vote. Any other status means that the payee's group has not reserved.
+/// The statuses in a vote. `YES` posts the payment and `OBJECTS` fails it. Any other status means that
+/// the payee's group has not reserved for this decider.
 const YES: u32 = 0;
 const OBJECTS: u32 = 1;
 const UNDECIDED: u32 = 2;
@@ -149,7 +150,8 @@ struct Held<T> {
     token: T,
     until: u64,
     elements: Vec<Resolve>,
-    /// The number of elements that already have their final form.
+    /// The number of the request's elements that have already been turned into their final post or
+    /// void.
     settled: usize,
 }
 

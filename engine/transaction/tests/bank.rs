@@ -24,7 +24,7 @@ pub(crate) const LIMITS: Limits = Limits {
     unshelved_max: 1_000_000,
 };
 
-/// A bank's groups. `S` is what one family of tests knows about them, such as their map.
+/// A bank's groups. `S` is the state that one family of tests adds, such as the map of regions.
 pub(crate) struct Bank<S> {
     pub(crate) groups: Vec<Ledger>,
     pub(crate) addresses: Vec<u64>,
@@ -41,7 +41,8 @@ pub(crate) struct Bank<S> {
 }
 
 impl<S> Bank<S> {
-    /// Creates empty groups at these addresses, which share this number of timestamp lanes.
+    /// Creates empty groups at these addresses. Each group may assign only every `lanes`-th nanosecond
+    /// as a timestamp.
     pub(crate) fn empty(scenario: S, addresses: Vec<u64>, lanes: u64) -> Self {
         let mut bank = Self {
             groups: Vec::new(),
@@ -119,8 +120,8 @@ impl<S> Bank<S> {
         reply
     }
 
-    /// Delivers a request of the region `from`. Another region first applies its peering policy, and a
-    /// cluster that the map lacks gives no answer.
+    /// Delivers a request from the region `from`. If it goes to another region, that region's peering
+    /// policy checks it first. A cluster that is not in the map of regions gives no answer.
     pub(crate) fn execute_across(
         &mut self,
         regions: &Regions,

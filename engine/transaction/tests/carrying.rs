@@ -21,7 +21,7 @@ const SECOND: u64 = 1_000_000_000;
 /// A chain's events, each with its group.
 type Events = Vec<(u64, Transfer)>;
 
-/// Returns the coordinator that the world's level calls for.
+/// Returns the coordinator for the format level of the simulated groups.
 fn coordinator(chain: Chain, world: &World) -> ChainCoordinator {
     if !world.has_intents() {
         return ChainCoordinator::Reservations(ReservationCoordinator::new(vec![chain], 0));
@@ -185,7 +185,7 @@ impl Carriers {
         if world.below(40) == 0 {
             let group = world.below(groups) as usize;
             world.restart(group);
-            // Raise the level while chains are in progress, as an upgrade would.
+            // Raise the format level while chains are in progress, as an upgrade would.
             world.groups[group].raise(LANES_LEVEL);
         }
     }

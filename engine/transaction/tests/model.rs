@@ -1,4 +1,6 @@
-//! An exhaustive breadth-first search of a small model of the protocol with intents.
+//! An exhaustive breadth-first search of a small model of the two-phase commit from format level 5 on.
+//! An *intent* is a group's prepared part, and the *home group* is the payment's first group in the
+//! client's region.
 //!
 //! The model has a home group, one more local group, a remote payee, two decision clusters, up to two
 //! coordinators of one request, all resolvers, a restore and a reconciliation. Requests interleave

@@ -295,7 +295,7 @@ fn a_client_that_repeats_a_lost_payment_pays_nobody_twice() {
         assert!(bank.pay(2, &payment).contains(&S::Exists));
         assert_eq!(bank.reconcile().cases.len(), 1);
         assert!(bank.pay(3, &payment).contains(&S::Exists));
-        // The first client's request has the number of the lost transaction.
+        // The first client's repeated request gets the same transaction number as the lost payment.
         bank.pay(1, &payment);
         bank.resolve();
         assert_eq!(bank.posted(&payment), 1);

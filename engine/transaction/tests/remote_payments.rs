@@ -27,7 +27,8 @@ struct Request {
 }
 
 impl Request {
-    /// Numbers the chains as a gateway does, which leaves the cluster out of a local chain's groups.
+    /// Numbers the chains as a gateway does. Like a gateway, it omits the cluster from the group
+    /// addresses of a local chain.
     fn new(
         world: &World,
         local_cluster: u32,

@@ -24,7 +24,8 @@ use crate::world::transfer;
 
 /// The index of the decision cluster. The regions have the indexes below it.
 pub(crate) const DECIDER: usize = 3;
-/// The accounts of each ledger. `OWED_TO` and `OWED_BY` are followed by one for each region.
+/// The accounts of each ledger. `OWED_TO` and `OWED_BY` each begin a range with one account for each
+/// region.
 pub(crate) const CUSTOMER: u128 = 1;
 pub(crate) const FEES: u128 = 2;
 pub(crate) const SUSPENSE: u128 = 9;

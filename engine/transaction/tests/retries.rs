@@ -1,4 +1,4 @@
-//! Tests cross-group transactions at level 5 that are retried, whose decider is down, or whose
+//! Tests cross-group transactions at format level 5 that are retried, whose decider is down, or whose
 //! groups are restored from a backup.
 
 use ledger::instruction::operation;
@@ -139,7 +139,7 @@ fn a_repeat_waits_however_long_the_decider_is_cut_off() {
         coordinator(&world, 1, &events),
         coordinator(&world, 2, &events),
     );
-    // Both regions reserve, and the home group delegates.
+    // Both regions reserve, and the payer's group hands the decision to the decision cluster.
     assert_eq!(run(&mut world, &mut first, 3, None), None);
     assert_eq!(run(&mut world, &mut repeat, 5_000, Some(decider)), None);
     assert_eq!(run(&mut world, &mut first, 5, None), Some(CREATED.into()));

@@ -1,4 +1,5 @@
-//! Tests that a [`transaction::sequence::IntentCoordinator`] gives several groups the answers of one.
+//! Tests that with a [`transaction::sequence::IntentCoordinator`], several groups give the same answers
+//! as a single group.
 
 mod cluster;
 mod concurrent;
@@ -92,7 +93,7 @@ fn compare(seed: u64) -> Result<usize, String> {
         if request == 0 || random.below(8) > 0 {
             events = random.request();
         }
-        // A gateway answers an open chain of one event by itself.
+        // A gateway answers an unclosed chain of one event without asking any group.
         if cluster::chains(&events)
             .last()
             .is_some_and(|last| last.len() == 1)

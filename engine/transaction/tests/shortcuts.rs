@@ -145,7 +145,7 @@ fn posts_and_refusals_wait_for_other_regions_once_instead_of_twice() {
             .into_iter()
             .map(|one| bank.world.has_transfer(&one));
         assert!(posted.eq([true, true, false, false, true, true]));
-        // The refusal has used up the payee's id, as in one group.
+        // The refusal has used up the id of the payee's transfer, as it would in a single group.
         let mut again = coordinator(&[[payment(9, 1)[0], payment(3, 1)[1]].into()], is_shortcut);
         while bank.round(&mut again) {}
         assert_eq!(

@@ -45,7 +45,8 @@ pub(crate) struct Sites {
 pub(crate) type World = Bank<Sites>;
 
 impl World {
-    /// Raises all groups to the level at which chains have intents and take several attempts.
+    /// Raises all groups to the format level at which chains prepare their parts as intents and take
+    /// several attempts.
     pub(crate) fn with_intents(self) -> Self {
         self.at_level(SAFE_RETRIES_LEVEL)
     }

@@ -1,8 +1,9 @@
-//! Keeps the ids of accounts unique in the cluster, from level 6 on.
+//! Keeps the ids of accounts unique in the cluster, from format level 6 on.
 //!
-//! A chain first reserves its accounts as intents, and then queries all other groups for its ids.
-//! Of two chains that race for an id, at least one thus sees the other's intent or account. If each
-//! sees the other's intent, the one in the higher group gives way.
+//! A chain first reserves its accounts as intents (prepared parts of the two-phase commit), and then
+//! queries all other groups for its ids. Of two chains that race for an id, at least one thus sees the
+//! other's intent or account. If each sees the other's intent, the chain in the higher-numbered group
+//! gives way.
 
 use std::collections::BTreeMap;
 

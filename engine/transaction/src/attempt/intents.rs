@@ -1,5 +1,6 @@
-//! The state and the steps that a chain with intents needs to take several attempts, and to keep its
-//! position in its request.
+//! The state and the steps with which a chain takes several attempts, and keeps its position in its
+//! request. They apply to chains that use *intents*: prepared parts whose events are validated but not
+//! executed.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
@@ -58,13 +59,14 @@ pub(crate) struct IntentState {
     /// The part whose ids another transaction held during an earlier attempt. It is reserved
     /// before all others, so that the chain holds nothing while it waits.
     pub(crate) contended: Option<usize>,
-    /// The local time at which a group first held the chain because of another request.
+    /// The local time at which a group first made the chain wait for another request.
     pub(crate) waits_since: Option<u64>,
-    /// The routing from which the attempt has its groups; see [`crate::request_chains::RequestEvents::later_groups`].
+    /// The index of the routing (the assignment of events to groups) that the attempt uses; see
+    /// [`crate::request_chains::RequestEvents::later_groups`].
     pub(crate) routing: usize,
     /// True if the last attempt has ended because a ledger has moved, and its new group is not known yet.
     pub(crate) is_unrouted: bool,
-    /// True if the newest known version of the directory gives the events other groups.
+    /// True if the newest known version of the ledger directory assigns the events to different groups.
     pub(crate) is_outdated: bool,
 }
 
@@ -76,15 +78,16 @@ impl CommitAttempt {
         self.with_outgoing()
     }
 
-    /// Gives a combined attempt another number than its first chain has when it runs alone.
+    /// Renumbers an attempt that combines all chains, so that its number differs from the one that its
+    /// first chain has when it runs alone.
     pub(crate) fn renumbered(mut self) -> Self {
         let fingerprint = self.intents.map_or(0, |intents| intents.fingerprint);
         self.number = numbers::next(self.number, fingerprint);
         self
     }
 
-    /// Gives the chain's first local group the events for other regions, to check against its
-    /// rules.
+    /// Adds the events for other regions to the part of the chain's first local group, so that the
+    /// group can check them against its rules.
     pub(super) fn with_outgoing(mut self) -> Self {
         let remote = self
             .parts
@@ -164,9 +167,9 @@ impl CommitAttempt {
     /// Returns the pause in nanoseconds before the next attempt, during which the chain holds
     /// nothing.
     ///
-    /// Each region reserves its own part first, so two regions can wait for each other. Both then give
-    /// up at about the same time. If both are in wait queues, the older one goes first. Otherwise only
-    /// a random pause keeps them from meeting again.
+    /// Each region reserves its own part first, so payments from two regions can wait for each other.
+    /// Both then give up at about the same time. If both are in wait queues, the older payment goes
+    /// first. Otherwise only a random pause keeps them from colliding again.
     pub(crate) fn backoff_ns(&self) -> u64 {
         let mut held = self
             .parts
@@ -206,8 +209,9 @@ impl CommitAttempt {
         self.intents.is_some_and(|intents| intents.is_combined)
     }
 
-    /// Lets a combined attempt of transfers use the last-agent optimization, and be split at a failed
-    /// event from the index `splits_from` on.
+    /// Enables the last-agent optimization, in which the deciding group votes last, for a combined
+    /// attempt of transfers. A failed event whose index is at least `splits_from` then splits the
+    /// request.
     pub(crate) fn use_last_agent(&mut self, splits_from: Option<usize>) {
         if let Some(intents) = &mut self.intents
             && intents.is_combined
@@ -217,7 +221,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the other parts if the part with this index is the last agent.
+    /// Returns the other parts if the part with this index is the last agent, which votes last and
+    /// decides.
     pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
         let is_last_agent = at == self.decider && self.intents?.has_last_agent;
         let others = self.parts.iter().enumerate();

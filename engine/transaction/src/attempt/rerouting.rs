@@ -1,8 +1,9 @@
-//! Follows a chain's ledgers to other groups.
+//! Reroutes a chain whose ledgers have moved to other groups.
 //!
-//! All coordinators of a request begin with the version of the directory that the request names. An attempt
-//! has other groups than the one before it if, and only if, the home group's record says [`MOVED`]. So all
-//! coordinators divide the events of each attempt alike, whichever newer versions they know.
+//! The *directory* assigns ledgers to groups, and all coordinators of a request begin with the version
+//! of it that the request names. An attempt uses different groups than the previous attempt if, and
+//! only if, the record of the chain's first local group says [`MOVED`]. So all coordinators divide the
+//! events of each attempt alike, whichever newer versions they know.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::MOVED;
@@ -14,7 +15,8 @@ impl CommitAttempt {
         self.parts[self.home_part].status() == MOVED
     }
 
-    /// Returns whether the attempt cannot begin before it has other groups.
+    /// Returns whether the attempt cannot begin until its events are assigned to their ledgers' new
+    /// groups.
     pub(crate) fn is_unrouted(&self) -> bool {
         self.intents.is_some_and(|intents| intents.is_unrouted)
     }
@@ -27,8 +29,8 @@ impl CommitAttempt {
         self.intents.map_or(0, |intents| intents.routing)
     }
 
-    /// If the attempt waits for new groups, assigns its events by the first later routing that changes their
-    /// groups. `newest` is the last known routing.
+    /// If the attempt waits for new groups, reassigns its events by the first later routing (assignment
+    /// of events to groups) that differs from its own. `newest` is the index of the last known routing.
     pub(crate) fn route(&mut self, groups_in: impl Fn(usize) -> Vec<u64>, newest: usize) {
         let (Some(mut intents), groups) = (self.intents, self.groups()) else {
             return;
@@ -51,8 +53,9 @@ impl CommitAttempt {
         self.intents = Some(intents);
     }
 
-    /// Fails a chain that its groups refuse even in the newest version. That happens only to a post or a
-    /// void without a ledger, whose id the same request also uses in another group than its pending transfer's.
+    /// Fails a chain that its groups refuse even under the newest version of the directory. That
+    /// happens only if a post or a void names no ledger, and the same request also uses its id outside
+    /// the group of its pending transfer.
     pub(crate) fn fail_unrouted(&mut self) {
         let position = self.events.iter().position(|event| event.ledger == 0);
         let status = CreateTransferStatus::ExistsWithDifferentLedger.number();

@@ -33,8 +33,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the step after the request to the home group to delegate, or `None` to repeat the
-    /// request.
+    /// Returns the next step after the home group was asked to hand the decision to the decision
+    /// cluster. Returns `None` to repeat that request.
     pub(super) fn after_delegating(&mut self) -> Option<CommitStep> {
         self.parts[self.home_part].answer?;
         if !self.parts[self.home_part].is_reserved() {
@@ -47,8 +47,8 @@ impl CommitAttempt {
         Some(CommitStep::ReserveRemote)
     }
 
-    /// Returns the request that lets the decider reserve. Nobody waits for its answer, so that the
-    /// decision can follow it into the decider's log without a pause.
+    /// Returns the reserve request for the decider. Nobody waits for its answer, so that the decision
+    /// can follow the reservation into the decider's log without a pause.
     pub(crate) fn opening(&self) -> Option<SubRequest> {
         let is_due = self.takes_shortcut && self.step == CommitStep::ReserveRemote;
         is_due.then(|| self.reserve(self.decider, 0, false))

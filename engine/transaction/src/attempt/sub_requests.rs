@@ -70,7 +70,8 @@ impl CommitAttempt {
             .collect()
     }
 
-    /// Returns whether this part is the last agent, and another part has not answered yet.
+    /// Returns whether this part is the last agent (the deciding group, which votes last), and another
+    /// part has not answered yet.
     fn awaits_others(&self, at: usize) -> bool {
         (self.before_last_agent(at)).is_some_and(|mut others| others.any(Part::is_open))
     }
@@ -93,7 +94,7 @@ impl CommitAttempt {
     }
 
     /// Returns the notifications that report the outcome to remote groups after the chain has ended.
-    /// They may be lost, because a group's resolver then queries the decider.
+    /// Losing one does no harm, because the group's resolver then queries the decider.
     pub(crate) fn notifications(&self) -> Vec<SubRequest> {
         // A coordinator that finds the chain already posted cannot know whether the remote groups
         // were notified, so it notifies all of them.

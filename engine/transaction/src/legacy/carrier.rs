@@ -1,5 +1,5 @@
-//! The coordinator below level 5, which runs two-phase commit with reservations for all cross-group
-//! chains of one client request.
+//! The coordinator below format level 5, which runs two-phase commit with reservations for all
+//! cross-group chains of one client request.
 //!
 //! - Each round batches the sub-requests of all chains by group.
 //! - Chains that conflict with each other run one after the other ([`crate::waves`]).

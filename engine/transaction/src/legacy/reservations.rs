@@ -1,5 +1,6 @@
-//! The rule by which a chain comes to its decision below level 5, where it has reservations instead
-//! of intents, and no home group.
+//! The rule by which a chain comes to its decision below format level 5. There the groups prepare with
+//! reservations instead of intents, and no local group (home group) records the handover to the
+//! decider.
 
 use ledger::transaction::State;
 
@@ -19,8 +20,8 @@ pub(crate) fn step_after_reserving(
         // nothing was recorded. The deciding group must therefore still get a request to void.
         Some(State::Refused) if decider.is_remote => CommitStep::Decide,
         // The decider has not received a request yet. It can be skipped if a group has already ended
-        // the transaction, which then can never be posted. That does not hold if a coordinator with
-        // another map sent the events to other groups.
+        // the transaction, which then can never be posted. That does not hold if a coordinator with a
+        // different map of regions sent the events to other groups.
         None if !has_ended || is_redirected => CommitStep::Decide,
         _ => CommitStep::Follow,
     }

@@ -1,4 +1,5 @@
-//! Books the counter-entries of partial payments, so that the regions' settlement accounts agree.
+//! Books the counter-entries of payments that have lost a part, so that the regions' settlement
+//! accounts agree.
 //!
 //! A counter-entry moves a posted amount from a settlement account to the ledger's suspense
 //! account. No customer's account changes. Its id follows from the payment's number, the original
@@ -22,7 +23,7 @@ use crate::{address, numbers};
 /// reports an entry that needed more attempts as new.
 const ATTEMPTS_LOOKED_UP: u32 = 8;
 
-/// A counter-entry that a case needs.
+/// A counter-entry that the repair of a payment needs.
 struct Due {
     case: usize,
     leg: usize,
@@ -38,12 +39,12 @@ pub(super) struct Bookkeeper {
     is_dry_run: bool,
     /// The suspense account of each group and ledger.
     suspense: BTreeMap<(u64, u32), u128>,
-    /// The ledger and the group of each account that the map names.
+    /// The ledger and the group of each account that the map of regions names.
     ledgers: BTreeSet<(u32, u64)>,
 }
 
 impl Bookkeeper {
-    /// Looks the map's accounts up, to learn their ledgers and groups.
+    /// Looks up the accounts that the map of regions names, to learn their ledgers and groups.
     pub(super) async fn new(
         map: &Regions,
         exchange: &Exchange,
@@ -102,7 +103,8 @@ impl Bookkeeper {
         region.expect("only the map's groups are asked")
     }
 
-    /// Returns, for a leg's debit account and its credit account, the regions whose debts it records.
+    /// Returns, for each of a leg's two accounts (debit, then credit), the regions whose debts that
+    /// account records.
     fn counterparties(&self, leg: &Leg) -> [BTreeSet<&str>; 2] {
         let region = self.region_of(leg);
         [
@@ -119,8 +121,8 @@ impl Bookkeeper {
         })
     }
 
-    /// Returns whether a whole region has lost a payment, and the map does not name the settlement
-    /// account on which the other regions have recorded their debt with it.
+    /// Returns whether a whole region has lost a payment, and the map of regions does not name the
+    /// settlement account on which the others have recorded their debt with that region.
     fn has_unlisted_debt(&self, legs: &[Leg], payment: &Payment) -> bool {
         let groups: BTreeSet<u64> = legs.iter().map(|leg| leg.group).collect();
         let groups_in = |region: &Region| {
@@ -134,8 +136,8 @@ impl Bookkeeper {
             .filter(|region| groups_in(region) == 0)
             .map(|region| region.name.as_str())
             .collect();
-        // Blame the map only if the remaining regions have all their parts. Otherwise the transfer
-        // on the settlement account may itself be in a lost part.
+        // The map counts as incomplete only if the remaining regions have all their parts. Otherwise
+        // the transfer on the settlement account may itself be in a lost part.
         let mut present = legs.iter().map(|leg| self.region_of(leg));
         let are_intact = gone.len() >= payment.lacking(&self.map)
             || present.all(|region| groups_in(region) == region.groups);
@@ -196,8 +198,8 @@ impl Bookkeeper {
         Ok(sides.collect())
     }
 
-    /// Returns the counter-entry of a leg: its reverse, with the suspense account in place of an
-    /// account that stays as it is.
+    /// Returns the counter-entry of a leg, which is the reverse transfer. The suspense account takes
+    /// the place of an account that need not be cleared.
     fn entry(&self, case: &Case, due: &Due) -> Result<Transfer, Obstacle> {
         let leg = &case.legs[due.leg];
         let (original, ledger) = (&leg.transfer, leg.transfer.ledger.get());
@@ -249,8 +251,9 @@ impl Bookkeeper {
         Ok(())
     }
 
-    /// Attaches the counter-entries of earlier runs to their transfers. A debit or credit account
-    /// stays due only if those entries have not cleared it, which can happen after a second loss.
+    /// Attaches the counter-entries of earlier runs to their transfers. A debit or credit account still
+    /// needs a counter-entry only if those entries have not cleared it, which can happen after a second
+    /// loss of data.
     async fn find_earlier(
         &self,
         cases: &mut [&mut Case],

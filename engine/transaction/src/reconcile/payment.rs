@@ -19,20 +19,22 @@ pub(super) fn keeps_ledgers(map: &Regions, group: u64) -> bool {
     region.is_some_and(|region| !region.decides)
 }
 
-/// Returns the addresses of the home group and of the partner, as far as a part has recorded them.
+/// Returns the addresses of the other groups that a part has recorded: the payment's first group in the
+/// client's region (home group), and a remote participant (partner).
 pub(super) fn named_groups(part: &PaymentPart) -> impl Iterator<Item = u64> {
     let both = [part.gate.get(), part.partner.get()].into_iter();
     both.filter(|group| ![0, address::NOWHERE].contains(group))
 }
 
-/// Returns the clusters that a part names, but that the map lists neither as current nor as
+/// Returns the clusters that a part names, but that the map of regions lists neither as current nor as
 /// replaced.
 pub(super) fn strangers(map: &Regions, part: &PaymentPart) -> impl Iterator<Item = u32> {
     let clusters = named_groups(part).map(address::cluster);
     clusters.filter(|cluster| map.answering_for(*cluster).is_none())
 }
 
-/// Returns whether a posted part records how many others exist, and the map still has their regions.
+/// Returns whether a posted part records how many parts its payment has, and the map of regions still
+/// knows the clusters that the part names.
 pub(super) fn is_comparable(map: &Regions, part: &PaymentPart) -> bool {
     part.groups.get() > 0 && strangers(map, part).next().is_none()
 }
@@ -57,8 +59,8 @@ impl Payment {
         if posted().any(|(_, part)| strangers(map, part).next().is_some()) {
             return 0;
         }
-        // Use the highest count of groups that any part records. A group below level 5 records
-        // none, and a coordinator with an old map states too few.
+        // Use the highest count of groups that any part records. A group below format level 5 records
+        // none, and a coordinator with an old map of regions states too few.
         let groups = posted().map(|(_, part)| part.groups.get()).max();
         (groups.unwrap_or(0) as usize).saturating_sub(posted().count())
     }
@@ -73,7 +75,8 @@ impl Payment {
         })
     }
 
-    /// Returns the cluster that an open part waits for, if the map lacks it.
+    /// Returns the cluster for whose decision an open part waits, if the map of regions lacks that
+    /// cluster.
     pub(super) fn unknown_decider(&self, map: &Regions) -> Option<u32> {
         let mut deciders = self
             .parts(State::Reserved)
@@ -101,7 +104,7 @@ impl Payment {
     pub(super) fn voids(&self, map: &Regions) -> Vec<(u64, Resolve)> {
         let next = |(group, part): (u64, &PaymentPart)| {
             let decider = map.current_address(part.decider.get())?;
-            // A restore may have undone the split that had made the decider.
+            // The deciding group is gone if a restore has undone the split that created it.
             let is_gone =
                 address::group(decider) >= map.of_cluster(address::cluster(decider))?.groups;
             let is_decided =

@@ -11,18 +11,19 @@ use ledger::transfer::Transfer;
 pub struct Report {
     /// The number of posted parts that were compared with the other parts of their payments.
     pub checked: u64,
-    /// The number of posted parts that cannot be compared, because they were posted below level 5
-    /// or with a cluster that has left the map.
+    /// The number of posted parts that cannot be compared, because they were posted below format level
+    /// 5 or involve a cluster that has left the map of regions.
     pub unchecked: u64,
-    /// The clusters that payments of the period name, but the map does not, not even in `succeeds`
-    /// or in `lost`. Any of those payments may be partial.
+    /// The clusters that the checked payments name, but that the map of regions does not list, not even
+    /// in `succeeds` or in `lost`. Any of those payments may be partial.
     pub unknown: BTreeSet<u32>,
     /// The payments that needed a repair, oldest first.
     pub cases: Vec<Case>,
-    /// The timestamp of the oldest payment that a partner lacks, if it lies before the period.
+    /// The timestamp of the oldest payment that a remote participant has lost, if it lies before the
+    /// checked period.
     pub missed: Option<u64>,
-    /// The clusters that still report `region_went_back` because the dismissal was refused, each
-    /// with the partner that it reports.
+    /// The clusters that refused to dismiss their `region_went_back` report, each with the remote
+    /// cluster that the report is about.
     pub undismissed: BTreeSet<(u32, u32)>,
 }
 

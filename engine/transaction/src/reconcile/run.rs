@@ -22,7 +22,8 @@ use crate::{Ask, address};
 
 /// The maximum number of open transactions in a page.
 const PAGE: u32 = 4_000;
-/// The maximum number of rounds for one payment. Only a group with a full table uses them up.
+/// The maximum number of rounds for one payment. It is reached only if a group has no room to record
+/// the outcome.
 const ROUNDS_MAX: usize = 8;
 
 /// A payment that is being repaired.
@@ -33,8 +34,8 @@ struct Suspect {
     was_posted: bool,
     /// The parts as they were when the payment was found abandoned.
     abandoned: Option<Payment>,
-    /// The transfers of the abandoned parts. They are read first, because a void discards them from
-    /// an intent.
+    /// The transfers of the abandoned parts. They are read first, because voiding an intent (a prepared
+    /// part) discards its transfers.
     open_legs: Option<Vec<Leg>>,
 }
 
@@ -314,8 +315,8 @@ impl ReconciliationRun {
         lacking.map_or(Ok(()), |group| Err(Interrupted { group }))
     }
 
-    /// Reads the transfers of the payments' parts that are in this state. Returns them by payment,
-    /// and a group that lacks one, if any does.
+    /// Reads the transfers of the payments' parts that are in this state. Returns the transfers by
+    /// payment and, if a transfer is missing, a group in which it is missing.
     async fn legs(
         &self,
         payments: impl Iterator<Item = &Payment>,
@@ -356,8 +357,8 @@ impl ReconciliationRun {
         Ok((legs, wanted.keys().next().map(|(group, _)| *group)))
     }
 
-    /// Returns, for each group, the payments that its partners lack. They include those that the
-    /// group's own check has not marked yet.
+    /// Returns, for each group, the payments that its partners (the remote participants) lack. They
+    /// include those that the group's own check has not yet marked as missing.
     async fn missing_payments(&self) -> Result<ByGroup<PartnerPayment>, Interrupted> {
         let mut missing = ByGroup::new();
         for &group in &self.groups {
@@ -368,7 +369,7 @@ impl ReconciliationRun {
             for (partner, one) in recent.iter().filter_map(|one| Some((partner(one)?, one))) {
                 queries.entry(partner).or_default().push(one.number.get());
             }
-            // A restore may have undone the split that had made a partner.
+            // A partner group is gone if a restore has undone the split that created it.
             queries.retain(|partner, _| self.groups.contains(partner));
             let payments = self.look_up(queries).await?;
             recent.retain(|one| {

@@ -1,4 +1,5 @@
-//! The changes of a map that a running node refuses, because they would strand money or accounts.
+//! The changes to the map of regions that a running node refuses, because they would strand money or
+//! accounts.
 
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::{Region, Regions};
@@ -10,7 +11,8 @@ pub enum Harm {
     /// The new map lacks the node's own cluster, or gives it another name or role.
     #[error("it no longer has this node's cluster {0} under the same name and role")]
     OwnCluster(u64),
-    /// A region that stays in the map no longer keeps one of its ledgers, or another one does.
+    /// A region that stays in the map loses one of its ledgers, or a ledger is assigned to a different
+    /// region.
     #[error("it takes ledger {0} away from region {1}, but accounts cannot move")]
     LedgerMoves(u32, String),
     /// A region has a new cluster number, and its `succeeds` does not list the old one.
@@ -95,8 +97,9 @@ impl Regions {
         Ok(())
     }
 
-    /// Returns the first ledger of a former region that this map does not assign to the same cluster or
-    /// its successor. If the map has neither, it must assign the region's ledgers to nobody.
+    /// Returns the first ledger of the previous map's region `old` that this map does not assign to the
+    /// same cluster or its successor. If this map has neither cluster, any ledger of `old` that it
+    /// still assigns counts as moved.
     fn first_moved(&self, old: &Region, heir: Option<&Region>) -> Option<u32> {
         let owner = |ledger| self.keeper_of(ledger).map(|index| self.all[index].cluster);
         // A ledger's region changes only where a range begins or ends.

@@ -1,4 +1,4 @@
-//! The address of a peering port in the map: an IP address or a host name, and a port.
+//! The address of a peering port in the map of regions: an IP address or a host name, and a port.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! The part of a map that says where the regions are, and which decision clusters each one uses.
+//! The part of the map of regions that says where the regions are, and which decision clusters each one
+//! uses.
 
 use toml::de::DeValue;
 

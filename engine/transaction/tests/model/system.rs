@@ -65,9 +65,10 @@ struct Coordinator {
 /// The settings of one search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
-    /// The decider that each coordinator's map names.
+    /// The decider that each coordinator's map of regions names.
     pub(super) maps: &'static [u8],
-    /// The groups of a cluster that may be restored once, and whether it gets a successor.
+    /// The groups of a cluster that may be restored once, and whether the restored cluster gets a new
+    /// number.
     pub(super) restored: &'static [u8],
     pub(super) has_successor: bool,
     pub(super) fault: Option<Fault>,
@@ -78,7 +79,8 @@ pub(super) struct System {
     pub(super) groups: [Record; 5],
     coordinators: [Coordinator; 2],
     pub(super) is_restored: bool,
-    /// True if the restore left a post and every part, so that the payment can still be whole.
+    /// True if every part survived the restore and a post is still recorded, so that the payment can
+    /// still be completed.
     can_be_whole: bool,
     /// The number of parts that a finished reconciliation has found posted.
     pub(super) reconciled: Option<u8>,
@@ -181,7 +183,8 @@ impl Coordinator {
         self.enter(step);
     }
 
-    /// Aborts the attempt, because a group is busy, silent, or refuses by its own map.
+    /// Aborts the attempt, because a group is busy, is silent, or refuses because of its own map of
+    /// regions.
     fn give_up(&mut self, scenario: &Scenario) {
         self.is_broken |= scenario.fault != Some(Fault::SilenceIsConsent);
         if self.step < CommitStep::HomeGroup {
@@ -316,7 +319,8 @@ impl System {
             };
             let is_in_doubt = self.is_succeeded(decider, scenario)
                 && scenario.fault != Some(Fault::SuccessorDecides);
-            // Peering ports let only the client's region void, and not its successor.
+            // Peering ports accept a void only from the client's cluster, and not from a restored
+            // cluster that replaces it.
             let is_own = decider == group || decider == GATE && group == LOCAL;
             let may_void = is_own || group <= LOCAL && !self.is_succeeded(GATE, scenario);
             let (queried, mut decided) = match may_void && !is_in_doubt {
@@ -394,8 +398,9 @@ impl System {
             let gaps = with(State::Unknown).filter(|group| PARTS.contains(group));
             writes.extend(gaps.map(|group| (group, Request::Void)));
         }
-        // A decider that is restored under its own number can lose a void. A coordinator that has
-        // stalled since then may still post, so the last reconciliation must come after it.
+        // A decider that is restored under its old cluster number can lose a void. A coordinator that
+        // has stalled since then may still post, so the last reconciliation must wait for that
+        // coordinator.
         let may_post = |one: &Coordinator| {
             one.step < CommitStep::Follow
                 && one.decider != GATE

@@ -30,7 +30,7 @@ impl Cluster {
         cluster
     }
 
-    /// Raises all groups to the level from which waiting events get their turn in order.
+    /// Raises all groups to the format level from which waiting events are queued and served in order.
     pub(crate) fn with_lines(self) -> Self {
         self.at_level(ORIGINS_LEVEL)
     }

@@ -1,4 +1,4 @@
-//! Concurrent requests must have the results of some order of their chains.
+//! Tests that concurrent requests have the results of some serial order of their chains.
 
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use ledger::transfer::{Transfer, TransferFlags};
@@ -12,7 +12,7 @@ use super::statuses;
 /// A chain with the statuses in its reply.
 type Answered = (Vec<Transfer>, Vec<u32>);
 
-/// Returns a cluster, in which waiting events are queued for every other seed.
+/// Returns a cluster. For every second seed, it is at the format level that queues waiting events.
 fn cluster(groups: u64, random: &Events, seed: u64) -> Cluster {
     let cluster = Cluster::new(groups, &random.accounts());
     if seed.is_multiple_of(2) {

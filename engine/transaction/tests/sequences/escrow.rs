@@ -1,4 +1,5 @@
-//! Writes on an account with a balance limit, while an open intent needs a part of its balance.
+//! Writes on an account with a balance limit, while an open intent (a prepared part of a transaction)
+//! needs some of the balance.
 
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use ledger::status::CreateTransferStatus as S;

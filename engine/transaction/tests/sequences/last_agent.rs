@@ -1,4 +1,5 @@
-//! Combined attempts whose deciding group votes last, and requests that are split at a failed event.
+//! Requests that run as one transaction whose deciding group votes last (the last agent), and requests
+//! that are split at a failed event.
 
 use ledger::instruction::operation::RESERVE;
 use ledger::status::CreateTransferStatus as S;
@@ -96,7 +97,8 @@ fn a_last_agent_that_overrules_another_group_is_noticed() {
     assert_eq!(cost_of(&[551]), None);
 }
 
-/// Returns the status of a last agent's payment that needs what an open intent takes.
+/// Returns the status of a payment in the deciding group that needs money which another open
+/// transaction has reserved.
 fn status_beside_an_intent() -> u32 {
     let mut bank = bank(2).with_lines();
     bank.create(1, &[pay(1, 1_001, CUSTOMER, 10, F::NONE)]);

@@ -14,7 +14,8 @@ use crate::carriers::{Mutant, plant};
 fn voids_of_a_slow_request() -> usize {
     let mut bank = bank(2);
     bank.create(1, &[pay(1, 1_001, 1_003, 5, F::NONE)]);
-    // Each chain passes the same money on, while group 0 accepts all its parts at once.
+    // In group 1 each chain spends the money that the previous one has moved, while group 0 accepts the
+    // parts of all chains at once.
     let chain = |at: u128| {
         let (from, to) = (1_003 + at % 2, 1_004 - at % 2);
         [

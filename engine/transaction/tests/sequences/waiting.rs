@@ -1,4 +1,5 @@
-//! From level 6 on, an event waits only for what it depends on, and gets its turn in order.
+//! From format level 6 on, an event waits only for what it depends on, and waiting events are served in
+//! order.
 
 use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
