@@ -1,4 +1,5 @@
-//! Remembers who was behind removed connections until their last frames have been handled.
+//! Remembers the identity at the other end of each removed connection, until the connection's last
+//! frames have been handled.
 //!
 //! A connection may end before the shard sees its last requests. Those requests must still count as
 //! the certificate holder's, and not as requests of a connection without TLS, on which everything

@@ -2,11 +2,13 @@
 //!
 //! - The node with the lower id dials the one with the higher id, so that a pair of cores has one
 //!   connection.
-//! - That holds for cores with the same number. If two nodes differ in their number of cores, a core
-//!   has *further* peers on the other node. The node with fewer cores dials these, because each of
-//!   its cores has learnt the other node's number of cores from the peer with its own number.
-//! - A peer that is added at run time may not know this node, so it is dialled regardless of the
-//!   ids and the cores. If it should dial itself, it gets some time to connect first.
+//! - That holds for cores with the same core number. If two nodes differ in their count of cores, a
+//!   core also has *further* peers: cores of the other node with a different number. The node with
+//!   fewer cores dials these, because each of its cores learns the other node's count from its
+//!   same-numbered peer.
+//! - A peer that is added at run time may not know this node, so it is dialled regardless of the ids
+//!   and the cores. If the rules above make that peer the dialling side, it gets some time to connect
+//!   first.
 //! - Retries use exponential backoff with jitter, up to a limit. A successful handshake resets the
 //!   backoff.
 //! - The seed and the time are arguments, so the same calls always give the same results.
@@ -18,7 +20,8 @@ use crate::handshake::dials;
 use crate::limits::Limits;
 use crate::refusal::Refusal;
 
-/// A node, and the number of one of its cores unless that is the dialling core's own number.
+/// The id of a node to dial, and the number of the core there. `None` means the core with the same
+/// number as the dialling core.
 pub(crate) type TargetId = (u32, Option<u16>);
 
 /// The schedule of connection attempts to the peers of one core.
@@ -33,7 +36,7 @@ pub struct Dialer {
 #[derive(Debug)]
 struct Target {
     node: u32,
-    /// The core's number, if this is a further peer.
+    /// The number of the peer's core, if it differs from this core's number.
     further: Option<u16>,
     address: SocketAddr,
     /// The time of the next attempt, or `None` while a connection is open or being opened.
@@ -186,8 +189,9 @@ impl Dialer {
         });
     }
 
-    /// Replaces the further peers that are dialled on `node` by these cores, each with its address.
-    /// `is_second` says that they should dial themselves.
+    /// Sets the further peers (cores with another number than this one) to dial on `node`, each with
+    /// its address. `is_second` says that they are expected to dial this core, and so get time to
+    /// connect first.
     pub(crate) fn set_further(
         &mut self,
         node: u32,

@@ -82,10 +82,10 @@ pub struct Endpoint {
     demands: Demands,
     /// The open connections to peers, by node and core number.
     peers: BTreeMap<(u32, u16), ConnectionId>,
-    /// The number of cores that each node has named in its last handshake.
+    /// The number of cores that each node has reported in its last handshake.
     node_cores: BTreeMap<u32, u16>,
-    /// The silence in nanoseconds after which another process may replace a peer's connection; see
-    /// [`PeerChange::KeepIncumbents`].
+    /// The nanoseconds for which a peer must be silent before another process may replace its
+    /// connection; see [`PeerChange::KeepIncumbents`].
     incumbent_timeout_ns: Option<u64>,
     own_address: OwnAddress,
     /// True while the core dials its own address, to detect a second process with its node id.
@@ -122,8 +122,8 @@ struct Entry {
     is_ordered: bool,
     /// True if an `Order::Close` for this connection is queued.
     is_doomed: bool,
-    /// The number of frames received that no sent frame has followed yet. For a client, these are
-    /// its unanswered requests.
+    /// The number of received frames that have not yet been matched by a sent frame. For a client,
+    /// these are its unanswered requests.
     unanswered: u32,
     incumbent: Incumbent,
 }
@@ -847,8 +847,8 @@ impl Endpoint {
             }
             Remote::Peer { node, incarnation } => {
                 if self.own_address == OwnAddress::Unverified {
-                    // A peer has dialled this process, so an operator has given that peer this
-                    // address.
+                    // A peer has dialled this process, so an operator has given that peer this address.
+                    // The address therefore counts as verified.
                     self.own_address = OwnAddress::Accepted;
                 }
                 self.counters.peers_opened += 1;
@@ -925,7 +925,8 @@ impl Endpoint {
         // that address back to the node.
         let is_failed_check = dialled == Some(self.context.identity.node)
             && !matches!(why, End::Told(refusal) if refusal.duplicate_node().is_some());
-        // A core that looks for its peers on a node is refused by that node's core 0 as a matter of course.
+        // Do not log the expected refusal when a node's core 0 is dialled only to learn that node's
+        // number of cores.
         let is_search = matches!(why, End::Refused(Refusal::WrongCore { core: 0, .. }))
             && dialled.is_none()
             || matches!(why, End::Told(Refusal::WrongCore { core: 0, .. }))

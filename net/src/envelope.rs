@@ -88,8 +88,8 @@ const ENTRY_BYTES: usize = size_of::<WireEntry>();
 const _: () = assert!(START_BYTES == 48 && ENTRY_BYTES == 16);
 const _: () = assert!(START_BYTES + ENTRY_BYTES + MESSAGE_BYTES_MAX <= HEAD_BYTES_MAX);
 
-/// Collects the messages that one turn sends to one peer. Each core has one builder per peer, and
-/// reuses its memory.
+/// Collects the messages that one turn of the event loop sends to one peer. Each core has one builder
+/// per peer, and reuses the builder's memory.
 #[derive(Debug, Default)]
 pub struct EnvelopeBuilder {
     start: Option<Heartbeat>,

@@ -1,6 +1,7 @@
 //! The FETCH and PART frames, with which one node reads a byte range of a file from another.
 //!
-//! This module defines their heads. The requested bytes are the bulk of the PART frame.
+//! This module defines their heads (the fixed fields). The requested bytes are the bulk (the payload)
+//! of the PART frame.
 //!
 //! - The engine defines the kinds of files and their numbers.
 //! - The requesting node limits the requests in flight. Each request is answered once, in any

@@ -32,8 +32,9 @@ pub const LEVEL_MAX: u8 = 6;
 /// follower that does not know it, even if the leader has the higher id.
 pub const LEVEL_OF_MEMBERS: u8 = 2;
 
-/// The first format level whose nodes accept a caller's name after the head of a request. A client
-/// offers this level as its newest version, and learns from the WELCOME if the node supports it.
+/// The first format level at which a request may carry, after its head, the name of the caller on whose
+/// behalf it is sent. A client offers this level as its newest version, and learns from the WELCOME
+/// whether the node supports it.
 pub const LEVEL_OF_NAMES: u8 = 5;
 
 /// The first format level whose nodes may differ in their number of cores.

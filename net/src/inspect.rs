@@ -1,7 +1,7 @@
 //! The INSPECT and REPORT frames, with which a client requests information about a node itself.
 //!
-//! This module defines their heads. The information is the bulk of the REPORT frame. Decoding never
-//! panics, and every value has exactly one encoding.
+//! This module defines their heads (the fixed fields). The information is the bulk (the payload) of the
+//! REPORT frame. Decoding never panics, and every value has exactly one encoding.
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -20,7 +20,7 @@ pub const REPORT_HEAD_BYTES: usize = 16;
 pub enum Topic {
     /// The node's groups, leaders, peers, limits and counters.
     Status = 0,
-    /// The latency histograms of the stages of a turn.
+    /// The latency histograms of the stages of the event loop.
     Histograms = 1,
     /// The cluster's members, groups and cores.
     Layout = 2,

@@ -1,4 +1,5 @@
-//! All limits of the network layer, and the relations that must hold between them.
+//! All limits of the network layer, and the relations that must hold between them. A frame has a fixed
+//! header, a *head* with the message's fields, and a *bulk* with its payload.
 //!
 //! - A received length is compared with its limit before memory is allocated for it.
 //! - A full send queue returns `Busy`, an exhausted buffer pool stops reads, and a full endpoint
@@ -35,8 +36,8 @@ pub const MESSAGE_BYTES_MAX: usize = 64 * KIB;
 /// The size in bytes of the receive buffers that short frames share. A longer frame gets its own
 /// buffer.
 pub const READ_BYTES: usize = 64 * KIB;
-/// The number of bytes to read after a long frame. The next frame is probably long too, and the
-/// bytes read here must then be copied to its own buffer.
+/// The size of the first read after a long frame. It is small because the next frame is probably long
+/// too, and the bytes read here must then be copied to that frame's own buffer.
 pub const LOOKAHEAD_BYTES: usize = 4 * KIB;
 /// The size in bytes below which a piece of bulk is copied into the send buffer. Longer pieces are
 /// sent without a copy.
@@ -113,8 +114,9 @@ pub struct Limits {
     /// The number of bytes after which a poll stops reading from one connection, so that a busy
     /// connection cannot starve the others.
     pub read_bytes_per_poll_max: usize,
-    /// The number of bytes after which a poll stops reading altogether, which keeps turns short.
-    /// The last connection read may exceed it by its own share.
+    /// The number of bytes after which a poll stops reading altogether, which keeps the turns of the
+    /// event loop short. The last connection that is read may exceed this limit by its per-connection
+    /// allowance.
     pub poll_bytes_max: usize,
     /// The time allowed from accepting or dialling a connection to the end of its handshake, in
     /// nanoseconds.
@@ -158,7 +160,8 @@ const _: () = assert!(8190 * 128 <= CLIENT_BULK_BYTES_MAX);
 // A leader can replicate the largest client request in one envelope, with space left for other
 // messages.
 const _: () = assert!(2 * CLIENT_BULK_BYTES_MAX <= PEER_BULK_BYTES_MAX);
-// A message fits into an empty envelope, with its entry and the heartbeat.
+// A message fits into an empty envelope, together with its prefix (group and lengths) and the
+// heartbeat.
 const _: () = assert!(MESSAGE_BYTES_MAX + 128 <= HEAD_BYTES_MAX);
 // A client's header and head fit into a shared buffer, so only its bulk can make a frame long.
 const _: () = assert!(HEADER_BYTES + CLIENT_HEAD_BYTES_MAX < READ_BYTES);

@@ -49,7 +49,7 @@ pub struct Outbound {
     /// The total number of bytes ever queued. The queue holds this many minus `written`.
     queued: u64,
     written: u64,
-    /// The end offset, on the scale of `queued`, and the token of each queued frame.
+    /// For each queued frame, the value of `queued` after its last byte, and its token.
     ends: VecDeque<(u64, u64)>,
     sent: VecDeque<u64>,
     spares: Vec<Outgoing>,

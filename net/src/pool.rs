@@ -35,8 +35,8 @@ const SLACK_BYTES: usize = 16 * KIB;
 /// The number of size classes: seven that double from 64 KiB to 4 MiB, and one for the longest
 /// frame.
 const CLASSES: usize = 8;
-/// The number of unused bytes with which a partly used buffer can still receive another
-/// connection's short frames.
+/// The minimum number of unused bytes that a partly used buffer needs to receive another connection's
+/// short frames.
 const ROOM_BYTES_MIN: usize = 16 * KIB;
 /// The number of shared buffers that the pool tries to reclaim before it allocates a new one.
 const LOOKS: usize = 8;

@@ -99,8 +99,8 @@ struct WireGoodbye {
 
 const _: () = assert!(size_of::<WireGoodbye>() == 16);
 
-/// The bit in the detail of [`Refusal::TooManyConnections`] which marks the rest as the id of a
-/// node that runs twice. Older versions can decode that, whereas they would reject a new code.
+/// The bit in the detail of [`Refusal::TooManyConnections`] which says that the other bits are a node
+/// id that two processes use. Older versions can decode that, whereas they would reject a new code.
 const DUPLICATE: u64 = 1 << 63;
 
 fn too_many(detail: u64) -> String {
@@ -117,7 +117,7 @@ impl Refusal {
         Refusal::TooManyConnections(DUPLICATE | node as u64)
     }
 
-    /// Returns the node that runs twice, if [`Refusal::duplicate`] made this refusal.
+    /// Returns the node id that two processes use, if [`Refusal::duplicate`] made this refusal.
     #[must_use]
     pub const fn duplicate_node(self) -> Option<u32> {
         match self {

@@ -1,7 +1,7 @@
 //! The client protocol: the heads of REQUEST and REPLY frames, which have 64 bytes each.
 //!
-//! The records of a request and their results are the frame's bulk, which this crate passes on
-//! unchanged.
+//! The records of a request and their results are the frame's bulk (its payload), which this crate
+//! passes on unchanged.
 //!
 //! - This module does not interpret operations.
 //! - Decoding never panics, and every accepted head encodes to the same bytes again.
@@ -17,8 +17,8 @@ use crate::frame::BadHead;
 /// The size in bytes of the head of a request or a reply.
 pub const REQUEST_HEAD_BYTES: usize = 64;
 
-/// The group number that addresses the core itself. No real group has such a high number. A request
-/// to it that has no body only reports the state of the cluster.
+/// The group number that addresses the core itself. No real group has such a high number. If a request
+/// to this number has no body, it only queries the state of the cluster.
 pub const CORE: u64 = 0xFF_FFFF;
 
 /// The consistency level of a read.
@@ -245,8 +245,8 @@ impl ReplyHead {
     /// The `index` of a "busy" reply that [is deferred](Self::is_deferred).
     pub const DEFERRED: u64 = 1;
 
-    /// Returns whether a write was refused only because one of its events needs old history that is
-    /// not on the node. Other writes would be accepted.
+    /// Returns whether a write was refused only because one of its events needs old transfers that are
+    /// not stored on the node. Other writes would be accepted.
     pub fn is_deferred(&self) -> bool {
         (self.status, self.index) == (Status::Busy, Self::DEFERRED)
     }

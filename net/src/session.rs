@@ -149,9 +149,9 @@ impl Session {
         self.send(Kind::REQUEST, &head.encode(), bulk, bulk_crc)
     }
 
-    /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty.
-    /// An older node gets no name. Only the ledger's rules need it, and such a cluster can have
-    /// none.
+    /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty. The
+    /// name is not sent to a node of an older version. Only the ledger's rules need the name, and a
+    /// cluster with such a node cannot have rules.
     pub fn request_for(
         &mut self,
         caller: &str,

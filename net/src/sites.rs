@@ -33,7 +33,8 @@ pub fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
 /// A site: name, latitude, longitude.
 pub type Site = (&'static str, f64, f64);
 
-/// A hundred measured data centres all over the world, neighbours next to each other.
+/// A hundred data centres all over the world whose round trips were measured. Nearby sites are adjacent
+/// in the list.
 pub const BANK100: [Site; 100] = [
     ("New York", 40.73, -73.65),
     ("Washington", 38.97, -77.39),

@@ -130,7 +130,7 @@ pub enum PeerChange {
     CheckOwnAddress {
         /// The address at which the other nodes expect this core.
         address: SocketAddr,
-        /// If this is true, the core dials no peer until the address has led back to it.
+        /// If this is true, the core dials no peer until it has reached itself at this address.
         is_required: bool,
     },
 }
@@ -144,8 +144,8 @@ pub enum OwnAddress {
     Accepted,
     /// The address has not led to this process yet, so no peer is dialled.
     Unverified,
-    /// Another process with this node's number has answered there. This process neither dials nor
-    /// accepts peers until it ends.
+    /// Another process with this node's id has answered at the address. For the rest of its life, this
+    /// process neither dials nor accepts peers.
     Taken,
 }
 
@@ -176,8 +176,9 @@ pub trait Transport {
         None
     }
 
-    /// Returns the core behind a peer's connection, for every event of the last `poll`. `None` stands
-    /// for the core with this core's number on a node with equally many cores.
+    /// Returns the core at the other end of a peer's connection. It is known for every event of the
+    /// last `poll`. `None` means that the peer has the same core number and the same count of cores as
+    /// this side.
     #[doc(hidden)]
     fn peer_core(&self, _connection: ConnectionId) -> Option<NodeCore> {
         None

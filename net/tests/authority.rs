@@ -44,7 +44,8 @@ impl Authority {
         Authority::with(name, None, |_| ())
     }
 
-    /// Creates an authority below `parent`, or a root, with a change to its certificate.
+    /// Creates an authority that `parent` signs, or a root if there is no parent. The closure modifies
+    /// its certificate before signing.
     pub(crate) fn with(
         name: &str,
         parent: Option<&Authority>,
@@ -74,7 +75,7 @@ impl Authority {
         self.sign_with(wish, |_| ())
     }
 
-    /// Acts as `sign`, with a change to the certificate.
+    /// Acts as `sign`, but lets the closure modify the certificate first.
     pub(crate) fn sign_with(
         &self,
         wish: &Wish,

@@ -625,7 +625,7 @@ fn a_wake_up_that_a_poll_has_consumed_still_forbids_the_next_sleep() {
         end.set_nonblocking(true).expect("it is a socket");
     }
     transport.wake_on(receiver).expect("it can be polled");
-    // These are more wake-ups than a socket holds.
+    // The loop sends more wake-ups than the socket's buffer holds, so the transport must drain it.
     for round in 0..2_000 {
         transport.poll(&mut Vec::new());
         assert!(transport.rest().is_some());

@@ -24,8 +24,8 @@ impl Endpoint {
         (self.peers.range((node, 0)..=(node, u16::MAX))).map(|(_, id)| *id)
     }
 
-    /// Returns whether a core of a node has no connection, although it may exist. A node's number of
-    /// cores is certain only while the node is connected, because a restart may change it.
+    /// Returns whether this core has no connection to a core of `node` that may exist. A node's number
+    /// of cores is certain only while the node is connected, because a restart may change that number.
     pub(super) fn lacks_peer(&self, node: u32, core: u16) -> bool {
         let cores = self.peer(node).and(self.node_cores.get(&node));
         !self.peers.contains_key(&(node, core)) && cores.is_none_or(|cores| core < *cores)
@@ -51,7 +51,7 @@ impl Endpoint {
         self.dial_further_peers(node);
     }
 
-    /// Learns a node's number of cores from the refusal of one of them.
+    /// Learns a node's number of cores from a `WrongCore` refusal that the node has sent.
     pub(super) fn note_refusal(&mut self, node: u32, end: End) {
         if let End::Told(Refusal::WrongCore { cores, .. }) = end
             && self.peer(node).is_none()
@@ -60,7 +60,7 @@ impl Endpoint {
         }
     }
 
-    /// Decides which further peers on a node this core dials.
+    /// Decides which cores of a node this core dials besides the one with the same number.
     pub(super) fn dial_further_peers(&mut self, node: u32) {
         let own = self.context.identity.node_core();
         let known = self.peer_addresses.iter().find(|known| known.0 == node);
@@ -71,8 +71,9 @@ impl Endpoint {
         let (is_first, is_met) = (cores > own.cores, self.dialer.is_met((node, None)));
         let peers = own.peers_among(cores).filter(|_| is_first || is_met);
         let mut further = BTreeSet::from_iter(peers.map(|peer| peer.core));
-        // A node that may not know this one cannot be relied on to dial. If it has too few cores to have one
-        // with this core's number, its core 0 tells that, even if it refuses the connection.
+        // A node that may not know this one cannot be relied on to dial, and may have no core with this
+        // core's number. So dial its core 0 too, which reports the number of cores even if it refuses
+        // the connection.
         if is_met
             && self.peer(node).is_none()
             && self.dialer.failures((node, None)) >= FAILURES_BEFORE_CORE_0

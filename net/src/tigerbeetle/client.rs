@@ -110,7 +110,8 @@ impl Options {
 pub struct Client {
     options: Options,
     replicas: Vec<Replica>,
-    /// The view in the envelope names the leader. It stays 0 unless the client follows the leader.
+    /// The common header fields. Their view identifies the leader, and stays 0 unless `follows_leader`
+    /// is set.
     envelope: Envelope,
     /// The number of replicas that the client has given up on in this view.
     skipped: usize,

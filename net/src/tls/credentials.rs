@@ -255,8 +255,8 @@ impl Credentials {
         self.current().periods.clone()
     }
 
-    /// Returns, for the log, the exact causes of the certificates that were refused since the last
-    /// call. It omits the refusals whose [`Fault`] says everything, and keeps only a few.
+    /// Returns, for the log, the exact reasons why certificates were refused since the last call. It
+    /// omits the refusals that their [`Fault`] fully explains, and keeps only a few.
     #[must_use]
     pub fn take_causes(&self) -> Vec<String> {
         let diagnoses = self.trust.take_diagnoses();

@@ -72,7 +72,8 @@ pub struct Reception {
 pub struct Wire<S> {
     socket: S,
     state: State,
-    /// `Secured::leave` for this kind of socket, because `Drop` cannot require `S: Socket`.
+    /// A pointer to `Secured::leave` for this type of socket. It is stored because `Drop` cannot
+    /// require `S: Socket`.
     leave: fn(&mut Secured, &mut S),
 }
 
@@ -273,8 +274,8 @@ impl<S: Socket> Wire<S> {
         matches!(&self.state, State::Secured(secured) if secured.is_half_closed())
     }
 
-    /// Returns whether the wire is half closed and the other side's socket is not known to be gone.
-    /// The socket must be non-blocking. Call it again after the socket's next event.
+    /// Returns whether the other side has sent `close_notify`, but its socket is not known to be
+    /// closed. The local socket must be non-blocking. Call this again after that socket's next event.
     pub fn is_heard(&mut self) -> bool {
         match &mut self.state {
             State::Secured(secured) => {

@@ -184,7 +184,8 @@ fn diagnose(error: &Error, holder: Holder, leaf: Period, now: u64) -> Diagnosis 
         Error::CertNotValidYet { .. } if now < leaf.since => {
             return Fault::NotYetValid(holder, leaf.since).into();
         }
-        // With the second error, the issuer has the name of a trusted authority but another key.
+        // `InvalidSignatureForPublicKey` means that the issuer has the name of a trusted authority but
+        // a different key.
         Error::UnknownIssuer | Error::InvalidSignatureForPublicKey => {
             return Fault::UnknownAuthority(holder).into();
         }

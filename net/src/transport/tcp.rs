@@ -5,7 +5,8 @@
 //! - Readiness events are edge-triggered, so the transport remembers them and continues unfinished
 //!   work in the next poll.
 //! - A poll reads about `read_bytes_per_poll_max` from one connection at most, and about
-//!   `poll_bytes_max` in total. This keeps turns short and shares them fairly among connections.
+//!   `poll_bytes_max` in total. This keeps the turns of the event loop short, and shares their time
+//!   fairly among connections.
 //! - A wait ends when a socket is ready, the waker is triggered, a tick is due, or the timeout
 //!   expires.
 //!
@@ -95,8 +96,8 @@ pub struct TcpTransport {
     /// True if `wait` has just collected readiness events, so that the next poll can skip that
     /// system call.
     is_fresh: bool,
-    /// True if the last poll has consumed a trigger of the waker. The caller may have looked for the
-    /// reason too early, so it must not sleep.
+    /// True if the last poll has consumed a wake-up. The caller may have checked for work before the
+    /// wake-up was sent, so it must not sleep.
     is_woken: bool,
     /// The TLS settings, or `None` if the transport does not use TLS.
     security: Option<Security>,
@@ -276,7 +277,8 @@ impl TcpTransport {
                 LISTENER => self.is_acceptable = true,
                 WAKER => {
                     self.is_woken = true;
-                    // A full socket would take no further byte, and so cause no further event.
+                    // Drain the wake-up socket. If it filled up, it would accept no more bytes, and so
+                    // cause no more events.
                     _ = (self.wake_socket.as_mut()).map(|socket| socket.read(&mut [0; 512]));
                 }
                 Token(id) => {

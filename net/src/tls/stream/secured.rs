@@ -37,7 +37,7 @@ pub(super) struct Secured {
     /// The other side's verified certificate, or `None` until the handshake is complete.
     pub(super) belief: Option<Belief>,
     incoming: Incoming,
-    /// The plaintext of the last record for which the caller had no space.
+    /// The part of the last record's plaintext that did not fit into the caller's buffer.
     unread: VecDeque<u8>,
     out: Outgoing,
     /// The number of plaintext bytes that are encrypted in `out`, but not yet reported to the
@@ -256,8 +256,8 @@ impl Secured {
         self.push(socket)
     }
 
-    /// Sends `close_notify` before the socket is dropped, without waiting. A stream that is cut off
-    /// within its data gets none, so that the other side can tell.
+    /// Sends `close_notify` before the socket is dropped, without waiting. If a write is unfinished, it
+    /// sends none, so that the other side can detect the truncation.
     pub(super) fn leave(&mut self, socket: &mut impl Socket) {
         if matches!(self.stage, Stage::Open(_)) && self.sealed == 0 {
             socket.stop_waiting();

@@ -106,8 +106,8 @@ impl Session {
         }
     }
 
-    /// Ends an open connection with the alert `access_denied`. rustls has no call for that, so the alert is
-    /// encrypted with the key that it hands over.
+    /// Ends an open connection with the alert `access_denied`. rustls has no call for that, so this
+    /// function takes the traffic key from rustls and encrypts the alert itself.
     pub(super) fn deny(self, out: &mut Outgoing) -> Result<(), Fault> {
         use ConnectionTrafficSecrets::{Aes128Gcm, Aes256Gcm, Chacha20Poly1305};
         let (suite, (number, secrets)) = match self {

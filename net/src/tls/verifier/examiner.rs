@@ -103,7 +103,8 @@ impl ClientCertVerifier for Examiner {
     }
 }
 
-/// A region must reach a region, and every other holder must reach a node.
+/// A region accepts only a region's certificate from the server, and every other holder accepts only a
+/// node's.
 impl ServerCertVerifier for Examiner {
     fn verify_server_cert(
         &self,

@@ -77,8 +77,8 @@ impl TcpTransport {
         Wire::dialled(stream, &security.reception.credentials, Protocol::Quorate)
     }
 
-    /// Renews the limit of handshakes at the start of a poll, and schedules a read, which will
-    /// fail, for each connection whose certificate is no longer trusted.
+    /// Resets the count of handshakes at the start of a poll. For each connection whose certificate is
+    /// no longer trusted, it schedules a read, which will fail.
     pub(super) fn begin_secured_poll(&mut self) {
         let Some(security) = &mut self.security else {
             return;
