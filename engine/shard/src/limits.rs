@@ -1,4 +1,6 @@
-//! The limits of a shard, with compile-time checks of the relations between them.
+//! The limits of a shard, with compile-time checks of the relations between them. A *turn* is one pass
+//! of the shard's event loop. A *chapter* is an immutable file with a finished part of a group's state.
+//! An *envelope* is a batch of messages for one peer.
 
 /// The largest payload, in bytes, that is copied out of its receive buffer. Copying keeps a small
 /// request from pinning a large pooled buffer. Larger payloads share the buffer.
@@ -19,7 +21,8 @@ pub const WAITING_REQUESTS_MAX: usize = 64 * 1024;
 /// waits until the log has grown by twice the snapshot's size.
 pub const LARGE_SNAPSHOT_BYTES: u64 = 256 * 1024 * 1024;
 
-/// The maximum number of writes of one group that wait for old history.
+/// The maximum number of writes of one group that wait for a read of old history (past transfers that
+/// are not kept in memory).
 pub const RECALLS_MAX: usize = 512;
 
 /// The maximum total size of the writes of one group that wait for old history, in bytes.
@@ -51,12 +54,14 @@ pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// answered with "busy", and further replies are not begun yet.
 pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum bytes of the requests in all of a core's read queues of one kind. One certificate's
-/// holder gets half of it at most. Nodes, and each connection's first small read, may exceed it.
+/// The maximum bytes of the requests in all of a core's read queues of one kind. The clients with one
+/// certificate get at most half of it. Reads from other nodes, and each connection's first small read,
+/// may exceed the limit.
 pub const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum bytes of the replies in all of a core's read queues of one kind. One certificate's
-/// holder gets half of it at most. Nodes, and each connection's first small lookup, may exceed it.
+/// The maximum bytes of the replies in all of a core's read queues of one kind. The clients with one
+/// certificate get at most half of it. Reads from other nodes, and each connection's first small
+/// lookup, may exceed the limit.
 pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The time for which a client may leave its replies unread while other reads wait for that memory,
@@ -113,12 +118,12 @@ pub const CATCH_UP_BYTES: u64 = 2 * 1024 * 1024;
 /// The bytes of a snapshot or a chapter that a state machine produces in one step.
 pub const SNAPSHOT_PIECE_BYTES: usize = 64 * 1024;
 
-/// The maximum number of one core's chapters that wait for the archive's thread. The queue keeps a
-/// slow disk from delaying the next chapter.
+/// The maximum number of one core's chapters that wait for the thread that writes files. The queue
+/// keeps a slow disk from delaying the next chapter.
 pub const CHAPTERS_HANDED_MAX: usize = 4;
 
-/// The bytes of a chapter that are produced in one step on the archive's thread, where no client
-/// waits.
+/// The bytes of a chapter that are produced in one step on the thread that writes files, where the work
+/// delays no client.
 pub const CHAPTER_PIECE_BYTES: usize = 256 * 1024;
 
 /// The maximum bytes of snapshots, chapters and restores that one turn processes.
@@ -204,7 +209,8 @@ pub const PINS_MAX: usize = 64;
 /// millisecond.
 pub const SEAL_SLICE_BYTES: usize = 64 * 1024;
 
-/// The approximate size in bytes of the pieces in which a sealed segment is passed to the archive.
+/// The approximate size in bytes of the pieces in which a sealed segment is written to the local file
+/// archive.
 pub const SEALED_PIECE_BYTES: usize = 256 * 1024;
 
 /// The minimum number of small adjacent sealed segments that are merged into one.
@@ -250,7 +256,8 @@ pub const HISTORY_REPLY_BYTES: usize = 768 * 1024;
 /// The time after which a read of the archived log is answered with "unavailable", in nanoseconds.
 pub const HISTORY_WAIT_NS: u64 = 10_000_000_000;
 
-/// The maximum number of notices that wait for the driver. Further notices are only counted.
+/// The maximum number of notices (events for the operator) that wait for the driver to log them.
+/// Further notices are only counted.
 pub const NOTICES_MAX: usize = 64;
 
 /// The percentage of a table's capacity from which the table is reported as nearly full.
@@ -270,8 +277,8 @@ pub const TABLES_MAX: usize = 4;
 /// Requests that wait for capacity are retried more often than this.
 pub const TABLE_REFUSAL_NS: u64 = 2_000_000_000;
 
-/// The maximum number of troubles that one page of a status lists. Further troubles are only
-/// counted.
+/// The maximum number of troubles (lasting problems) that one page of a status lists. Further troubles
+/// are only counted.
 pub const TROUBLES_MAX: usize = 64;
 
 /// The time without a completed write after which a disk with pending writes is reported as
@@ -305,8 +312,8 @@ pub const PULSE_AGAIN_NS: u64 = 1_000_000_000;
 /// session evicts an idle one.
 pub const SESSIONS_MAX: usize = 256;
 
-/// The maximum number of client identities for which a group separately remembers the highest
-/// evicted session.
+/// The maximum number of client identities, such as certificates or addresses, for each of which a
+/// group remembers the highest session that it has evicted.
 pub const SESSION_FLOORS_MAX: usize = 256;
 
 /// The maximum size in bytes of the reply that a session keeps. It fits a 16-byte result for each

@@ -35,8 +35,8 @@ pub enum Mutant {
     WrongGroup,
     /// A confirmed read is answered before its index is applied.
     ReadsTooEarly,
-    /// A replica that is not a caught-up leader refuses operations that its state does not know
-    /// yet.
+    /// A replica refuses an operation as unknown although it is not a caught-up leader, so its state
+    /// may merely be outdated.
     AnyReplicaRefuses,
     /// A deposed leader replies to clients that their proposed requests were not executed, although
     /// they may still commit.
@@ -53,8 +53,8 @@ pub enum Mutant {
     SealedOtherwise,
     /// A replica that has lost the end of its log counts as complete.
     EndNotMissed,
-    /// The former end of a log that lost entries is recorded only in the watermarks, and not in the
-    /// hard state.
+    /// The former end of a log that lost entries is recorded only in the watermarks file beside the
+    /// log, and not in the hard state.
     LostEndUnwritten,
     /// A replica becomes leader before the entries that it fetched for a repair are durable.
     RepairNotStored,
@@ -83,7 +83,7 @@ pub enum Mutant {
     RestIgnored,
     /// A node is refused as soon as one group has removed it, although other groups still need it.
     RefusedTooEarly,
-    /// A start removes a snapshot when one of its chapters cannot be opened.
+    /// At startup, a snapshot is deleted if one of its chapter files cannot be opened.
     StartRemovesSnapshot,
     /// A group never reaches the format level that it was formatted with if one of its founding
     /// nodes starts late.
@@ -103,10 +103,11 @@ pub enum Mutant {
     /// A link's usual stalls do not extend the election timeout, and a leader hands over even if
     /// its links stall only one at a time. The released versions behave like this.
     JitterIgnored,
-    /// A peer's reply leaves out the positions of the logs that a node had with another number of
-    /// cores.
+    /// When a node asks which log positions a peer remembers for it, the reply leaves out those from
+    /// before the node changed its number of cores.
     OtherCoresForgotten,
-    /// A change of cores copies the entries, but neither the hard states nor the groups' watermarks.
+    /// Changing a node's number of cores copies the entries to the new logs, but neither the hard
+    /// states nor the groups' watermarks.
     CoreChangeForgetsVotes,
     /// A node deletes its copy of a group that has moved away without asking the new voters.
     CopiesUnconfirmed,

@@ -1,9 +1,10 @@
 //! The peers of a core, which are the cores of other nodes that can have a group in common with it.
 //!
-//! Each peer has a connection, a liveness state and a queue of outgoing envelopes.
+//! Each peer has a connection, a liveness state and a queue of outgoing *envelopes*, which are batches
+//! of messages.
 //!
-//! - A node with equally many cores has one peer, which is the core with the same number. Any other
-//!   node may have several, and each group of this core runs on exactly one of them.
+//! - On a node with as many cores as this node, the only peer is the core with the same number. On any
+//!   other node there may be several peers, and each group of this core runs on exactly one of them.
 //! - Liveness is tracked per peer, not per group. Every envelope carries a heartbeat, and
 //!   an empty envelope is sent when there is nothing else to send.
 //! - On one connection, envelopes arrive in order or not at all. Messages that were lost with a
@@ -51,10 +52,11 @@ const FAILURES_NS: u64 = 15_000_000_000;
 pub struct Peer {
     /// The id of the node.
     pub node: NodeId,
-    /// The peer's core. Until the node has connected, one peer without a core stands for all.
+    /// The peer's core. Until its node has connected, this is `None`, and this one peer represents the
+    /// whole node.
     pub(crate) core: Option<NodeCore>,
-    /// False if the peer's node has several peers, and this one runs none of this core's groups as a
-    /// member. It may then never connect.
+    /// False if this is one of several peers on its node, and is not a member of any of this core's
+    /// groups. Such a peer might never connect.
     pub(crate) is_needed: bool,
     /// The failure detector waits this much longer for the peer, because its link has stalled before.
     pub(crate) grace: Grace,
@@ -176,8 +178,8 @@ impl Peers {
         self.peers.retain(|peer| peer.node != node);
     }
 
-    /// Returns the peer for a core whose connection has opened. If its node has another number of cores
-    /// than before, the node's peers are replaced, and the first keeps the record of the link.
+    /// Returns the peer for a core whose connection has opened. If that node's number of cores has
+    /// changed, its list of peers is rebuilt, and only the first peer keeps its earlier link state.
     pub(crate) fn at_core(
         &mut self,
         node: NodeId,
@@ -207,8 +209,8 @@ impl Peers {
         self.peers.iter().filter(move |peer| peer.node == node)
     }
 
-    /// Returns one peer for each other node, which shows the state of the link to that node. It is the
-    /// worst of the needed peers, or the best peer if none is needed.
+    /// Returns one peer for each other node, to represent the link to that node. It is the least
+    /// healthy of the peers with `is_needed` set, or the healthiest peer if there are none of those.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Peer> {
         let health = |peer: &&Peer| (peer.connection.is_some(), peer.alive, peer.is_reachable());
         let nodes = self.peers.chunk_by(|one, next| one.node == next.node);
@@ -218,7 +220,7 @@ impl Peers {
         })
     }
 
-    /// Decides for each node with several peers which of them are needed.
+    /// Sets `Peer::is_needed` for the peers of each node that has more than one.
     pub(crate) fn find_needed(&mut self, is_needed: impl Fn(&Peer) -> bool) {
         let nodes = self.peers.chunk_by_mut(|one, next| one.node == next.node);
         for peer in nodes.filter(|peers| peers.len() > 1).flatten() {
@@ -236,7 +238,8 @@ impl Peers {
         self.on(node).find(|peer| peer.runs(group))
     }
 
-    /// Makes the failure detector's table describe the peers that run a group.
+    /// Updates the failure detector's table, which has one row per node, from the peer that runs this
+    /// group on each node.
     #[inline]
     pub(crate) fn show_liveness(&self, group: GroupId, liveness: &mut Liveness) {
         if self.has_further {

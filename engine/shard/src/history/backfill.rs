@@ -107,7 +107,8 @@ impl ArchivedLogs {
         }
         self.backfill.look_at = now.plus(limits::BACKFILL_LOOK_NS);
         for (slot, replica) in (0..).zip(&mut context.groups.replicas) {
-            // The inherited snapshot of a group that was split off another replaces its first entry.
+            // A group that was split off another begins with a snapshot at index 1, so it has no entry
+            // 1 to backfill.
             if replica.group.0 >= context.cluster.founding_groups {
                 replica.files.sealed.pass(1, 1);
             }
@@ -126,7 +127,8 @@ impl ArchivedLogs {
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
     fn gap<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let options = self.sealing.options.as_ref()?;
-        // A node that the group has left waits for this backfill, so it must also run under a small limit.
+        // If the group has moved here, its former nodes keep their copies until this backfill ends. So
+        // reserve no room for a full file, which would block the backfill under a small `bytes_max`.
         let is_awaited = self.offloading.has_store() && replica.raft.membership().pool().is_some();
         let reserve = if is_awaited { 0 } else { options.file_bytes };
         let has_room = self.sealing.bytes + reserve <= options.bytes_max / 2;
@@ -136,8 +138,8 @@ impl ArchivedLogs {
         Self::first_gap(replica, wal)
     }
 
-    /// Returns whether only other nodes may have a part of the group's archived log that must be kept.
-    /// Without an object store, the part for which there is no space need not be.
+    /// Returns whether this node's archived log of the group has a gap for which it relies on other
+    /// nodes. Without an object store, a gap does not count if there is no space to backfill it.
     pub(crate) fn needs_peers<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> bool {
         match self.offloading.has_store() {
             true => Self::first_gap(replica, wal).is_some(),
@@ -225,7 +227,8 @@ impl ArchivedLogs {
         }
         if let Some(other) = other {
             self.backfill.from = other;
-            // The replies are remembered for one gap only, so no other group may come in between.
+            // The peers' replies are remembered for one gap only, so this group must be backfilled
+            // next.
             self.backfill.wanted.retain(|wanted| *wanted != slot);
             self.backfill.wanted.push_front(slot);
         }

@@ -2,7 +2,8 @@
 //! which the log must be uploaded at once. That keeps the backup only seconds old.
 //!
 //! - Only the leader seals for a barrier. Followers wait for its upload receipts.
-//! - Receipts are not barriers, so an idle group seals nothing.
+//! - An upload receipt is a log entry but not a barrier, so it triggers no further sealing in an idle
+//!   group.
 //! - While a file waits for the store, later entries stay in the log. They are sealed together
 //!   afterwards, so an outage leaves no pile of small files.
 
@@ -28,7 +29,8 @@ impl Offloading {
         }
     }
 
-    /// Tells the store client of a group's splits. Call it before any command that concerns chapters.
+    /// Tells the object store client how the group has been split. Call it before any command that
+    /// concerns chapter files.
     pub(crate) fn report_splits<M: StateMachine>(&mut self, replica: &mut Replica<M>) {
         if let Some(own) = replica
             .machine
@@ -49,9 +51,10 @@ impl Offloading {
 }
 
 impl ArchivedLogs {
-    /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands.
-    /// A group that has moved is also sealed up to that move. Its former nodes keep their copies until the new ones
-    /// or the store have its whole log, and the new ones may lack the space to backfill it.
+    /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands. If
+    /// the group has moved to other nodes, its log is also sealed up to that move. The former nodes
+    /// keep their copies until the new nodes or the object store have the whole log, and the new nodes
+    /// may lack the space to backfill it.
     pub(crate) fn follow_barrier<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -86,8 +89,9 @@ impl ArchivedLogs {
         }
         let sealed = &replica.files.sealed;
         let log = context.io.wal.entries(replica.group.0);
-        // The wanted entry may have gone to another store. A later entry is then uploaded, because
-        // only that shows the gap to the maker of restore points, which asks for a new snapshot.
+        // The wanted entry may have been uploaded to another object store and truncated here. Upload a
+        // later entry then: only that lets the backup see the gap when it makes a restore point, and
+        // ask for a new snapshot.
         let wanted = match log {
             Some((first, _)) if sealed.last_index() < wanted => wanted.max(first),
             _ => wanted,

@@ -6,11 +6,11 @@
 //!     -> receipt applied -> local copies deleted
 //! ```
 //!
-//! - Only leaders upload. A new leader first compares the stored log with its own (the *survey*),
-//!   which shows how far its predecessor got and whether the store has another timeline.
-//! - A leader without keys uploads nothing while a peer encrypts its objects.
-//! - A receipt is an ordinary log entry. A replica may delete its local copies only after it has
-//!   applied the receipt.
+//! - Only leaders upload. A new leader first compares the stored log with its own (the *survey*), which
+//!   shows how far its predecessor got and whether the two logs have diverged.
+//! - A leader without encryption keys uploads nothing while any peer encrypts its uploads.
+//! - The confirmation of an upload, called a *receipt*, is an ordinary log entry. A replica may delete
+//!   its local copies only after it has applied the receipt.
 //! - A step that fails or whose reply is lost is repeated. That is idempotent, because the names of
 //!   objects are derived from their content.
 
@@ -137,9 +137,9 @@ pub trait StoreClient {
     /// Returns the upload if too many are waiting. The caller should offer it again later.
     fn offer(&mut self, upload: Upload) -> Result<(), Upload>;
 
-    /// Informs the client that all nodes can read a manifest with pages, so that this group's
-    /// manifest may grow without a limit. It is called before each upload once the group's format
-    /// level allows pages.
+    /// Informs the client that all nodes can read a manifest that is divided into pages, so this
+    /// group's manifest in the store may grow without a limit. It is called before each upload once the
+    /// group's format level allows pages.
     fn allow_pages(&mut self, _group: u64) {}
 
     /// Appends the results of the uploads that have finished to `upload_results`.
@@ -163,7 +163,8 @@ pub trait StoreClient {
         false
     }
 
-    /// Returns true if the client can read old history from a store that the cluster used before.
+    /// Returns true if the client can read old history (past transfers that are not kept in memory)
+    /// from an object store that the cluster used before the present one.
     fn has_previous_store(&self) -> bool {
         false
     }
@@ -223,7 +224,8 @@ pub(crate) struct Offloading {
     pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
     pub(super) peer_stores: PeerStores,
-    /// The origin of the cluster's timeline, if a peer has reported it.
+    /// The id (*origin*) of the cluster's timeline, if a peer has reported it. The node needs it to
+    /// recognize its object store.
     pub(crate) peers_origin: Option<u64>,
     /// The number of the cluster, once it was sent to the store client.
     pub(crate) cluster: Option<u64>,
@@ -467,7 +469,7 @@ impl ArchivedLogs {
             return;
         }
         if self.offloading.under_way.len() >= limits::UPLOADS_MAX {
-            // This check runs again whenever an upload ends.
+            // Too many uploads are in flight. The file is considered again whenever one of them ends.
             return;
         }
         let upload = Upload {

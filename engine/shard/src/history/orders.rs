@@ -1,5 +1,7 @@
-//! The messages between a shard and its store client by which a leader checks the stored log and
-//! stores snapshots.
+//! The messages between a shard and its object store client, by which a leader checks the stored log
+//! and stores snapshots. A store's *identity* is an object in it that names the cluster and
+//! its *origin*, which is the recorded time at which the cluster's timeline began. *Old history* is the
+//! past transfers that are not kept in memory.
 //!
 //! ```text
 //! Survey -> Surveyed -> Accept or Refuse
@@ -17,8 +19,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 
-/// The term and a checksum of an entry. The checksum covers the leader's clock in the entry's head,
-/// so it differs between two timelines even if their terms and commands are equal.
+/// The term and a checksum of an entry. The checksum covers the leader's clock in the entry's head, so
+/// it differs between two diverged copies of a cluster even if their terms and commands are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     pub(crate) term: u64,
@@ -63,7 +65,8 @@ pub enum Mismatch {
     },
     /// The stored entry with this index differs from the leader's entry.
     Differs(u64),
-    /// The stored entry with this index cannot be read, and no receipt confirms it.
+    /// The stored entry with this index cannot be read, and no upload receipt in the group's log
+    /// confirms it.
     Unreadable(u64),
     /// The store lacks earlier uploads, and too many of the group's voters have another store.
     #[doc(hidden)]
@@ -77,17 +80,19 @@ pub enum Mismatch {
 pub struct Standing {
     /// The origin of the cluster's timeline, if the store's identity was found to name it.
     pub origin: Option<u64>,
-    /// True if the store's identity has long been unchecked, because the node knows no origin.
+    /// True if the node has long been unable to check the store's identity, because it does not know
+    /// the origin of the cluster's timeline.
     pub lacks_origin: bool,
     /// True if the store has answered recently, and is this cluster's.
     pub is_own: bool,
-    /// A text that is equal on all nodes that have the same store, once the node is sure of it.
+    /// The store's identity as text, once the node has verified it. It is equal on all nodes that use
+    /// the same store.
     pub identity: Option<Arc<str>>,
     /// The reason why the store cannot be used. A new fault that may be transient is not reported.
     pub fault: Option<Arc<str>>,
     /// The seconds between two runs of the store maintenance.
     pub chores_every: u64,
-    /// The store's number in the identity that the node has last found at its address, or 0.
+    /// The number that identifies the store, as the node last read it from the store's identity, or 0.
     pub store: u64,
 }
 
@@ -144,7 +149,8 @@ pub enum Order {
         /// The file's content, in consecutive pieces.
         pieces: Vec<Vec<u8>>,
     },
-    /// Tells the client under which other groups' names the store has this group's oldest files.
+    /// Tells the client about the group's splits. Files from before a split are stored under the parent
+    /// group's name.
     #[doc(hidden)]
     LearnSplits(Vec<raft::ownership::Split>),
     /// Lists chapters, as [`raft::old_history::FileOrder::List`] describes.
@@ -155,8 +161,8 @@ pub enum Order {
         /// The number of the first file.
         file: u64,
     },
-    /// Checks whether the store is this cluster's. Every core sends this once a second, in the name
-    /// of its first group.
+    /// Checks whether the store is this cluster's. Every core sends this once a second, as a command of
+    /// the core's first group.
     #[doc(hidden)]
     Identify {
         /// The cluster's number.

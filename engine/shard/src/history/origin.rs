@@ -1,7 +1,8 @@
-//! Tells the origin of the cluster's timeline to nodes that have no replica of group 0.
+//! Passes the *origin* of the cluster's timeline, which is the recorded time at which it began, to
+//! nodes that have no replica of group 0.
 //!
-//! A node uses its object store only if the store's identity names that origin, which group 0 records.
-//! Any node that has recognized the store can pass the origin on.
+//! Group 0 records the origin, and a node uses its object store only if the identity object in that
+//! store names the same one. Any node that has verified the store can pass the origin on.
 
 use net::transport::{ConnectionId, Transport};
 use raft::ids::GroupId;
@@ -13,8 +14,9 @@ use crate::peers::frames;
 use crate::peers::request_kinds::ORIGIN;
 
 impl Offloading {
-    /// Asks all peers for the origin, if group 0 lives on other nodes or the node has lacked it for a
-    /// while. Until the members have changed, every node gets it from its own replica of group 0.
+    /// Asks all peers for the origin if this node lacks it: at once if group 0 lives on other nodes,
+    /// and otherwise after a while. Before the first membership change no request is needed, because
+    /// every node has a replica of group 0.
     pub(super) fn request_origin<I: Interfaces>(&self, context: &mut Context<'_, I>) {
         let mut replicas = context.groups.replicas.iter();
         let is_elsewhere = context

@@ -1,10 +1,12 @@
 //! Compares a leader's object store with those of its group's other voters.
 //!
-//! A receipt makes every replica delete its copies, whichever store the leader has. A store that lacks
-//! earlier uploads is either the target of a move or a mistake in one node's settings, and only the
-//! other nodes can tell which. So a leader asks them before it continues the log in such a store.
+//! An upload receipt makes every replica delete its local copies, whichever store the leader uploaded
+//! to. If the leader's store lacks earlier uploads, either the cluster is moving to a new store or this
+//! node is misconfigured. Only the other nodes can tell which, so the leader asks them before it
+//! uploads there.
 //!
-//! - A voter objects if its store has an identity that the leader's store does not have.
+//! - A voter objects if it knows the identity of its own store, and that differs from the identity of
+//!   the leader's store.
 //! - The leader needs a quorum of voters who do not object, and they must outnumber those who do.
 //! - Only recent answers on the present connections count.
 
@@ -20,7 +22,8 @@ use crate::peers::request_kinds::STORE;
 /// The ids that tell a question from an answer.
 const QUESTION: u64 = 0;
 const ANSWER: u64 = 1;
-/// The nanoseconds between two questions to a peer, and for which an answer counts.
+/// The interval between two questions to a peer, in nanoseconds. `VALID_NS` is how long an answer
+/// counts.
 const QUERY_EVERY_NS: u64 = 500_000_000;
 const VALID_NS: u64 = 3_000_000_000;
 
@@ -35,7 +38,7 @@ pub(crate) struct PeerStores {
 struct Answer {
     connection: ConnectionId,
     received_at: Time,
-    /// The number in the identity of the peer's store, or 0 if it knows none.
+    /// The number that identifies the peer's store, or 0 if the peer does not know it.
     store: u64,
 }
 
@@ -52,7 +55,8 @@ impl PeerStores {
         self.query_at = now.plus(QUERY_EVERY_NS);
         let peers = context.cluster.peers.iter();
         for connection in peers.filter_map(|peer| peer.connection) {
-            // A question that cannot be sent is repeated for as long as a survey waits.
+            // A question that cannot be sent is repeated for as long as a leader's check of the store
+            // needs the answer.
             let _ = (context.io.transport).send(connection, frames::request(STORE, QUESTION, 0));
         }
     }
@@ -79,7 +83,8 @@ impl Offloading {
                 None => is_awaited |= peer.is_some_and(|peer| peer.alive),
             }
         }
-        // A group that commits with a minority must also be able to upload with it.
+        // A commit quorum suffices even if it is a minority, so that a group that can commit can also
+        // upload.
         let has_quorum = accepting >= membership.quorum().commit() && accepting > objecting;
         if 2 * accepting > voters || has_quorum && !is_awaited {
             return Some(true);

@@ -3,8 +3,8 @@
 //!
 //! - Any undamaged replica answers, with the entries that it has applied. A gap is never skipped
 //!   silently: the reply names the next index that is kept.
-//! - A turn never blocks. Reads of the log and the store are submitted and polled, and files are
-//!   decompressed within the budget for background work.
+//! - The event loop never blocks. Reads of the log and the store are submitted and polled, and files
+//!   are decompressed within the budget for background work.
 //! - The number and the duration of reads are limited. Beyond the limits the reply is "busy" or
 //!   "unavailable", and the client retries.
 
@@ -156,7 +156,7 @@ impl ArchivedLogs {
         });
     }
 
-    /// Advances all reads of the archived log as far as the turn's budget allows.
+    /// Advances all reads of the archived log as far as the budget of this event-loop turn allows.
     pub(crate) fn advance_reads<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -6,7 +6,7 @@
 //!     -> segments that it replaces are deleted
 //! ```
 //!
-//! - One file is built at a time, in small steps within each turn's budget.
+//! - One file is built at a time, in small steps that fit the budget of each turn of the event loop.
 //! - Only entries that are applied and durable are sealed, because those cannot be superseded.
 //! - After a crash, every entry is in the log, in a complete sealed segment, or in both.
 //! - An entry that can be neither read nor repaired is counted and requested from peers
@@ -105,7 +105,7 @@ impl Sealing {
         None
     }
 
-    /// Records that the first entry of the current segment cannot be read.
+    /// Records that the first entry of the segment being built cannot be read.
     fn unreadable(&mut self, index: u64, is_damaged: bool) {
         let times = 1 + u32::from(self.failed.0 == index) * self.failed.1;
         (self.failed, self.is_damaged) = ((index, times), is_damaged);
@@ -187,8 +187,8 @@ impl ArchivedLogs {
         reach
     }
 
-    /// Returns a file of which the object store has a part, and the range of the rest, which is to be
-    /// sealed as a separate file.
+    /// Returns a sealed segment that is partly in the object store, and the range of its remaining
+    /// entries, which are to be sealed as a separate file.
     fn cut<'a, I: Interfaces>(
         &self,
         context: &'a Context<'_, I>,

@@ -2,7 +2,7 @@
 //!
 //! - The entries come from the log, from local sealed segments that are split or merged, or from
 //!   peers.
-//! - One step compresses about 64 KiB of entries, which bounds how long it delays a turn.
+//! - One step compresses about 64 KiB of entries, which bounds how long it delays the event loop.
 //! - A segment ends before an entry that cannot be read. If that is its first entry, the segment is
 //!   not built.
 
@@ -77,7 +77,8 @@ pub(crate) enum BuildStep {
     Reads(u64, u64),
     /// The builder needs the entries between these indexes from peers.
     Backfill(u64, u64),
-    /// The builder waits for the archive to accept a piece or to finish the file.
+    /// The builder waits for the archive (the core's local file store) to accept a piece or to finish
+    /// the file.
     Waits,
     /// The segment's first entry, which has this index, cannot be read.
     Unreadable(u64),
@@ -101,11 +102,12 @@ pub(crate) struct SegmentBuilder {
     /// The index of the next entry to read.
     next: u64,
     out: Vec<u8>,
-    /// A piece that the archive could not accept yet, and whether it is the file's last piece.
+    /// A piece that the local file archive could not accept yet, and whether it is the file's last
+    /// piece.
     refused: Option<(Vec<u8>, bool)>,
     has_begun: bool,
     has_ended: bool,
-    /// True once the archive has accepted all pieces.
+    /// True once the local file archive has accepted all pieces.
     is_whole: bool,
 }
 

@@ -1,16 +1,17 @@
 //! The survey, by which a leader checks that the log in the object store is a part of its own log.
 //!
-//! A copy of a cluster, or a cluster that lost entries, has the same cluster number and the same
-//! log indexes as the one that filled the store. If it uploaded, the store would mix two timelines.
+//! A copy of a cluster, or a cluster that lost entries, has the same cluster number and the same log
+//! indexes as the one that filled the store. If it uploaded, the store would mix entries of two
+//! diverged logs.
 //!
 //! - A leader writes nothing to the store until a survey in its term has passed. A failed upload
 //!   calls for another survey, because somebody else may have stored entries.
-//! - The leader waits until it has applied an entry of its term. It has then applied every entry
-//!   and every receipt that a predecessor can have stored.
-//! - If the last stored entry is the leader's own, so are all earlier ones.
+//! - The leader waits until it has applied an entry of its term. By then it has applied every entry
+//!   that a predecessor can have uploaded, and every upload receipt.
+//! - If the last stored entry matches the leader's entry at that index, so do all earlier ones.
 //! - If no copy of that entry is left on this node, only its term can be checked.
-//! - Receipts beyond the end of the stored log are from another store, and are forgotten. From
-//!   level 6 on, the other voters must first accept the change of stores.
+//! - Upload receipts for entries beyond the end of the stored log refer to another store, and are
+//!   forgotten. From format level 6 on, the other voters must first accept the change of stores.
 
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
@@ -52,7 +53,8 @@ pub(crate) struct LedGroup {
     pub(crate) survey: Survey,
     /// True if the last survey found the stored log longer than the leader's.
     was_beyond: bool,
-    /// The index of the newest backup barrier that the leader has reacted to.
+    /// The index of the newest backup barrier (an entry up to which the log must be uploaded at once)
+    /// that the leader has handled.
     pub(crate) barrier: Option<Index>,
     /// The index of the newest stored snapshot, or 0.
     pub(crate) newest_state: u64,
@@ -262,7 +264,8 @@ fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) 
     let has_receipt = (sealed.stored().all().last()).is_some_and(|(_, last)| *last >= next);
     let has_next = (wal.entries(replica.group.0)).is_some_and(|(first, _)| first <= next)
         || sealed.files().iter().any(|file| file.holds(next));
-    // A replica that has loaded a snapshot does not know the receipts before it.
+    // A replica that has loaded a snapshot may have missed upload receipts, so the lack of a receipt
+    // does not rule out an upload.
     has_receipt || sealed.skipped_upto > next && (log.is_new || !has_next)
 }
 

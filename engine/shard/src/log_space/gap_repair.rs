@@ -9,15 +9,15 @@
 //! If every replica of a group lost different entries, none may become leader, although each entry
 //! has an intact copy somewhere. Gap repair ends that deadlock.
 //!
-//! - The replica knows the last entry that its log had before the loss. A peer sends an entry only
-//!   if it provably precedes that one: the entry is committed, or has the same term, or the peer's
-//!   log also has that last entry (log matching, Raft paper, 5.3). A peer can also prove this for
-//!   entries after its own losses ([`crate::group::shown_terms`]).
+//! - The replica knows the last entry that its log had before the loss. A peer sends an entry only if
+//!   it provably precedes that last entry: it is committed, or both have the same term, or the peer's
+//!   log has both (log matching, Raft paper, 5.3). A peer can also prove this for entries that lie
+//!   beyond holes in its own log ([`crate::group::shown_terms`]).
 //! - Entries that are missing at the end of the log are appended normally. Entries that are missing
 //!   in the middle are restored in memory. They are then rewritten in one block with all later
 //!   entries, or covered by a snapshot ([`crate::log_space::corruption_snapshot`]).
-//! - The replica may lead only after that, because a leader overwrites the damaged logs of the
-//!   others, which hold the last durable copies.
+//! - The replica may lead only once the restored entries are durable, because a leader overwrites the
+//!   damaged logs of the others, which hold the last durable copies.
 //! - If the group has a leader, it sends the entries as it does to any follower. Only entries that
 //!   the leader lacks on its own disk are still requested from the others.
 
@@ -310,8 +310,8 @@ impl LogSpace {
             let last = context.groups[slot].raft.last_index();
             if let Some(one) = self.gap_repairs.of(slot) {
                 one.request_id = None;
-                // The entry did not come from a leader, so there is no need to wait for one before
-                // the next request.
+                // Do not count this entry as progress made by a leader, which would delay the next
+                // request to a peer.
                 one.grown.0 = last;
                 if is_hole {
                     let first = one.holes.map_or(head.number, |(first, _)| first);

@@ -20,7 +20,8 @@ use crate::turn::persist;
 
 impl LogSpace {
     /// Relocates the entries of these groups, but only if all of them can be relocated, since one
-    /// remaining group would still pin the segment. A large amount is spread over several turns.
+    /// remaining group would still pin the segment. A large amount is spread over several turns of the
+    /// event loop.
     pub(crate) fn relocate<I: Interfaces>(&mut self, context: &mut Context<'_, I>, groups: &[u64]) {
         let sizes = groups
             .iter()

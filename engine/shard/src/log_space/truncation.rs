@@ -1,8 +1,8 @@
 //! Truncation, which releases the oldest segments of a log that exceeds its retention size.
 //!
 //! - The oldest segment is released first.
-//! - An entry is released only if a durable snapshot covers it. If the log is archived, the entry
-//!   must also be sealed or stored.
+//! - An entry is released only if a durable snapshot covers it. If the log is archived, the entry must
+//!   also be in a sealed segment or in the object store.
 //! - Entries that live followers or fetching peers still need are kept until the log is short of
 //!   space.
 

@@ -1,6 +1,6 @@
 //! The counters that a core keeps from its start on.
 
-/// Counters of a core's turns, requests and messages since it started.
+/// Counters of a core's event-loop turns, requests and messages since it started.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Counts {
     /// The number of turns of the event loop.
@@ -13,7 +13,7 @@ pub struct Counts {
     pub unknown_group: u64,
     /// The number of requests for a group that belongs to another core.
     pub wrong_core: u64,
-    /// The number of envelopes that were received from peers.
+    /// The number of envelopes (batches of messages) that were received from peers.
     pub envelopes_in: u64,
     /// The number of envelopes that were sent to peers.
     pub envelopes_out: u64,
@@ -40,7 +40,7 @@ pub struct MaintenanceCounts {
     /// The total bytes of the snapshots that were written.
     #[serde(rename = "image_bytes")]
     pub snapshot_bytes: u64,
-    /// The number of chapters that were written.
+    /// The number of chapters (immutable files with finished parts of a state) that were written.
     pub chapters: u64,
     /// The total bytes of the chapters that were written.
     pub chapter_bytes: u64,

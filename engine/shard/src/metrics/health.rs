@@ -61,7 +61,8 @@ pub(crate) struct Health {
     /// The time since which writes have been in flight without any of them completing.
     waits_since: Option<Time>,
     pub(crate) outages: Outages,
-    /// The state of the links, and their number. A node with bad links reports all of them as unsteady.
+    /// The overall state of this node's links to its peers, and the number of those links. If the state
+    /// is bad, the node reports every link as unsteady.
     links: (Links, u8),
     /// The health at the last handover of leaderships, and the time until which it is still
     /// reported. `reported_ns` is the length of that period.

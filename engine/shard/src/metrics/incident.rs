@@ -38,7 +38,8 @@ pub enum Incident {
         /// The peer that encrypts.
         peer: NodeId,
     },
-    /// This node's key provider cannot unwrap what a peer's has wrapped.
+    /// This node's key provider cannot unwrap a key that a peer's provider has wrapped, so the two
+    /// nodes have different keys.
     KeysDiffer {
         /// The peer with the other keys.
         peer: NodeId,

@@ -9,7 +9,7 @@ pub enum Finder {
     /// A node's health monitor (its *watch*) detects it about that node, and reports it in the
     /// node's summary.
     Watch,
-    /// Every node's watch detects it about the whole cluster. `quorate status` ignores those
+    /// Every node's health monitor detects it about the whole cluster. `quorate status` ignores those
     /// reports and checks for itself.
     Everybody,
     /// Only `quorate status` detects it, by comparing the answers of the nodes.

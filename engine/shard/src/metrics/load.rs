@@ -1,8 +1,9 @@
 //! Measures the load of a core, of its groups and of their ledgers, over intervals of two seconds.
 //!
-//! - The meter runs when the core's report is refreshed. A turn only adds up the time of each group.
-//! - A group's transfers are counted. Its leader divides them among the ledgers by a stratified
-//!   sample of the new rows, so no transfer pays for the measurement.
+//! - The meter runs when the core's report is refreshed. In between, the event loop only adds up the
+//!   time spent on each group.
+//! - A group's transfers are counted exactly. Its leader estimates each ledger's share from a
+//!   stratified sample of the new rows, so the measurement adds no work per transfer.
 //! - Rows that arrive with a snapshot do not count as load.
 
 use std::collections::BTreeMap;
@@ -36,7 +37,8 @@ pub struct CoreLoad {
     pub unlisted_ratio: f64,
     /// The busiest ledgers of the groups that the core leads, in descending order.
     pub ledgers: Vec<LedgerLoad>,
-    /// The pairs of those groups' ledgers that share the most chains, each with its chains per second.
+    /// The pairs of ledgers, in groups that the core leads, that most often occur in the same chain of
+    /// linked transfers. Each comes with its chains per second.
     pub chains: Vec<([u32; 2], f64)>,
 }
 
@@ -100,7 +102,7 @@ pub(crate) struct LoadMeter {
     replicas: Vec<ReplicaMeter>,
     /// The estimated number of transfers, by group and ledger.
     ledgers: BTreeMap<(u64, u32), f64>,
-    /// The estimated number of chains, by pair of ledgers.
+    /// The estimated number of chains of linked transfers that span two ledgers, by pair of ledgers.
     chains: BTreeMap<[u32; 2], f64>,
 }
 
@@ -127,12 +129,14 @@ impl LoadMeter {
         let Some(rows) = replica.rows.filter(|_| replica.is_leader) else {
             return;
         };
-        // The sample is scaled up to cover the new rows that are already in a chapter.
+        // Only rows in memory are sampled. The result is scaled up to include the new rows that have
+        // already moved to a chapter file.
         let first = first_new.max(in_memory.start);
         let count = in_memory.end.saturating_sub(first);
         let samples = count.min((SAMPLES / groups).max(SAMPLES_MIN) as u64);
         for stratum in 0..samples {
-            // With a fixed stride, the sample could always hit the same leg of a chain.
+            // Vary the offset, because a fixed stride could always hit the same position in chains of
+            // linked transfers.
             let row = first + (stratum * count + mix(first + stratum) % count) / samples;
             if let Some(ledger) = rows.ledger_at(row) {
                 let represented = (in_memory.end - first_new) as f64 / samples as f64;
@@ -169,7 +173,8 @@ impl LoadMeter {
         let ratio = |one: &ReplicaLoad| one.apply_ratio + one.request_ratio;
         let total =
             |of: fn(&ReplicaLoad) -> f64| replicas.iter().fold(0.0, |sum, one| sum + of(one));
-        // The groups' time can exceed the working time, which omits the turns that received nothing.
+        // `busy_ns` omits the event-loop turns that received nothing, so the groups' total time can
+        // exceed it. Use the larger of the two.
         let busy_ratio = (busy_ns.wrapping_sub(busy_before) as f64 / nanos).max(total(ratio));
         let transfers_per_second = total(|one| one.transfers_per_second);
         replicas.sort_by(|one, other| ratio(other).total_cmp(&ratio(one)));
@@ -220,8 +225,8 @@ mod tests {
 
     use super::*;
 
-    /// A table in which every four rows are two transfers in ledger 1, one in ledger 2, and a spent id.
-    /// Only the newest 8,192 rows are in memory.
+    /// A table in which every four rows are two transfers in ledger 1, one in ledger 2, and a spent id
+    /// (a row without a transfer). Only the newest 8,192 rows are in memory.
     struct Table(u64);
 
     impl TransferRows for Table {
@@ -239,7 +244,8 @@ mod tests {
         }
     }
 
-    /// Measures an interval of 20 heartbeats. `state` returns the rows and the restores at each of them.
+    /// Measures an interval of 20 heartbeats. For each heartbeat, `state` returns the number of rows
+    /// and the value of `Observed::restores`.
     fn measure(groups: usize, state: impl Fn(u64) -> (u64, Option<u64>)) -> CoreLoad {
         let mut meter = LoadMeter::default();
         let load = (0..=20).find_map(|heartbeat| {

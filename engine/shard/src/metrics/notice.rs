@@ -1,8 +1,8 @@
 //! Notices, which are structured events that a shard queues for its operator and that the driver
 //! writes to the log output.
 //!
-//! - Reporting a notice pushes it into a queue of fixed size, so a turn neither blocks nor formats
-//!   text. If the queue is full, the notice is only counted.
+//! - Reporting a notice pushes it into a queue of fixed size, so the event loop neither blocks nor
+//!   formats text. If the queue is full, the notice is only counted.
 //! - A notice reports a change, not a lasting state.
 //! - Notices contain the numbers of nodes, groups, entries and files. They never contain keys,
 //!   tokens, accounts or amounts.

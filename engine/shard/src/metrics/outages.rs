@@ -1,9 +1,9 @@
 //! Detects that a node's own links flap, so that the node can give up its leaderships.
 //!
 //! - An *outage* is a time in which most peers are silent at once. The node cannot commit meanwhile.
-//! - Links that stall independently cause outages too, but far more often only one of them is
-//!   silent. So outages count as flapping only if they account for nearly all times that a peer
-//!   fell silent, and jitter moves no leader.
+//! - Links that stall independently (jitter) sometimes stall together, but far more often only one of
+//!   them is silent. Outages therefore count as flapping only if peers rarely fall silent outside of
+//!   them. That keeps jitter from moving a leader.
 
 use std::collections::VecDeque;
 

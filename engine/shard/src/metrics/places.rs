@@ -1,4 +1,5 @@
-//! Where the history of some groups is stored, and what reading it has cost.
+//! Statistics on where the past transfers of a core's or a node's groups are stored, and on the cost of
+//! reading them.
 
 use raft::old_history::Report;
 use raft::state_machine::StateMachine;
@@ -75,7 +76,7 @@ places! { report;
 }
 
 impl Places {
-    /// Returns the totals of the groups of one core.
+    /// Returns the statistics summed over the groups of one core.
     pub(crate) fn of<M: StateMachine>(replicas: &[Replica<M>]) -> Self {
         let reports = replicas
             .iter()
@@ -90,7 +91,8 @@ impl Places {
             })
     }
 
-    /// Returns the share of the accesses to old history that the cache served, if there were any.
+    /// Returns the cache hit ratio for reads of old history (past transfers that are not kept in
+    /// memory), or `None` if there were no such reads.
     #[must_use]
     pub fn hit_ratio(&self) -> Option<f64> {
         let accesses = self.cache_hits + self.disk_reads + self.remote_reads;

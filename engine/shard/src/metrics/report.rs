@@ -11,7 +11,7 @@ use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::load::{CoreLoad, LoadMeter};
 use crate::metrics::stopwatch::{Buckets, STAGES};
 
-/// A copy of one core's metrics and troubles.
+/// A copy of one core's metrics and current problems.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct CoreReport {
@@ -22,7 +22,7 @@ pub struct CoreReport {
     pub heartbeat_ns: u64,
     /// The total time spent on refreshing the report, in nanoseconds, as the driver measured it.
     pub reporting_ns: u64,
-    /// The counters of turns, requests and messages.
+    /// The counters of event-loop turns, requests and messages.
     pub counts: Counts,
     /// The counters of snapshots, installations and repairs.
     pub maintenance: MaintenanceCounts,
@@ -43,7 +43,7 @@ pub struct CoreReport {
     /// The node's object store counters: requests, failed jobs, bytes uploaded and bytes
     /// downloaded.
     pub store: [u64; 4],
-    /// The storage locations of the history of the core's groups.
+    /// Statistics on where the past transfers of the core's groups are stored.
     pub history: crate::metrics::places::Places,
     /// True if the last snapshot, chapter or sealed segment could not be written.
     pub files_fail: bool,

@@ -3,8 +3,8 @@
 //! - While it is switched off, it reads no clock and holds no memory.
 //! - Requests that overlap in time usually wait for the same thing, so only the slowest of them is kept.
 //! - Reads and writes are ranked separately, because long searches would otherwise hide all writes.
-//! - A request's activities are looked up at the next heartbeat. That keeps recording cheap under
-//!   overload, when every request is the slowest so far.
+//! - What the core did during a request (its *activities*) is looked up only at the next heartbeat.
+//!   That keeps recording cheap under overload, when every request is the slowest so far.
 
 use std::collections::VecDeque;
 
@@ -16,12 +16,12 @@ use crate::metrics::stopwatch::Stage;
 
 /// The time for which a slow request is kept, in nanoseconds.
 pub const KEPT_NS: u64 = 600_000_000_000;
-/// The number of the latest turns whose activities are remembered.
+/// The number of the latest event-loop turns whose activities are remembered.
 const TURNS_MAX: usize = 16_384;
 /// The maximum number of activities that are listed for one slow request. The longest are kept.
 const SPANS_MAX: usize = 64;
 
-/// A part of a turn.
+/// A phase of one turn of the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Activity {
@@ -122,7 +122,8 @@ pub struct SlowRequest {
     pub activity_ns: [u64; ACTIVITIES.len()],
     /// The longest of these activities, in order of time.
     pub activities: Vec<Span<Activity>>,
-    /// The nanoseconds at the start of the request that precede the oldest turn still on record.
+    /// The nanoseconds at the start of the request for which the core's activities are unknown, because
+    /// they precede the oldest recorded turn of the event loop.
     pub unrecorded_ns: u64,
 }
 

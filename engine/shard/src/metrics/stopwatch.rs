@@ -12,7 +12,7 @@ pub enum Stage {
     /// The time from the arrival of a request's first byte until its frame is complete and
     /// verified.
     Arrive,
-    /// The time from the complete frame until a turn has validated the request.
+    /// The time from the complete frame until the event loop has validated the request.
     Receive,
     /// The time from validation until the request is proposed to Raft.
     Decide,
@@ -35,7 +35,7 @@ pub enum Stage {
     /// The total time of a request that needs no log entry, such as a read, from its first byte
     /// until its reply is handed to the kernel.
     Read,
-    /// The duration of one turn that had work to do.
+    /// The duration of one turn of the event loop that had work to do.
     Turn,
 }
 
@@ -89,7 +89,7 @@ impl Buckets {
     }
 }
 
-/// Appends a histogram with its name to the answer to an inspection.
+/// Appends a histogram and its name to `out`, the reply to a request for the histograms.
 pub(crate) fn encode(name: &str, histogram: &Histogram<u32>, out: &mut Vec<u8>) {
     let mut encoded = Vec::new();
     (V2Serializer::new().serialize(histogram, &mut encoded)).expect("it is written to memory");
@@ -118,7 +118,7 @@ impl Durations {
         self.buckets.record(nanos);
     }
 
-    /// Appends the precise histogram to the answer to an inspection, unless it is empty.
+    /// Appends the precise histogram and its name to the reply in `out`, unless the histogram is empty.
     pub fn encode(&self, name: &str, out: &mut Vec<u8>) {
         self.precise
             .iter()

@@ -2,9 +2,9 @@
 //!
 //! - A node whose clock differs from the majority's writes the majority's time into entries,
 //!   reports the problem, and hands over its leaderships.
-//! - If the clocks were once ahead, only the groups that were written to then have future
-//!   timestamps. The other groups adopt that time, so that the cluster has one time. It is
-//!   reported as a trouble until the clocks have caught up with it.
+//! - If the clocks were ahead for a while, only the groups that took writes in that period have future
+//!   timestamps. The other groups adopt that time, so that the cluster has one time. The difference is
+//!   reported as a problem until the clocks have caught up.
 
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;

@@ -13,9 +13,9 @@
 //! - The clocks of more than half of all nodes must be known, including this one, and a majority of
 //!   those must agree. One clock never overrules two. With too few known clocks, a node uses its
 //!   own.
-//! - If enough clocks are known but they disagree, the earliest clock is used, ignoring clocks that
-//!   are behind the groups' own time or behind the time on which a majority last agreed. The
-//!   earliest is safest, because a step forward can never be undone.
+//! - If enough clocks are known but they disagree, the earliest clock is used, because a step forward
+//!   can never be undone. Clocks are ignored if they are behind the groups' latest timestamp or behind
+//!   the time on which a majority last agreed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,9 +40,9 @@ const KNOWN_NS: u64 = 600_000_000_000;
 /// again. The delay is needed because all clocks may have been set at once while the readings of
 /// the peers are still old.
 const LOOKS: u32 = 16;
-/// The nanoseconds by which the groups' time may be ahead of the agreed time before a trouble is
-/// reported. This is twice the amount by which a leader's clock can be ahead of this node's and
-/// still count as agreeing.
+/// The nanoseconds by which the groups' latest timestamp may be ahead of the agreed time before a
+/// problem is reported. This is twice the amount by which a leader's clock can be ahead of this node's
+/// and still count as agreeing.
 const LEAD_NS: u64 = 2_000_000_000;
 
 /// One measurement of a peer's wall clock, which is between `low` and `high` nanoseconds ahead of
@@ -94,7 +94,7 @@ pub(crate) struct ClusterTime {
     /// The nanoseconds by which the latest timestamp was ahead of the agreed time at the last
     /// check.
     pub(crate) lead: u64,
-    /// The time since which `lead` has been large enough to be a trouble.
+    /// The time since which `lead` has been large enough to be reported as a problem.
     pub(crate) leads_since: Option<Time>,
 }
 
@@ -257,8 +257,8 @@ impl ClusterTime {
         Some((u64::try_from(high - low).ok()?, i64::try_from(ahead).ok()?))
     }
 
-    /// Returns the clock for a turn that began at `now`. Its wall-clock time is clamped to the
-    /// agreed range.
+    /// Returns the clock for a turn of the event loop that began at `now`. Its wall-clock time is
+    /// clamped to the agreed range.
     pub(crate) fn clock<'a, C: Clock>(&self, clock: &'a C, now: Time) -> AgreedClock<'a, C> {
         let bounds = self.bounds(now);
         AgreedClock { clock, bounds }
@@ -312,8 +312,8 @@ fn agreed(ranges: &[(i128, i128)], own: i128) -> Option<(i128, i128)> {
     shared.into_iter().min_by_key(distance)
 }
 
-/// The clock that a turn uses. It shows the majority's time if this node's wall clock differs from
-/// that.
+/// The clock for one turn of the event loop. It shows the majority's time if this node's wall clock
+/// differs from that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgreedClock<'a, C> {
     clock: &'a C,

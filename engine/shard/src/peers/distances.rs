@@ -142,8 +142,9 @@ impl Distances {
         members: &Membership,
     ) -> Option<NodeId> {
         let time = |node: &NodeId| self.commit_ns(*node, members);
-        // A node with an older version reports no round-trip times, and always hands a group to the
-        // group's most preferred node.
+        // A node with an older version reports no round-trip times, and always hands a group to its
+        // most preferred node. So if the most preferred node has reported no times, choose it
+        // regardless of latency.
         let first = candidates
             .first()
             .filter(|first| !self.trips.contains_key(first));

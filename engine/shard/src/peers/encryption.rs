@@ -1,7 +1,8 @@
 //! Records whether this node and its peers encrypt their data at rest, and with which keys.
 //!
-//! Each node encrypts with keys of its own, and Raft works whatever they are. So nothing would show
-//! that a node lacks keys, or that it cannot read the objects that the others store.
+//! Each node encrypts with keys of its own, and Raft works whatever they are. Without the announcements
+//! below, nothing would show that a node lacks keys, or that it cannot read the objects that the others
+//! store.
 //!
 //! - A node that encrypts announces that to each peer, before anything else on a connection.
 //! - Its later announcements carry a *sample*, which is a random key that its key provider has

@@ -2,8 +2,8 @@
 //!
 //! - A node without data and without keys stops when it meets an encrypted peer, before it stores
 //!   anything of that peer.
-//! - A node that has unencrypted data already keeps running, because that is how a cluster turns
-//!   encryption on one node at a time. It reports a trouble, and uploads nothing.
+//! - A node that already has unencrypted data keeps running, so that a cluster can enable encryption
+//!   one node at a time. It reports the problem, and uploads nothing.
 //! - Different keys are only reported, because they also occur while a new key is handed out.
 
 use bytes::Bytes;
@@ -48,7 +48,8 @@ impl Cluster {
                 ..frame
             };
         }
-        // The first send on a new connection has room, and later announcements are periodic.
+        // A failure can be ignored: the first send on a new connection always finds room, and later
+        // announcements are repeated periodically.
         let _ = transport.send(connection, frame);
     }
 
@@ -108,7 +109,8 @@ impl Cluster {
         now: Time,
     ) {
         let (peers, known) = (&self.peers, &mut self.encryption);
-        // A restarted peer that still encrypts announces that before its first envelope.
+        // A restarted peer that still encrypts announces that before any other message. So its old
+        // announcement is dropped once the new process has been heard from.
         known.peers.retain(|node, announced| {
             peers.on(*node).any(|peer| {
                 peer.incarnation == announced.incarnation || peer.heard <= Some(peer.alive_since)

@@ -1,4 +1,5 @@
-//! The format of a packet, which is one group's Raft message within an envelope.
+//! The format of a packet, which is one group's Raft message within an envelope (a batch of messages
+//! for one peer).
 //!
 //! A packet consists of the encoded message and a descriptor for each entry. The payloads of the
 //! entries are in the envelope's bulk section, in the same order.

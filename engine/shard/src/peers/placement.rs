@@ -29,7 +29,8 @@ pub struct Placement {
     pub has_keys: bool,
     /// The address at which the other nodes reach this one. The shard fills this in.
     pub address: Option<IpAddr>,
-    /// True if the rules or the other nodes' keys forbid uploads. The shard fills this in.
+    /// True if the residency rules forbid uploads, or if peers encrypt their uploads and this node does
+    /// not. The shard fills this in.
     pub withholds_uploads: bool,
 }
 

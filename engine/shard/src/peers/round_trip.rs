@@ -25,8 +25,8 @@ pub(crate) struct RoundTrip {
 impl RoundTrip {
     pub(crate) fn hear(&mut self, heartbeat: &Heartbeat, now: Time) {
         let back_at = heartbeat.echo.saturating_add(heartbeat.echo_delay);
-        // Allow 1% of drift, because while the peer held the echo its clock may have gained more
-        // than a short round trip takes.
+        // Ignore an echo that implies a negative round trip. Tolerate 1% of `echo_delay`, which the
+        // peer's clock has measured, because that clock's drift can exceed a short round trip.
         if heartbeat.echo == 0 || back_at - heartbeat.echo_delay / 100 > now.0 {
             return;
         }

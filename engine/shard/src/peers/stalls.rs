@@ -1,7 +1,7 @@
 //! Measures how long a link stalls, so that its usual stalls cause no election.
 //!
-//! - A *stall* is the time between two envelopes on one connection. On a calm link that is at most
-//!   about one heartbeat interval.
+//! - A *stall* is the time between the arrivals of two message batches on one connection. On a calm
+//!   link that is at most about one heartbeat interval.
 //! - The longest stall of each recent time window is recorded, and the third longest of these
 //!   counts as the usual stall. One or two outages therefore delay no later failover.
 //! - A peer may stay silent for several times that long, because delays have heavy tails.

@@ -1,13 +1,15 @@
 //! Copies the logs of a stopped node into logs for another number of cores.
 //!
-//! Each group's records are copied unchanged and in their order, together with its watermark. A new
-//! log therefore replays as the old one would have. The old logs are only read.
+//! Each group's records are copied unchanged and in their order, together with its watermark (the
+//! record of how far its log was durable). A new log therefore replays as the old one would have. The
+//! old logs are only read.
 //!
 //! - A log with damage is refused, because a new log cannot express which records are lost.
-//! - The new logs inherit the positions that the old ones remember of other nodes, so this node
-//!   still recognizes a peer that has lost its disk.
-//! - The old logs may themselves have been rolled back. Their positions are stored as the new logs'
-//!   predecessors, and the replicas vote only when the peers have confirmed those.
+//! - The new logs inherit the old logs' record of how far the other nodes' logs have reached, so this
+//!   node still recognizes a peer that has lost its disk.
+//! - The old logs may themselves have been rolled back. Each new log therefore stores where the old
+//!   logs (its *predecessors*) ended, and the replicas vote only after the peers have confirmed those
+//!   positions.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +58,8 @@ pub struct CoreChange {
     pub node: NodeId,
     /// The number of groups in the cluster.
     pub groups: u64,
-    /// The number of cores with which the cluster was founded, to which a node may return at any level.
+    /// The number of cores with which the cluster was founded. A node may return to this number at any
+    /// format level.
     pub founding: u16,
     /// The present number of cores.
     pub from: u16,
@@ -79,7 +82,8 @@ impl CoreChange {
         new: OpenLog<'_, D>,
         now_ns: u64,
     ) -> Result<(), CoreChangeError> {
-        // A first pass finds every reason to refuse, and the creation times that the new logs must exceed.
+        // A first pass checks that the change is possible. It also finds the old logs' creation times,
+        // because those of the new logs must be later.
         let mut examiner = Examiner::default();
         let mut found = Vec::new();
         for core in 0..self.from {
@@ -132,7 +136,8 @@ impl CoreChange {
         Ok(())
     }
 
-    /// Returns the watermarks with the positions that a new core inherits from the old logs.
+    /// Returns the watermarks that a new core inherits: the log positions of its peers, and those of
+    /// this node's old logs.
     fn positions(self, found: &[StoppedLog], core: u16) -> Vec<PeerMark> {
         let own = NodeCore {
             core,
@@ -150,7 +155,8 @@ impl CoreChange {
                 .filter_map(|one| position_marks::decode(&one, old));
             for (owner, position) in decoded {
                 let key = match owner {
-                    // A node's position of its own log records that its disk is newer than the cluster.
+                    // Keep a position that the node has stored for itself, which records that its disk
+                    // is newer than the cluster.
                     Owner::Core(node, _) if node == self.node => (node, own),
                     Owner::Core(node, core) if own.is_peer_of(core) => (node, core),
                     Owner::Predecessor { core, was_settled } if !log.was_settled => {
@@ -186,9 +192,10 @@ fn read<D: Device>(
 /// The visitor of the first pass.
 #[derive(Default)]
 struct Examiner {
-    /// The highest level of any entry, or `None` if the logs have no entries.
+    /// The highest format level of any entry, or `None` if the logs have no entries.
     level: Option<u8>,
-    /// One more than the highest group in the logs, which splits may have added.
+    /// One more than the highest group number in the logs. After splits, it can exceed the cluster's
+    /// initial number of groups.
     groups: u64,
     has_loss: bool,
 }

@@ -1,4 +1,4 @@
-//! Opens a shard by reading its log and restoring every group before the first turn.
+//! Opens a shard by reading its log and restoring every group before the event loop starts.
 
 mod adoption;
 mod answering;
@@ -104,7 +104,7 @@ struct Disk<D> {
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Opens a shard, which is then ready for its first turn. Loads each group's newest valid
+    /// Opens a shard, which is then ready to run its event loop. Loads each group's newest valid
     /// snapshot into its state machine, and replays the log after it.
     ///
     /// Damage does not prevent opening, and the returned `Opening` lists it. The affected replicas
@@ -284,7 +284,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         Ok((shard, opening))
     }
 
-    /// Reports the damage that was found, and starts all replicas before the first turn. Each
+    /// Reports the damage that was found, and starts all replicas before the event loop runs. Each
     /// schedules its pending background work, reports its losses, and gives Raft its first tick.
     fn prepare(&mut self, opening: &Opening, accepted: &Accepted, now: Time) {
         let (shared, io, disk_loss) = (&mut self.shared, &mut self.io, &mut self.disk_loss);

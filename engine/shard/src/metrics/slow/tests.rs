@@ -42,7 +42,7 @@ fn offer(slow: &mut SlowRequests, is_read: bool, began: u64, ended: u64) {
     );
 }
 
-/// Records a turn whose activities each take 1 ns, except for the background work.
+/// Records a turn of the event loop whose activities each take 1 ns, except for the background work.
 fn turn(slow: &mut SlowRequests, began: u64, background: u64) {
     slow.has_received(Time(began), &At(Some(began + 1)));
     for (end, activity) in (began + 2..).zip(&ACTIVITIES[1..5]) {

@@ -1,5 +1,5 @@
-//! Reuses the chapters that were written after a group's snapshot, as soon as the replay of the log
-//! reaches them.
+//! Reuses the chapters (immutable files with finished parts of the state) that were written after a
+//! group's snapshot, as soon as the replay of the log reaches their contents.
 //!
 //! Without this, a restart would hold all rows since the snapshot in memory and then write the same
 //! chapters again.

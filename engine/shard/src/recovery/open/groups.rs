@@ -1,4 +1,5 @@
-//! Restores each group from its files in the archive and its records in the log.
+//! Restores each group from its records in the log and its files in the archive (the core's local file
+//! store). Those files are snapshots and their *chapters*, which hold the finished parts of the state.
 //!
 //! A snapshot with a damaged chapter cannot be loaded, although the log continues from it. The
 //! group then rebuilds its state from an older snapshot, if the log reaches back that far.
@@ -179,8 +180,9 @@ fn finish<D: Device, M: StateMachine>(
     Ok(replica)
 }
 
-/// Discards what the replay has found of a vacant replica, except for its term and vote. Any files
-/// stay until the group's voters have confirmed their copies again.
+/// Discards the replayed state of a vacant replica (one whose group lives on other nodes), except for
+/// its term and vote. Its files stay until the group's voters have again confirmed that they have
+/// complete copies.
 fn vacant<D: Device, M: StateMachine>(
     wal: &mut Wal<D>,
     group: GroupId,
@@ -197,7 +199,8 @@ fn vacant<D: Device, M: StateMachine>(
     vacant
 }
 
-/// Compares a group's replayed log with its watermark, if the log has watermarks.
+/// Compares a group's replayed log with its watermark, which records how far that log was durable, if
+/// the log has watermarks.
 fn compare_with_watermark<D: Device, M: StateMachine>(
     recovering: &mut Recovering<M>,
     wal: &Wal<D>,
@@ -291,8 +294,9 @@ impl<M: StateMachine> Incomplete<M> {
     }
 }
 
-/// Moves the unused files of a group whose loss was accepted out of the archive. The group's new
-/// timeline would overwrite them, and a later start could mistake them for its own.
+/// Moves a group's unused files out of the archive after an operator has accepted its loss of data. The
+/// group would otherwise overwrite them as it continues, or mistake them for current files at a later
+/// start.
 fn set_aside_strays(files: &mut GroupFiles, archive: &mut dyn Archive) -> Result<(), OpenError> {
     let mut strays = std::mem::take(&mut files.strays).into_keys();
     Ok(strays.try_for_each(|name| archive.set_aside_now(name))?)
