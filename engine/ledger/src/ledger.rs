@@ -5,9 +5,11 @@
 //! - A command starts at `max(its time, last timestamp + 1)`. From there, each pending transfer
 //!   that expires uses one timestamp, and then each event uses one, whether it succeeds or fails.
 //!   Timestamps therefore increase strictly over the entire log, whatever the leaders' clocks do.
-//! - From level 3 on, a group uses only the timestamps of its lane.
-//! - From level 5 on, a request to reserve or resolve is executed only by a command that
-//!   starts after the timestamp that the request has seen. Until then it is answered "busy".
+//! - From format level 3 on, a group uses only the timestamps of its *lane*, which is every n-th
+//!   nanosecond.
+//! - From format level 5 on, a request to reserve or resolve a transaction carries the latest timestamp
+//!   that its coordinator has seen. Only a command that starts after that timestamp executes the
+//!   request. An earlier one answers "busy".
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
@@ -80,22 +82,22 @@ pub struct Ledger {
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
-    /// The timestamps that this group may assign (every n-th nanosecond). It applies from level 3
-    /// on.
+    /// The timestamps that this group may assign (every n-th nanosecond), from format level 3 on.
     own_lane: Lane,
     /// The numbers of the group and of its cluster, on which applying an entry never depends.
     group: u64,
     cluster: Option<u64>,
     /// The number of groups with which the cluster was formatted.
     founding_groups: u64,
-    /// The index of the last split that this instance has applied, and the new group.
+    /// The log index of the last split that this instance has applied, and the group that the split
+    /// created.
     last_split: Option<(Index, u64)>,
     digest: Digest,
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
     restore: Option<Box<Restore>>,
-    /// The input collected so far for the next chapter, and the row index at which collection
-    /// continues.
+    /// The input collected so far for the next chapter (an immutable file of history), and the row
+    /// index at which collection continues.
     gathering: Option<(Box<Gathered>, usize)>,
     /// The writer of the next chapter, used when the work is not handed to another thread.
     writer: Option<Box<ChapterWriter>>,
@@ -245,7 +247,8 @@ impl Ledger {
         self.books.next_expiry()
     }
 
-    /// Returns the number of rows that are not yet in an attached chapter.
+    /// Returns the number of rows that are not yet in an attached chapter, that is, in a finished file
+    /// of history that the ledger reads from.
     ///
     /// Once it reaches `unshelved_max`, no new transfers are admitted (backpressure). A follower
     /// with such a backlog should stop applying entries until it has attached more chapters.
@@ -409,8 +412,8 @@ impl Ledger {
 
     fn create_transfers(&mut self, events: &[Transfer], time: u64, reply: &mut Vec<u8>) {
         let mut times = self.switch_rules(time);
-        // The session has already checked that no open intent blocks this request. Expiries that
-        // could invalidate that check are left to the next command.
+        // The session has already checked that no prepared transaction blocks this request. Expiries
+        // that could invalidate that check are left to the next command.
         if !self.books.expiries_could_hold(events, times.first) {
             times = self.begin(time);
         }
@@ -531,8 +534,8 @@ impl Ledger {
         }
     }
 
-    /// Returns whether every event of the request would be refused because a table is full. An
-    /// event whose id is already stored needs no capacity, so it would not be.
+    /// Returns whether every event of the request would be refused because a table is full. An event
+    /// whose id is already stored needs no capacity, so it does not count as refused.
     fn refuses_all(&self, request: &Write<'_>) -> bool {
         match request {
             Write::CreateAccounts(events) => {
@@ -600,8 +603,8 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
     }
 }
 
-/// Returns the part of a reply that enters the digest. The directory after a step's status describes the files of
-/// the old history, on which no digest depends.
+/// Returns the part of a reply that enters the digest. For a reassignment that is only the status byte,
+/// because the directory after it describes files of old history, which must not affect the digest.
 #[inline]
 fn hashed<'a>(request: &Write<'_>, reply: &'a [u8]) -> &'a [u8] {
     match request {
@@ -614,7 +617,8 @@ fn hashed<'a>(request: &Write<'_>, reply: &'a [u8]) -> &'a [u8] {
 /// unless those are more than `AHEAD_MAX` ahead of the leader's clock.
 fn after(request: &Write<'_>, time: u64) -> u64 {
     if let Write::Reassign((_, next)) = request {
-        // A restore must not find a step without the one before it, however slow this group's clock is.
+        // Each step of a reassignment must be dated after the previous one, however slow this group's
+        // clock is. Otherwise a point-in-time restore could include only the later step.
         return time.max(next.last().time.saturating_add(1));
     }
     let Some(seen) = crate::seen::latest(request) else {
@@ -691,8 +695,8 @@ impl StateMachine for Ledger {
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        // Below the level with growing tables, an older replica executes the request even if a
-        // table is full. This replica must do the same, or they would diverge.
+        // Below the format level that lets tables grow, a replica of an older version executes the
+        // request even if a table is full. This replica must do the same, or they would diverge.
         match operation {
             _ if !self.books.features.growing_tables => true,
             operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),
@@ -851,8 +855,8 @@ impl StateMachine for Ledger {
         if self.growth.is_some() && self.books.needs(&self.grown()) {
             return Some((self.time(), operation::RAISE_LIMITS));
         }
-        // Setting the origin writes a restore to the audit trail, so group 0 proposes it even if
-        // the object store needs no origin.
+        // After a restore from another cluster, `SET_ORIGIN` also records the restore in the audit
+        // trail. Group 0 therefore proposes it even if it is not needed for the object store.
         let cluster = self.cluster.filter(|_| self.group == 0);
         if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
             return Some((self.time(), SET_ORIGIN));

@@ -1,7 +1,8 @@
-//! The code that only groups below level 5 need, which stays because a cluster keeps its level until it
-//! is upgraded.
+//! The code that only groups below format level 5 need. It stays because a cluster keeps its level
+//! until it is upgraded.
 //!
-//! Intents replace `reservations`, and volumes replace the indexes of `index_merge`.
+//! From that level on, `execute::intents` replaces `reservations`, and `volumes` replaces
+//! `index_merge`.
 
 mod collisions;
 pub(crate) mod index_merge;

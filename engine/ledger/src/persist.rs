@@ -1,4 +1,5 @@
-//! Writes the ledger's state as snapshots and chapters, and restores it from those files.
+//! Writes the ledger's state as snapshots and chapters (immutable files of history), and restores it
+//! from those files.
 
 pub(crate) mod chapter_writer;
 pub(crate) mod gathering;

@@ -1,7 +1,7 @@
 //! The reads of the ledger. Each is a cursor that can be interrupted after every small step.
 //!
 //! - A read changes nothing, and never sees a partly executed command.
-//! - Its reply is the one that the state at a single instant gives, however it is cut into slices.
+//! - Its reply reflects the state at a single instant, however many time slices the read takes.
 //! - A step takes a time that does not grow with the tables.
 
 pub(crate) mod accounts;

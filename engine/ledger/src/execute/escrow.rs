@@ -1,4 +1,6 @@
-//! Decides whether an event must wait for open intents (the escrow method).
+//! Decides whether an event must wait for open intents, which are the prepared parts of two-phase
+//! commits. This is the escrow method: an intent's *escrow* on an account is the most that the intent
+//! can take from it and pay into it.
 //!
 //! An event may be executed if its result is the same whichever intents are posted, and if every
 //! intent stays executable after it. Most events are like that, even on a hot account:
@@ -7,11 +9,13 @@
 //! - On an account with a limit, a transfer succeeds if it fits even after all intents have taken
 //!   their amounts. It fails if it does not fit even after all have paid theirs in. Only an amount
 //!   between these bounds waits.
-//! - From level 6 on, an event of a chain may spend what the chain's earlier events have paid in.
+//! - From format level 6 on, an event of a chain may spend what the chain's earlier events have paid
+//!   in.
 //! - Balancing, closing and reopening depend on the exact state, so they need exclusive access to
 //!   the account.
-//! - If a transfer and an intent may count in the same total of a rule, the transfer waits unless
-//!   it stays within the limit whatever the intent's outcome.
+//! - A rule may limit a *total*, which is a running sum of a customer's transfers. If a transfer and an
+//!   intent may count in the same total, the transfer waits unless it stays within the limit whatever
+//!   the intent's outcome.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
@@ -128,8 +132,8 @@ pub(crate) struct Escrow<'a> {
     /// The account for which the first blocked event must queue, or `None` if it waits only for an
     /// id.
     pub(crate) line: Option<u128>,
-    /// For each customer's sum that an open intent changes, the most that the events checked so far
-    /// add to it.
+    /// The most that the events checked so far add to a customer's sum in a rule's total, for each such
+    /// sum that an open intent changes.
     added: BTreeMap<(u32, u128), u128>,
 }
 
@@ -345,7 +349,8 @@ impl Bounds {
                 account.credits_pending + account.credits_posted,
             ),
         };
-        // Larger values need no precision, because an event that comes near them waits anyway.
+        // Values can be capped at `TOTAL_MAX`, because an event that comes near that value waits
+        // anyway.
         let signed = |value: u128| value.min(TOTAL_MAX) as i128;
         let available = signed(posted.saturating_add(limit)) - signed(used);
         let taken = match is_planted(Mutant::IntentTakesNothing) {
@@ -453,8 +458,8 @@ impl Books {
         events.iter().any(|event| escrow.holds_in_batch(event))
     }
 
-    /// Returns the escrows of validated transfers. They depend only on what an intent keeps
-    /// unchanged, so a replica that restores a snapshot arrives at the same escrows.
+    /// Returns the escrows of validated transfers. They depend only on state that cannot change while
+    /// the intent is open, so a replica that restores a snapshot computes the same escrows.
     pub(crate) fn escrows_of(&self, events: &[Transfer]) -> Vec<(u128, AccountEscrow)> {
         let mut escrows: IdMap<(AccountEscrow, i128)> = IdMap::with_hasher(self.hasher);
         let sides = events.iter().filter_map(|event| Side::both(self, event));

@@ -1,4 +1,5 @@
-//! Recognizes a request that repeats one which was first sent to the cluster that was imported.
+//! Recognizes the retry of a request that was first sent to another cluster, whose data has since been
+//! imported into this one.
 //!
 //! An import cannot store every event as the application sent it. From
 //! [`crate::limits::SAFE_RETRIES_LEVEL`] on, an event without the flag `imported` is therefore
@@ -18,11 +19,11 @@ use crate::tables::transfer_table::Known;
 /// The bits that distinguish the results of `witness_id` from the ids that applications choose.
 const WITNESS_BITS: u128 = 0x7175_6f72_6174_6520_7769_746e_6573_7301;
 
-/// Returns the id that an import spends to record the timeout, the flag `linked` and the balancing
-/// flags with which a pending transfer was first sent.
+/// Returns the id that an import marks as spent in order to record how a pending transfer was first
+/// sent. The id encodes the original timeout, the flag `linked` and the balancing flags.
 ///
-/// An open pending transfer is created again with the time that it has left, and without the flag
-/// `imported`. Nothing else tells it apart from a transfer that was created after the import.
+/// An import recreates an open pending transfer with its remaining timeout, and without the flag
+/// `imported`. Only this id tells it apart from a transfer that was created after the import.
 #[must_use]
 pub fn witness_id(original: &Transfer) -> u128 {
     let is_linked = original.flags().has(TransferFlags::LINKED);

@@ -1,12 +1,12 @@
-//! The participant's side of two-phase commit from level 5 on, in which a group keeps its events as
-//! an intent until the transaction is decided.
+//! The participant's side of two-phase commit from format level 5 on. A group keeps its prepared events
+//! as an *intent* until the transaction is posted (committed) or voided (aborted).
 //!
 //! - A group validates the events by executing them and rolling them back, so all flags mean what
 //!   they mean in one group. If the result could depend on another intent, it answers "busy".
 //! - An event that violates a rule makes an intent too, which records the *failure*. Only the
 //!   coordinator knows which failure is the chain's first, and only that one may use up an id.
-//! - A post stores the events as ordinary rows, followed by the transaction's record. It cannot
-//!   fail, because the intent has set table capacity aside and other writes have respected it.
+//! - A post stores the events as ordinary rows, followed by the transaction's record. Posting cannot
+//!   fail, because the intent has reserved table capacity, and conflicting writes have waited.
 
 use rules::facts::Facts;
 use zerocopy::little_endian::U32;
@@ -34,13 +34,15 @@ use crate::tables::open_transactions::count_down;
 use crate::tables::totals::Counted;
 use crate::tables::waiters::{WHOLE_GROUP, chain_id};
 
-/// The rows that an intent with a failed event may add: a spent id and the record.
+/// The number of rows that an intent with a failed event may add: a spent id and the transaction's
+/// record.
 pub(super) const OBJECTION_ROWS: usize = 2;
 
-/// The first event of a part that violates a rule: its index and its result.
+/// The index and the result of the first event that violates a rule, within this group's part of a
+/// transaction.
 pub(super) type FailedEvent = (usize, Outcome<u32>);
 
-/// The rows that an intent sets aside in the tables of accounts, transfers and pending transfers.
+/// Returns how many rows an intent reserves in the tables of accounts, transfers and pending transfers.
 fn rows_for(context: &Context, events: &[Transfer]) -> [usize; 3] {
     if context.has(Context::ACCOUNTS) {
         return [events.len(), 1, 0];
@@ -58,8 +60,8 @@ fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
 }
 
 impl Transacting<'_> {
-    /// Makes an intent for events whose transaction this group does not know yet. `all` has the
-    /// group's own events and the outgoing ones.
+    /// Makes an intent for events whose transaction this group does not know yet. `all` has the group's
+    /// own events, followed by the transfers for other regions.
     pub(super) fn intend(&mut self, request: &Reserve, all: &[Transfer]) -> Answer {
         let (own, outgoing) = all.split_at(request.own_events());
         let (context, number, now) = (request.context(), request.number.get(), self.at.first);
@@ -69,7 +71,8 @@ impl Transacting<'_> {
         if let Some(held) = self.hold_before_validation(number, &context, own) {
             return held;
         }
-        // Other transactions may free capacity. Without them, a full table fails the chain.
+        // Other open transactions may free capacity when they end. If there are none, a full table
+        // fails the chain.
         let has_room = self.has_room(&context, own);
         let is_alone = self.books.transactions.is_empty();
         if !(has_room || is_alone && self.books.has_rows_for(&context, OBJECTION_ROWS)) {
@@ -123,8 +126,8 @@ impl Transacting<'_> {
         head.answer(now)
     }
 
-    /// Makes an intent that fails because the group has given away a ledger of its events. The deciding
-    /// group records that cause, so that all coordinators of the chain route its next attempt alike.
+    /// Makes an intent that fails because an event's ledger has moved to another group. The deciding
+    /// group records that cause, so that all coordinators route the chain's next attempt alike.
     pub(super) fn intend_moved(&mut self, request: &Reserve, own: &[Transfer]) -> Answer {
         let (context, number, now) = (request.context(), request.number.get(), self.at.first);
         if !self.books.has_rows_for(&context, OBJECTION_ROWS) {
@@ -145,7 +148,7 @@ impl Transacting<'_> {
         head.answer(now)
     }
 
-    /// Adds the transfers of a new intent to the totals in which they count.
+    /// Adds the transfers of a new intent to the running totals that the rules limit.
     fn count_in_totals(&mut self, rule_decision: &RuleDecision) {
         for (facts, counted) in &rule_decision.counted {
             let serials = counted.serials.into_iter().filter(|serial| *serial != 0);
@@ -353,8 +356,8 @@ impl Transacting<'_> {
         }
     }
 
-    /// Writes an ended intent's transfers for other regions to the audit trail. If it was posted,
-    /// its releases of transfers that a rule held are written too.
+    /// Writes an ended intent's transfers for other regions to the audit trail. If the intent was
+    /// posted, its releases (posts of transfers that a rule held) are written too.
     fn record_rule_decision(&mut self, decision: RuleDecision, is_posted: bool, now: u64) {
         (self.books).record_outgoing(self.digest, &decision, is_posted, now);
         if is_posted {
@@ -362,8 +365,9 @@ impl Transacting<'_> {
         }
     }
 
-    /// Records a delegation or a withdrawal in the home group of an open transaction, and returns whether the
-    /// action ends the transaction. A delegation never does, and a withdrawal only before any delegation.
+    /// Records that a payment between regions is delegated to a decision cluster or withdrawn, and
+    /// returns whether the action ends the transaction. A delegation never does, and a withdrawal does
+    /// only before any delegation. Both apply to the payment's first group in the client's region.
     fn may_end(&mut self, number: u128, action: u32) -> bool {
         let was_undelegated = self.books.transactions.undelegated.remove(&number);
         let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
@@ -383,8 +387,9 @@ impl Transacting<'_> {
             }
             return;
         }
-        // Storing the events notes their releases of held transfers again. The intent's
-        // `RuleDecision` already has them for the audit trail, so the duplicates are dropped below.
+        // Storing the events notes a second time which of them release a transfer that a rule held. The
+        // intent's `RuleDecision` already has these releases for the audit trail, so the duplicates are
+        // dropped below.
         let noted = self.books.rules.releases.len();
         let mut creation =
             TransferCreation::unprimed(self.books, self.digest, self.undo_log, events);
@@ -419,7 +424,8 @@ fn kind_of(context: &Context, status: u32) -> (bool, bool) {
 }
 
 impl IntentHead {
-    /// Returns the facts about a request to reserve the group's `own` events at the time `now`.
+    /// Creates the head of an intent from a request to reserve the group's `own` events at the time
+    /// `now`.
     pub(super) fn new(request: &Reserve, own: &[Transfer], now: u64) -> Self {
         Self {
             number: request.number,
@@ -444,7 +450,8 @@ impl IntentHead {
             request.status
         };
         let spends = self.objects() && !held.is_empty() && status == self.objection[1];
-        // If the fingerprints differ, the decider has posted a different chain under this number.
+        // If the fingerprints differ, the deciding group has posted a different chain under this
+        // transaction number.
         let is_other = differ(request.fingerprint(), self.context.fingerprint.get());
         let expired = CreateTransferStatus::PendingTransferExpired.number();
         let given = [request.event.get(), status.get().max(1)];
@@ -525,9 +532,9 @@ impl Books {
             && context.fingerprint == hash_of(own)
     }
 
-    /// Returns whether the transfer table has capacity for this many rows of a transaction. At
-    /// level 6, a full table still accepts the record of a transaction that creates accounts,
-    /// because the limit on transfers must not block accounts.
+    /// Returns whether the transfer table has capacity for this many rows of a transaction. At format
+    /// level 6, a full table still accepts the record of a transaction that creates accounts, because
+    /// the limit on transfers must not block accounts.
     pub(super) fn has_rows_for(&self, context: &Context, rows: usize) -> bool {
         self.transfers.has_room(rows)
             || context.has(Context::ACCOUNTS)

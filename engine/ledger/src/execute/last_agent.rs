@@ -1,8 +1,8 @@
-//! The last-agent optimization of two-phase commit, from level 6 on.
+//! The last-agent optimization of two-phase commit, from format level 6 on.
 //!
 //! Once all other groups have reserved, the vote of the deciding group is the decision. That group
-//! therefore executes its events at once, and needs no intent for them. The coordinator asks for
-//! this with [`Context::LAST_AGENT`] when it runs all chains of a request as one transaction.
+//! therefore executes its events at once, without first preparing them as an *intent*. The coordinator
+//! asks for this with [`Context::LAST_AGENT`] when it runs all chains of a request as one transaction.
 //!
 //! - A success leaves the same rows as an intent that is posted by the next request.
 //! - A failure is rolled back, and leaves an intent that records it. It never uses up an id, because
@@ -24,8 +24,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::intents::IntentHead;
 
 impl Transacting<'_> {
-    /// Returns whether the group may execute the events of a transaction that it does not know yet
-    /// as the last agent.
+    /// Returns whether the group may act as the last agent of a transaction that is new to it.
     pub(super) fn is_last_agent(&self, request: &Reserve, all: &[Transfer]) -> bool {
         let (books, context, number) = (&*self.books, request.context(), request.number.get());
         let is_requested = books.features.last_agent
@@ -35,7 +34,8 @@ impl Transacting<'_> {
         let mut escrow = Escrow::of_unvalidated_chain(books);
         let ignores_intents = is_planted(Mutant::LastAgentIgnoresIntents);
         let is_free = |event: &Transfer| {
-            // The transaction's record needs its number as an id.
+            // The transaction's record is stored with the transaction number as its id, so no event may
+            // have that id.
             event.id != number && (ignores_intents || !escrow.holds(event))
         };
         is_requested

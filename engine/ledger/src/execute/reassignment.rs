@@ -1,4 +1,5 @@
-//! The steps by which ledgers change their group, and the test for writes that arrive at the former one.
+//! The steps that move ledgers from one group to another, and the check for writes that still arrive at
+//! the former group.
 //!
 //! ```text
 //! group 0: propose --> the former group: release --> the new group: adopt --> group 0: publish
@@ -6,8 +7,8 @@
 //!                                +-- a ledger has accounts, and it is no split --> group 0: withdraw
 //! ```
 //!
-//! Every step can be repeated at any later time. The refusal to release needs no record, because accounts
-//! never leave their ledger.
+//! Every step can be repeated at any later time. A group need not record its refusal to release a
+//! ledger with accounts: accounts never leave their ledger, so a retry is refused too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ use crate::tables::ownership::{Inherited, OwnLedgers};
 use crate::tables::partners::Partners;
 use crate::volumes::inventory::VOLUME_CHILDREN;
 
-/// The age from which an open transaction is taken to wait for a group or a region that is down.
+/// An open transaction of at least this age counts as stalled, that is, as waiting for a group or a
+/// region that is down.
 const STALLED_NS: u64 = 1_000_000_000;
 
 fn omits_ledger(event: &Transfer) -> bool {
@@ -32,7 +34,8 @@ fn omits_ledger(event: &Transfer) -> bool {
 }
 
 impl Books {
-    /// Executes a step at the time `now`. Returns its status, and the version as the group has recorded it.
+    /// Executes a step at the time `now`. Returns its status, and the version of the directory of
+    /// ledgers as the group has recorded it.
     pub(crate) fn reassign(
         &mut self,
         step: Step,
@@ -105,13 +108,15 @@ impl Books {
             0
         };
         let open = &self.transactions;
-        // Accounts have their ledger at the same offset as transfers.
+        // Accounts have their `ledger` field at the same offset as transfers, so this also finds
+        // transactions that create accounts.
         let intents = open.since.keys().filter_map(|one| open.intents.get(*one));
         let intents = Vec::from_iter(
             intents.filter(|intent| intent.events.iter().any(|event| leaves(event.ledger.get()))),
         );
         if last.is_split {
-            // Local writes must not wait for another region, and no write for a transaction that is stalled.
+            // A split must not make local writes wait for another region, nor make any write wait for a
+            // stalled transaction.
             let is_stalled = intents
                 .iter()
                 .any(|one| now.saturating_sub(one.head.since.get()) >= STALLED_NS);
@@ -146,8 +151,9 @@ impl Books {
         (StepStatus::Done, next)
     }
 
-    /// Completes the restore of a snapshot in this group. If the snapshot is that of its parent, the group
-    /// takes over its ledgers, and leaves the open transactions and the payments with other regions to the parent.
+    /// Completes the restore of a snapshot in this group. If the snapshot comes from the parent from
+    /// which this group was split, the group takes over the reassigned ledgers. The open transactions
+    /// and the payments with other regions stay with the parent.
     pub(crate) fn restored_in(&mut self, group: u64) {
         let is_parent = |own: &Arc<OwnLedgers>| {
             let last = own.directory.last();
@@ -183,8 +189,9 @@ impl Books {
             .max(self.ownership.last_account)
     }
 
-    /// Removes the accounts of the other group of a split, if they are still there. The split itself cannot do that, because the state
-    /// after it is the new group's first state.
+    /// Removes the accounts that belong to the other group after a split, if they are still here. The
+    /// split's log entry cannot do that, because the state after that entry is also the new group's
+    /// initial state.
     pub(crate) fn remove_foreign_accounts(&mut self) {
         let is_due = std::mem::take(&mut self.ownership.has_foreign_accounts);
         let Some(own) = self.ownership.own.as_ref().filter(|_| is_due) else {
@@ -194,7 +201,8 @@ impl Books {
         let (mut former, mut new_rows, mut kept) =
             (self.former_accounts.rows().to_vec(), Vec::new(), 0);
         self.accounts.retain(|account| {
-            // The other group's pending transfers get the row 0 for their accounts, so that row must exist.
+            // The other group's pending transfers are made to point to account row 0, so that row must
+            // exist.
             let is_kept = own.contains(account.ledger)
                 || new_rows.is_empty() && self.ownership.foreign_pendings > 0;
             if let Some(row) = account.credit_limit.checked_sub(1) {
@@ -241,7 +249,8 @@ impl Books {
     pub(crate) fn has_moved(&self, events: &[Transfer]) -> bool {
         let ledger = |event: &Transfer| match omits_ledger(event) {
             true if self.transfers.find(event.id.get()).is_none() => {
-                // A client without the right must not learn that the pending transfer exists.
+                // A client without the right to pay in that ledger must not learn that the pending
+                // transfer exists.
                 self.ledger_of_pending(event)
                     .filter(|ledger| self.rules.allows(Right::Pay, *ledger))
                     .unwrap_or(0)
@@ -251,7 +260,8 @@ impl Books {
         self.lacks_any(events.iter().map(ledger))
     }
 
-    /// Returns whether a post or a void without a ledger may mean a transfer that only another group knows.
+    /// Returns whether a post or a void that omits its ledger may refer to a pending transfer that only
+    /// another group knows.
     pub(crate) fn may_miss_pending(&self, events: &[Transfer]) -> bool {
         let unknown = events
             .iter()

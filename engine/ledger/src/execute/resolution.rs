@@ -79,8 +79,8 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
         Some(Ended::Posted) => S::PendingTransferAlreadyPosted,
         Some(Ended::Voided) => S::PendingTransferAlreadyVoided,
         Some(Ended::Expired) => S::PendingTransferExpired,
-        // The outcome is missing only if the leader failed to put it into the log with the old row.
-        // A panic here would stop every replica at this entry.
+        // The pending transfer's outcome is missing only if the leader prefetched its old row into the
+        // log without the outcome. A panic here would stop every replica at this entry.
         None => S::PendingTransferNotFound,
     }
 }

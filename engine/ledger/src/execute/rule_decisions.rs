@@ -1,9 +1,11 @@
 //! Applies the rules to a group's part of a cross-group transaction.
 //!
 //! - A part is judged only when it is reserved, because resolving it must not fail.
-//! - Its transfers count in their totals while the intent is open, and a void subtracts them again.
-//! - The home group also judges the transfers that the chain sends to other regions, before any of
-//!   them is sent. The audit trail records each of them.
+//! - While a part is prepared (an open *intent*), its transfers count in the running totals that the
+//!   rules limit. A void subtracts them again.
+//! - The *home group*, which is the chain's first group in the client's region, also judges
+//!   the *outgoing* transfers, which go to other regions, before any of them is sent. The audit trail
+//!   records each of them.
 
 use rules::facts::Facts;
 use rules::judge::Cause;
@@ -23,8 +25,8 @@ use crate::tables::digest::Digest;
 use crate::tables::intents::IntentHead;
 
 impl ActiveRules {
-    /// Begins to collect the rule decision for this group's part of a transaction, if the group has
-    /// rules. `is_strict` is true at level 6.
+    /// Begins to collect the rules' verdicts on this group's part of a transaction, if the group has
+    /// rules. `is_strict` is true at format level 6.
     pub(super) fn begin_rule_decision(
         &mut self,
         context: &Context,
@@ -55,8 +57,8 @@ impl ActiveRules {
     }
 
     /// Rolls the list of releases (posts of transfers that a rule held) back to its first `kept`
-    /// entries. An intent's dry run saves the removed ones in its `RuleDecision`, because marks and
-    /// rules may change before the intent is posted.
+    /// entries. An intent's dry run saves the removed ones in its `RuleDecision`, because the rules and
+    /// the customers' marks (such as `frozen`) may change before the intent is posted.
     #[inline]
     pub(super) fn undo_releases(&mut self, kept: usize) {
         if self.releases.len() > kept {
@@ -167,7 +169,8 @@ impl Books {
         Some(rule_decision)
     }
 
-    /// Returns whether a rule decision refuses a transfer for a sum that depends on another open intent.
+    /// Returns whether a transfer was refused for exceeding a total that another open intent also
+    /// changes, so that the verdict depends on that intent's outcome.
     pub(super) fn is_provisional(&self, rule_decision: &RuleDecision) -> bool {
         let is_open = || {
             let ((refusal, _), edition) = (

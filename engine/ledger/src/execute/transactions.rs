@@ -1,8 +1,9 @@
 //! The participant's side of two-phase commit, in which a group reserves its events and later posts
 //! or voids them.
 //!
-//! From level 5 on, a group makes an intent ([`crate::execute::intents`]). Below that level, and for
-//! coordinators of older versions, it stores reservations (`legacy::reservations`).
+//! From format level 5 on, a group keeps the validated events unexecuted, as an *intent*
+//! ([`crate::execute::intents`]). Below that level, and for coordinators of older versions, it stores
+//! them as pending transfers, called *reservations* (`legacy::reservations`).
 //!
 //! Either way the group keeps a record under the transaction's number. A repeated or late request
 //! finds that record, and gets the current state.
@@ -27,7 +28,8 @@ pub(crate) struct Transacting<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     /// The timestamps for the next events.
     pub(crate) at: Timestamps,
-    /// True if an earlier part of the same coordinator was left unfinished in this command.
+    /// True if this command has left an earlier request of the same coordinator unfinished, so that the
+    /// following ones must wait.
     pub(crate) is_queued: bool,
     /// The id filter's result for the part that is being reserved. `No` means that no chapter
     /// contains its transaction number or any of its event ids, so lookups can skip the chapters.
@@ -36,7 +38,7 @@ pub(crate) struct Transacting<'a> {
 
 impl Transacting<'_> {
     /// Reserves this group's events of a transaction atomically, and records the result. `all` has the
-    /// group's own events and the outgoing ones.
+    /// group's own events, followed by the transfers for other regions.
     pub(crate) fn reserve(&mut self, head: &Reserve, all: &[Transfer]) -> Answer {
         let own = &all[..head.own_events()];
         let has_intent = makes_intent(self.books, head);
@@ -73,8 +75,9 @@ impl Transacting<'_> {
                 .because(0, CreateTransferStatus::DebitAccountNotFound.number()),
             None => this.store_reservations(head, own),
         });
-        // Such a chain may get another attempt, whose effects the later chains must see. Their intents
-        // would keep a result without those effects, and another coordinator of the request could use it.
+        // A chain that was voided or whose ledger has moved may be attempted again, and later chains
+        // must see its effects, so they wait. Otherwise their intents would store results without those
+        // effects, which another coordinator of the request could use.
         let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
         self.is_queued |= answer.state == State::Busy as u32
             || may_restart && self.books.features.ordered_restarts;
@@ -98,8 +101,8 @@ impl Transacting<'_> {
         Answer::new(State::Refused, self.at.first).because(0, status)
     }
 
-    /// Executes one resolve request, which posts, voids, delegates or withdraws a transaction, or
-    /// only reports its state.
+    /// Executes one resolve request. It posts or voids a transaction, delegates the decision to a
+    /// decision cluster, withdraws the transaction before such a delegation, or only reports the state.
     pub(crate) fn resolve(&mut self, request: &Resolve) -> Answer {
         self.is_queued &= request.has(Resolve::FOLLOWS);
         let answer = match self.is_callers(request.number.get()) {
@@ -131,8 +134,8 @@ impl Transacting<'_> {
         if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
             return Answer::new(State::Posted, self.at.first);
         }
-        // Only a group with an intent can be a payment's home group, to which delegations and
-        // withdrawals apply. For reservations, those actions just report the state.
+        // Delegations and withdrawals apply to a payment's first group in the client's region, which
+        // always uses an intent. For reservations, those actions just report the state.
         if !is_open || action >= TELL {
             return answer;
         }
@@ -183,8 +186,8 @@ impl Books {
         }
     }
 
-    /// Returns for each part whether a chapter may have its number or one of its events' ids. Many
-    /// small parts are much cheaper to look up together.
+    /// Returns, for each request to reserve, whether a chapter file may contain its transaction number
+    /// or one of its events' ids. Many small requests are much cheaper to look up together.
     pub(crate) fn sift_parts(&self, parts: &[(&Reserve, &[Transfer])]) -> Vec<Sifted> {
         if parts.len() == 1 {
             return vec![Sifted::Maybe];
@@ -257,7 +260,8 @@ impl Books {
     }
 }
 
-/// Returns whether a request to reserve gets an intent. Coordinators below level 5 send no context.
+/// Returns whether a request to reserve gets an intent. Coordinators below format level 5 send no
+/// `Context`, so their requests do not.
 fn makes_intent(books: &Books, head: &Reserve) -> bool {
     books.features.intents && head.context().fingerprint != 0
 }

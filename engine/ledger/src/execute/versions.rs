@@ -2,7 +2,7 @@
 //!
 //! - Every replica verifies the signatures itself, when it applies the entry.
 //! - A version comes into force between two commands, so each event is judged by exactly one.
-//! - A later version replaces one that still waits.
+//! - A later version replaces one that still awaits its activation.
 
 use std::sync::Arc;
 
@@ -38,8 +38,9 @@ impl Books {
         )
     }
 
-    /// Executes `adopt_rules`, which copies a version from group 0. It skips level 6's checks of
-    /// the approvers' keys, because group 0 may have accepted the version at a lower level.
+    /// Executes `adopt_rules`, which copies a version from group 0. It skips the checks of the
+    /// approvers' keys that format level 6 adds, because group 0 may have accepted the version at a
+    /// lower level.
     pub(crate) fn adopt_rules(
         &mut self,
         digest: &mut Digest,
@@ -77,7 +78,8 @@ impl Books {
             Err(_) => return PutRulesStatus::TooFewSignatures,
         };
         let (policy, mut marks) = (version.policy(), self.rules.marks.clone());
-        // The command checks this too, but a split may have begun since then.
+        // No rule may sum an owner's transfers over ledgers in different groups. The command-line tool
+        // checks this too, but a split may have begun since then.
         let directory = self.ownership.listing.as_ref().map(Listing::newest);
         if directory.is_some_and(|it| policy.total_over(|ledgers| it.parts(ledgers)).is_some()) {
             return PutRulesStatus::Malformed;
@@ -129,9 +131,9 @@ impl Books {
         true
     }
 
-    /// If this group has rules and was restored into `cluster` from another cluster, returns that
-    /// other cluster. It returns `None` once `cluster` is recorded as the origin of the history. A
-    /// history from below level 6 has no origin, so the cluster that its rules name is used.
+    /// If this group has rules and was restored into `cluster` from another cluster, returns that other
+    /// cluster. It returns `None` once `cluster` is recorded as the origin of the history. Below format
+    /// level 6 no origin is recorded, so the cluster named in the rules counts as the origin.
     pub(crate) fn restored_from(&self, cluster: u64) -> Option<u64> {
         let (old, newest) = (self.transfers.rows().old(), self.rules.newest()?);
         let from = (old.origin).map_or(newest.policy().cluster, |origin| origin.cluster.get());
@@ -151,7 +153,8 @@ impl Books {
         digest.recorded(&self.rules.trail.hash);
     }
 
-    /// Appends a record of what the caller of the current command has caused, if the group has rules.
+    /// Appends an event to the audit trail in the name of the current command's caller, if the group
+    /// has rules.
     pub(crate) fn record(&mut self, digest: &mut Digest, at: u64, event: impl FnOnce() -> Event) {
         if self.rules.exists() {
             self.append_record(digest, self.rules.version(), at, &self.rules.entry(event()));
@@ -165,8 +168,9 @@ impl ActiveRules {
         Entry::new(acting.map_or("", |acting| acting.caller.as_str()), event)
     }
 
-    /// Returns the serial number of the table of sums for a new version's rule, or 0 if it has no
-    /// total. A rule that keeps its name and its way of summing keeps its table.
+    /// Returns the serial number of the table that holds the customers' sums for a rule of a new
+    /// version, or 0 if the rule limits no total. A rule that keeps its name and its way of summing
+    /// keeps its table.
     fn table_for(&mut self, rule: &Rule) -> u32 {
         let Some(total) = rule.total else {
             return 0;

@@ -1,4 +1,5 @@
-//! Puts the events that must wait into the [queues](crate::tables::waiters) of their accounts.
+//! Puts the events that must wait for intents (prepared parts of two-phase commits) into the
+//! [queues](crate::tables::waiters) of their accounts.
 
 use crate::records::account::Account;
 use crate::records::mutants::{Mutant, is_planted};
@@ -82,7 +83,8 @@ impl Books {
         Some((id, if has_imports { WHOLE_GROUP } else { id }))
     }
 
-    /// Adds the event with this id, whose write an intent blocks, to the wait queue of an account.
+    /// Adds the event with this id to the wait queue of an account, because an intent blocks the
+    /// event's write.
     pub(crate) fn hold_write(&mut self, id: u128, account: u128, now: u64) {
         if self.features.fair_waiting {
             self.transactions.waiters.add(account, id, now, false, now);

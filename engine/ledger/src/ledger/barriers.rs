@@ -16,8 +16,9 @@ impl Ledger {
     /// Returns the first timestamp that a command would take if it were applied next, or 0 if it
     /// would take none. `time` is the time in the entry's head.
     ///
-    /// Apart from the zeros, the results never fall along a log. The operation must be one of the
-    /// ledger's own, and not a session's number for it.
+    /// Apart from the zeros, the results never decrease from one log entry to the next. `operation`
+    /// must be the ledger's own number for the operation, and not the number that it has within a
+    /// session.
     #[must_use]
     pub fn first_timestamp(&self, time: u64, operation: u8, payload: &[u8]) -> u64 {
         let (caller, operation, payload) = raft::caller::split(operation, payload);
@@ -64,7 +65,7 @@ impl Ledger {
     ) {
         let is_first = self.barriers.changed_at.get() < self.barriers.marked_at.get();
         let first = is_first.then(|| self.first_timestamp_of(request, command.time));
-        // A barrier records the digest from before its entry.
+        // A barrier records the digest from before its entry, so it must not remove accounts first.
         if !matches!(request, Write::MarkMoment(_)) {
             self.books.remove_foreign_accounts();
         }

@@ -1,7 +1,7 @@
 //! Decides which requests must name their caller, and which a caller may send at all.
 //!
-//! Once a group has rules, a write that names no caller does nothing. Such a write was admitted
-//! before the leader knew of the rules, and the leader tells the client to send it again.
+//! Once a group has rules, a write that names no caller does nothing. Such a write was admitted before
+//! the leader knew of the rules, and the leader tells the client to send it again.
 
 use raft::caller::{Caller, NAMED};
 use raft::state_machine::Refusal;
@@ -86,7 +86,8 @@ impl Ledger {
         }
     }
 
-    /// Refuses a read that the caller may not send, and a new version that is not for this group.
+    /// Refuses a read that the caller may not send, and a new version of the rules that is not for this
+    /// group.
     pub(super) fn screen(
         &self,
         caller: Option<Caller>,

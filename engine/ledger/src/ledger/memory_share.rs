@@ -6,14 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Ledger;
 
 impl Ledger {
-    /// Lets the limits of [`Self::grow_to`] and of the rows in memory, which were chosen for the founding groups, follow this
-    /// number of groups. Replicas may differ in it, because no entry's result depends on those limits.
+    /// Makes the limits of [`Self::grow_to`] and on the rows in memory shrink as `groups` grows beyond
+    /// the cluster's initial number of groups. Replicas may see different numbers, because no entry's
+    /// result depends on those limits.
     #[doc(hidden)]
     pub fn share_memory_among(&mut self, groups: Arc<AtomicU64>) {
         self.node_groups = Some(groups);
     }
 
-    /// Returns what is left of a founding group's number of rows.
+    /// Scales a row limit that was chosen for the initial number of groups down to the current number
+    /// of groups.
     #[inline]
     pub(super) fn share_of(&self, rows: u64) -> u64 {
         match self

@@ -39,8 +39,8 @@ impl Ledger {
         (self.cache, self.maintenance) = (Some(cache), None);
     }
 
-    /// Returns the order of the chapters. A restore knows it once it has read the horizon, and the
-    /// accepted losses only at its end.
+    /// Returns the order of the chapter files. During a restore, the order is known once the horizon
+    /// has been read, but the rows accepted as lost are known only at the end.
     #[doc(hidden)]
     #[must_use]
     pub fn chapter_order(&self) -> ChapterOrder {
@@ -169,7 +169,8 @@ impl OldHistory for Ledger {
             conditions,
             requests,
         );
-        // A chapter may have been attached since the last command, and an idle group gets no further one.
+        // Free memory here too, because a chapter may have been attached since the last command, and an
+        // idle group gets no further command.
         self.books.transfers.forget();
         self.books.transfers.unmap();
     }

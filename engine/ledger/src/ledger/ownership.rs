@@ -1,4 +1,5 @@
-//! Applies the steps of reassignments, and tells the shard and the sessions which writes have moved away.
+//! Applies the steps that reassign ledgers to other groups, and tells the shard and the sessions which
+//! writes concern ledgers that have moved away.
 
 use raft::caller;
 use raft::ids::Index;
@@ -23,7 +24,8 @@ impl Ledger {
         index: Index,
         reply: &mut Vec<u8>,
     ) {
-        // Nothing expires here, because a restore includes a new group by the first timestamp of this command.
+        // No pending transfer expires here, so that the step gets the command's first timestamp. A
+        // restore decides by that timestamp whether to include the new group.
         let (now, before) = (self.times(time).first, self.version());
         let (status, recorded) = self.books.reassign(step, next, now);
         if self.version() > before && next.last().is_split {
@@ -87,7 +89,8 @@ impl Ownership for Ledger {
 
     fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool {
         match operation {
-            // Only a coordinator that knows of no other group creates accounts without checking their ids there.
+            // This request skips the check of the accounts' ids in other groups, so its coordinator
+            // does not know that there are other groups.
             operation::CREATE_ACCOUNTS => !events.is_empty(),
             operation::CREATE_TRANSFERS => {
                 let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Begins the cursor of each read operation, and keeps it from one slice to the next.
+//! Creates the cursor of each read operation, and keeps it from one time slice to the next.
 //!
-//! A slice that misses a page of old history is rolled back to its first miss, and the read waits
-//! until the page is in the cache.
+//! If a slice needs a page of old history that is not cached, it is rolled back to its first cache
+//! miss, and the read waits until the page is loaded.
 
 use core::any::Any;
 
@@ -111,7 +111,8 @@ impl Ledger {
     /// Returns which ledgers a read may show, or `None` if it shows nothing.
     fn permit_for(&self, read: &Read<'_>, caller: Option<Caller>) -> Option<Permit> {
         let books = &self.books;
-        // A change stays in the stream of the group that has made it, so that cursors stay valid.
+        // An item of the change stream stays with the group that made it even if its ledger moves, so
+        // that the readers' positions stay valid.
         let is_of_stream = matches!(read, Read::GetChangeEvents(_) | Read::GetChanges(_));
         let own = books.ownership.own.clone().filter(|_| !is_of_stream);
         let (has_all, permit) = (own.is_none(), books.rules.permit(caller).within(own));
@@ -295,8 +296,8 @@ impl Ledger {
         })
     }
 
-    /// Advances a cursor by one slice, or by the steps of it that miss no page. Returns true if the
-    /// reply is complete.
+    /// Advances a cursor by one time slice, but keeps only the steps before the first cache miss.
+    /// Returns true if the reply is complete.
     fn advance_cursor(
         &self,
         cursor: &mut Box<dyn Cursor>,

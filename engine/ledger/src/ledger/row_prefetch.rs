@@ -1,10 +1,12 @@
-//! The leader's search for the rows below the horizon that applying a write may read.
+//! The leader's search for the old rows that applying a write may read. Old rows are those below
+//! the *horizon*, and are not kept in memory.
 //!
-//! Entries that are in the log but not applied yet come before the write, so the search cannot evaluate
-//! what the write would do now. It finds every row that the write can reach in any such order:
+//! Log entries that are not applied yet come before the write, so the current state does not tell what
+//! the write will do. The search therefore finds every row that the write can read, whatever those
+//! entries do:
 //!
-//! - the rows with the ids of its events, of the pending transfers that they name, and of their
-//!   witnesses ([`crate::imported`]),
+//! - the rows with the ids of its events, of the pending transfers that they name, and of the witness
+//!   rows that an import has left for them ([`crate::imported`]),
 //! - the record of each transaction, and the reservations and the void that belong to it,
 //! - the row that any of those rows names in its `pending_id`,
 //! - the keys under which the audit trail would record a refusal, and
@@ -96,7 +98,8 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             }
         }
         Write::Resolve(parts) => {
-            // An open intent has no record yet, so old history need not be searched for it.
+            // A transaction that is still prepared (an open intent) has no stored record yet, so old
+            // history need not be searched for it.
             let numbers = parts.iter().map(|one| one.number.get());
             let ended = numbers.filter(|number| books.transactions.intents.get(*number).is_none());
             ended.for_each(|number| need(Need::Id(number)));
@@ -145,8 +148,8 @@ fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
 }
 
 impl Books {
-    /// Returns whether a row above the horizon may lead to a reservation below it. That is so only
-    /// while coordinators of older versions are at work, or shortly after.
+    /// Returns whether a row above the horizon may refer to a transaction's reservation below it. That
+    /// is so only while coordinators of older versions are at work, or shortly after.
     fn has_recent_promises(&self) -> bool {
         let old = self.transfers.rows().old();
         !old.has_never_promised && old.promised_at + 1 >= old.rows() as u64
@@ -168,7 +171,8 @@ struct Item {
 #[derive(Default)]
 pub(super) struct Search {
     items: Vec<Item>,
-    /// A bitmap of the write's needs that have an item, in the order of [`needs`].
+    /// A bitmap that tells for which of the write's `Need`s an `Item` exists, in the order of
+    /// [`needs`].
     listed: Vec<u64>,
     /// The ids that were added to the search because a found row refers to them.
     followed: BTreeSet<(u128, bool)>,
@@ -179,8 +183,8 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Adds an item for each need of the write that is not ruled out for this horizon. Rising ids
-    /// and nearly all new random ids thus get none.
+    /// Adds an `Item` for each needed id or timestamp that may lie below this horizon. Increasing ids
+    /// and nearly all new random ids are ruled out, and get none.
     fn list(&mut self, request: &Write<'_>, books: &Books, horizon: &Horizon) {
         let (old, has_promises) = (books.transfers.rows().old(), books.has_recent_promises());
         let id_max = if has_promises {
@@ -188,7 +192,8 @@ impl Search {
         } else {
             horizon.id_max.get()
         };
-        // The filter knows neither lost rows nor the rows that a recent reservation leads to.
+        // The id filter covers neither lost rows nor the rows that a recent reservation refers to, so
+        // it is usable only if there are none.
         let may_filter = !has_promises && old.losses.is_empty();
         let mut list = |ids: &[u128], all: &[(usize, Need)]| {
             let absent = if may_filter {
@@ -230,7 +235,7 @@ impl Search {
         }
     }
 
-    /// Notes that the write's need at this position has an item. Returns false if it had one before.
+    /// Notes that the `Need` at this position has an `Item`. Returns false if it had one before.
     fn mark_listed(&mut self, position: usize) -> bool {
         let (word, bit) = (position / 64, 1 << (position % 64));
         self.listed.resize(self.listed.len().max(word + 1), 0);
@@ -347,8 +352,8 @@ impl Search {
         open
     }
 
-    /// Adds to the search the ids referred to by the recent row with this id, or by the reservation
-    /// that will be posted under it.
+    /// Finds the recent row with this id, or the reservation that will be posted under this id, and
+    /// adds the ids in it to the search.
     fn follow_recent(&mut self, books: &Books, id: u128) {
         if let Some(row) = books.transfers.find_mapped(id) {
             self.follow_row(&books.transfers.event(row));

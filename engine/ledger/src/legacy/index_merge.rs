@@ -1,4 +1,5 @@
-//! Merges the indexes of 32 chapters into that of a chapter above tier 0.
+//! Merges the indexes of 32 chapters (immutable files of history) into one chapter of the next tier.
+//! Tier 0 holds the rows, and higher tiers hold only indexes.
 
 use crate::chapter::hash_index::Shape;
 use crate::chapter::index_slice::IndexSlice;
@@ -15,7 +16,7 @@ pub(crate) struct IndexMerge {
     /// The tier-0 chapters that hold the rows. A part of a split index reads no rows, and has none.
     row_chapters: Vec<Chapter>,
     row_bits: u32,
-    /// True if the chapter is a sparse index, and if it omits ids; see [`Chapter::is_sparse`] and
+    /// Whether the chapter is a sparse index, and whether it omits ids; see [`Chapter::is_sparse`] and
     /// [`Chapter::omits_ids`].
     pub(crate) is_sparse: bool,
     pub(crate) omits_ids: bool,

@@ -1,5 +1,5 @@
-//! The participant's side of two-phase commit below level 5, in which a group reserves its events as
-//! pending transfers.
+//! The participant's side of two-phase commit below format level 5, in which a group reserves its
+//! events as pending transfers.
 //!
 //! - A transaction's state is stored in ordinary rows: a record under its number, its reservations,
 //!   and their posts or voids.
@@ -31,8 +31,8 @@ impl Transacting<'_> {
             return answer;
         }
         let most = self.books.reservations_max();
-        // A client that is subject to rules must use an intent. With reservations, the rules would
-        // never see the chain's transfers for other regions.
+        // A client that is subject to rules must use the newer protocol of `execute::intents`. With
+        // reservations, the rules would never see the chain's transfers for other regions.
         let is_clients = self
             .books
             .rules

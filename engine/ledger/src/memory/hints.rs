@@ -7,7 +7,7 @@ use crate::memory::prefetch::prefetch;
 
 const SLOT_BYTES: usize = size_of::<u32>();
 
-/// The number of rows from which an index no longer stays in the processor's cache.
+/// The number of rows at which a hash index becomes too large for the processor's cache.
 const ROWS_MIN: usize = if cfg!(debug_assertions) { 4 } else { 1 << 12 };
 
 /// The hints. Each slot has a row number plus one, or 0 if it is empty.

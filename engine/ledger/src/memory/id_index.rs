@@ -145,7 +145,8 @@ impl Part {
             buckets.give(old, count);
         }
         self.entries = end as u32;
-        // Reading a bucket's length from its tags would wait for the store just before.
+        // The lengths are counted separately, because reading one from a bucket's tags would stall the
+        // CPU on the preceding store.
         let mut lengths = vec![0_u8; self.mask as usize + 1];
         for &(tag, row) in &live[..end] {
             let mut at = self.first_bucket(tag);
@@ -251,10 +252,11 @@ impl IdIndex {
         self.bucket(hash).into_iter().for_each(prefetch);
     }
 
-    /// Loads all buckets into the cache that searches for up to [`WARMED`] absent ids will read.
+    /// Loads into the CPU cache every bucket that will be read when up to [`WARMED`] absent ids are
+    /// looked up.
     ///
-    /// A prefetch cannot know whether a search goes on in the next bucket. These loops do, and have
-    /// no branch that depends on a bucket, so that their cache misses overlap.
+    /// A prefetch instruction cannot tell whether a search continues in the next bucket, so these loops
+    /// read the buckets. No branch depends on a bucket's content, so the cache misses overlap.
     #[inline(always)]
     pub(crate) fn warm(&self, hashes: &[u64]) {
         let Some(part) = self.parts.first() else {

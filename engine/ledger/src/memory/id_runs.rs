@@ -14,7 +14,8 @@
 //! - After many out-of-order ids, a short run is moved into the hash index, so that its slot can be
 //!   reused. No new run starts while the ids look random, because it would span nearly all ids and
 //!   every lookup would search it.
-//! - A long run is never dissolved, so it avoids ids far beyond its range, for the same reason.
+//! - A long run is never moved into the hash index. It avoids ids far beyond its range, because they
+//!   too would make every lookup search it.
 //! - No result depends on where an id is recorded.
 //! - A search starts where the previous search in that run ended. When one client lags behind
 //!   another, its next id usually falls into the same gap of the other's run, or into the following
@@ -31,8 +32,8 @@ const RUNS: usize = 4;
 /// The sampling interval: a run stores one id out of this many.
 const SAMPLED: usize = 16;
 
-/// The number of consecutive out-of-order ids after which short runs are dissolved. It is also the
-/// maximum length of a run that counts as short.
+/// The number of consecutive out-of-order ids after which short runs are dissolved, that is, moved into
+/// the hash index. It is also the maximum length of a run that counts as short.
 const STRAYS_MAX: usize = 4_096;
 
 /// An id is far beyond a long run if it would widen the run's range by more than this factor.
@@ -316,7 +317,8 @@ impl IdRuns {
 
     fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
         let mut nearest: Option<usize> = None;
-        // Rising ids that jump must still find a run if none can be freed for them.
+        // If all runs are long, none can be freed for increasing ids that jump far ahead, so an
+        // existing run must accept them.
         let may_be_far = !self.is_scattered && self.runs.iter().all(IdRun::is_long);
         for (index, run) in self.runs.iter().enumerate() {
             let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);

@@ -1,4 +1,5 @@
-//! Copies the input of a chapter out of the ledger, so that another thread can write the chapter.
+//! Copies the input of a chapter (an immutable file of history) out of the ledger, so that another
+//! thread can write the chapter.
 //!
 //! - Each step copies one block of rows, so that it delays the next command only briefly.
 //! - The copied rows are immutable, so the timing of the steps does not affect the result.

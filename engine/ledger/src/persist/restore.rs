@@ -1,5 +1,5 @@
-//! The incremental restore of a ledger from a snapshot and the chapters that the snapshot refers
-//! to.
+//! The incremental restore of a ledger from a snapshot and the chapters (immutable files of history)
+//! that the snapshot refers to.
 //!
 //! - A frame's checksum is verified before any of its content is used.
 //! - Content that would violate a table's invariants is rejected even if the checksums are correct.
@@ -55,7 +55,8 @@ pub(crate) struct Restore {
     /// True once the tables are prepared for the snapshot's rows.
     has_begun_rows: bool,
     chapters: BTreeMap<u64, Chapter>,
-    /// The section of the intents, which can be checked only when all other tables are complete.
+    /// The section with the intents (prepared parts of two-phase commits), which can be checked only
+    /// when all other tables are complete.
     intents: Vec<u8>,
     ownership: Vec<u8>,
     former_accounts: Vec<FormerAccount>,
@@ -292,7 +293,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Returns `None` if the horizon does not fit the snapshot's head.
+    /// Restores the horizon (the end of old history). Returns `None` if it is inconsistent with the
+    /// snapshot's first frame.
     fn take_horizon(&mut self, books: &mut Books, elements: &[u8]) -> Option<()> {
         let (frame, head) = (HorizonFrame::read_from_bytes(elements).ok()?, self.head?);
         let (chapters, old) = books.transfers.rows_mut().chapters_and_old();
@@ -310,8 +312,8 @@ impl Restore {
         Some(())
     }
 
-    /// Validates the snapshot's row and chapter counts, and prepares the tables for its rows. The
-    /// limits and the splitting of indexes must be known by then.
+    /// Validates the snapshot's row and chapter counts, and prepares the tables for its rows. It must
+    /// be known by then what the table limits are, and which top-tier indexes are split into parts.
     fn begin_rows(&self, books: &mut Books, head: &Head) -> Result<(), RestoreError> {
         let chapter_set = books.transfers.rows().chapter_set();
         let row_bits = chapter_set.row_bits();

@@ -1,6 +1,7 @@
 //! The part of a snapshot that holds a group's versions of the rules and the end of its audit trail.
 //!
-//! It is an rkyv archive of [`SavedRules`]. The sums follow in a section of their own, table by table.
+//! It is an rkyv archive of [`SavedRules`]. The customers' running sums, which the rules limit, follow
+//! in a section of their own, table by table.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::tables::active_rules::{ActiveRules, Edition};
 use crate::tables::books::Books;
 use crate::tables::trail::TrailEnd;
 
-/// The maximum size of the archive in bytes, which is enough for two policies.
+/// The maximum size of the rkyv archive in bytes, which is enough for two versions of the rules.
 pub(crate) const SAVED_RULES_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -31,16 +32,16 @@ pub(crate) struct SavedRules {
     editions: [Option<SavedEdition>; 2],
     marks: Vec<String>,
     trail: TrailEnd,
-    /// The number of rows without an id that the audit trail has.
+    /// The number of the audit trail's rows that have no id.
     pub(crate) trail_rows: u64,
     serial_last: u32,
-    /// The serial number and the number of sums of each table, and the number of pending transfers'
-    /// slots that have totals.
+    /// The serial number and the length of each table of sums, and then the number of pending-transfer
+    /// slots that record which of the rules' totals they count in.
     pub(crate) sizes: (Vec<(u32, u64)>, u64),
 }
 
 impl SavedRules {
-    /// Returns the archive of a group's rules, which is empty if it has none.
+    /// Serializes a group's rules. The result is empty if the group has none.
     pub(crate) fn encode(books: &Books) -> Vec<u8> {
         let active_rules = &books.rules;
         if !active_rules.exists() {

@@ -1,5 +1,5 @@
-//! The snapshot of a ledger, which holds all state outside the chapters as a sequence of
-//! checksummed frames.
+//! The snapshot of a ledger, which is a sequence of checksummed frames. It holds all state that is not
+//! in chapters (immutable files of history).
 //!
 //! ```text
 //! head            160 bytes: the clock, the digest and the size of each table
@@ -253,8 +253,8 @@ pub(crate) struct Head {
 
 const _: () = assert!(size_of::<Head>() == 160);
 
-/// The content of the second frame from version 3 on: the table limits and the splitting of
-/// indexes.
+/// The content of the second frame from version 3 on: the table limits, and which top-tier indexes are
+/// split into parts.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct LongBooks {
@@ -264,7 +264,7 @@ pub(crate) struct LongBooks {
     pub(crate) whole: U64,
 }
 
-/// The content of the frame that describes the horizon.
+/// The content of the frame that describes the horizon (the end of old history).
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct HorizonFrame {
@@ -315,7 +315,8 @@ pub(crate) struct Snapshot {
     waiters: IntoIter<Waiter>,
     rules: IntoIter<u8>,
     ownership: IntoIter<u8>,
-    /// The former accounts, and the rows of those that are still to be written.
+    /// The accounts that splits have moved to other groups, and the positions of those that are still
+    /// to be written.
     former_accounts: (Arc<Vec<FormerAccount>>, core::ops::RangeFrom<usize>),
     /// The ledger's digest when the snapshot began.
     digest: u128,
@@ -509,8 +510,8 @@ impl Snapshot {
     }
 }
 
-/// The version of each level above 1. A new level needs a new version, because a snapshot has no other
-/// record of its level.
+/// The snapshot version for each format level above 1. A new level needs a new version, because a
+/// snapshot has no other record of its level.
 const VERSIONS: [(u32, u8); LEVEL_MAX as usize - 1] = [
     (ORIGINS_VERSION, ORIGINS_LEVEL),
     (SAFE_RETRIES_VERSION, SAFE_RETRIES_LEVEL),
@@ -569,7 +570,8 @@ fn pack_accounts(books: &mut Books, out: &mut Vec<u8>) -> bool {
     !accounts.is_empty()
 }
 
-/// Returns the head, the events and the rule decision of each intent, in the order of their numbers.
+/// Returns the head, the events and the rules' verdicts of each intent (prepared part of a
+/// transaction), ordered by transaction number.
 fn intents(books: &Books) -> Vec<Transfer> {
     let (open, mut elements) = (&books.transactions, Vec::new());
     for intent in open.since.keys().filter_map(|one| open.intents.get(*one)) {

@@ -1,4 +1,5 @@
-//! The lookup and the query for accounts, whose balances may change between two slices.
+//! The lookup and the query for accounts. A read runs in time slices, between which the balances may
+//! change.
 
 use std::collections::BTreeMap;
 
@@ -109,7 +110,8 @@ pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<
     })
 }
 
-/// Begins a query for the accounts that this group has created, wherever they are now. Their balances mean nothing.
+/// Begins a query for the accounts that this group has created, including those that a split has moved
+/// away. The balances in the reply are meaningless.
 fn created_here(books: &Books, filter: QueryFilter, permit: Permit) -> Box<dyn Cursor> {
     let Some(mut period) = filter.period() else {
         return known(Vec::new());

@@ -1,7 +1,8 @@
 //! The queries that read the change stream, either by time range or from a sequence number on.
 //!
 //! - Every row of the transfer table is one change. Its sequence number is the row number, so it is the
-//!   same on every replica. The record that ends an intent and the audit trail appear as placeholders.
+//!   same on every replica. Rows of the audit trail appear as placeholders, and so does the record that
+//!   ends an intent (a prepared part of a transaction).
 //! - The stream of a group that was split off another begins after the rows that it has inherited.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
@@ -190,8 +191,8 @@ fn account(books: &Books, event: &EventRow, both: &Both, side: Side) -> (Changed
             TransferFlags::CREDIT_CLOSED,
         ),
     };
-    // The account is missing if an inherited row is in another group's ledger, or if the row comes from a
-    // chapter that was corrupted after its verification.
+    // The account is missing if the row was inherited at a split and its ledger is in another group, or
+    // if the row comes from a chapter file that was corrupted after its verification.
     let account = books.present_or_former(id.get()).unwrap_or(AccountState {
         id: id.get(),
         ..AccountState::new_zeroed()

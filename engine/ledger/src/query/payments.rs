@@ -1,4 +1,5 @@
-//! The reads about payments between regions: the parts posted since a time, and given parts.
+//! The reads about payments between regions. They list this group's parts of payments that were posted
+//! since a given time, or look up its parts of given payments.
 
 use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, IntoBytes};
@@ -54,7 +55,8 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
                 let Some((number, record, timestamp)) = ended_by(slice.books, row) else {
                     continue;
                 };
-                // The decider's address includes a cluster only if the chain spans regions.
+                // The deciding group's address has a cluster number in its upper 32 bits only if the
+                // chain spans regions.
                 if record.refusal.is_none() && record.first_group >> 32 != 0 {
                     let part = part(number, &record, State::Posted as u32, timestamp);
                     slice.reply.extend_from_slice(part.as_bytes());
@@ -69,8 +71,8 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
     })
 }
 
-/// If this row ends an intent or posts a transaction's first reservation, returns the transaction's
-/// number and record, and the time of that end.
+/// If this row ends an intent (a prepared part of a transaction) or posts a transaction's first
+/// reservation, returns the transaction's number and record, and the time of that end.
 fn ended_by(books: &Books, row: &EventRow) -> Option<(u128, Record, u64)> {
     let fields = row.fields();
     if row.ends_intent() {
@@ -113,11 +115,12 @@ fn is_inherited(books: &Books, number: u128) -> bool {
             .is_some_and(|row| row.0 < rows)
 }
 
-/// Returns the group's part of a transaction as it was when the table had `end` rows.
+/// Returns the group's part of a transaction as it was when the transfer table had `end` rows.
 fn trace_of(books: &Books, number: u128, end: usize) -> Option<PaymentTrace> {
     let answer = books.state_before(number, end, 0);
     let state = Some(answer.state.get()).filter(|state| *state != State::Unknown as u32)?;
-    // The parent reports a part from before a split. Here its record is only a tombstone.
+    // A transaction from before this group was split off is reported by the parent group. Here its
+    // inherited record is only a tombstone.
     let (state, record) = match is_inherited(books, number) {
         true => (State::Void as u32, Record::default()),
         false => (state, books.record_of(number).unwrap_or_default()),
@@ -190,8 +193,9 @@ pub(crate) fn transfers(books: &Books) -> Box<dyn Cursor> {
     each_id(move |books, id| reservation(books, id, end))
 }
 
-/// Returns the reservation with this id, or an intent's transfer in the form of that reservation.
-/// Its amount is what the transfer posts. Reservations count only in the first `rows` rows.
+/// Returns the reservation with this id, if it is among the first `rows` rows. A transaction that uses
+/// an intent stores no reservations, so the result is then built from its transfer, with the amount
+/// that the transfer posts.
 fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     let (number, index) = (number_of(id), event_index_of(id));
     let record = books.record_of(number);

@@ -151,7 +151,7 @@ impl LastChange {
     }
 }
 
-/// Returns whether the row debits or credits the account, or `None` if it does neither.
+/// Returns the side, debit or credit, on which the row has the account, or `None` if it is on neither.
 fn side(row: &EventRow, account: u128) -> Option<Side> {
     let fields = row.fields();
     if row.kind() == RowKind::Spent {

@@ -1,4 +1,5 @@
-//! The reads of the audit trail: its records from the newest on, one version, and the refusals of an id.
+//! The reads of the audit trail. They return its records from the newest on, one version of the rules,
+//! or the refusals of events with a given id.
 
 use rules::trail::{Event, Head, Record};
 use zerocopy::IntoBytes;
@@ -68,8 +69,8 @@ pub(crate) fn records(books: &Books, filter: &TrailFilter) -> Box<dyn Cursor> {
     })
 }
 
-/// Begins `get_rules`, which returns the group's state and then the record of its oldest version that
-/// has at least this number.
+/// Begins `get_rules`, which returns the state of the group's rules, and then the audit record of the
+/// oldest version whose number is at least `number`.
 pub(crate) fn version(books: &Books, number: u64) -> Box<dyn Cursor> {
     let mut state = Some(books.rules.state());
     let is_known = (1..=books.rules.state().newest.get()).contains(&number);

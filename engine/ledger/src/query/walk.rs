@@ -1,6 +1,6 @@
 //! Searches through the history that can stop after any step and continue later.
 //!
-//! A search remembers only row numbers. They stay valid when rows move from memory into a chapter
+//! A search remembers only row numbers. They stay valid when rows move from memory into a chapter file
 //! and when indexes are merged, so each step uses whichever index covers its rows by then.
 
 use core::ops::{ControlFlow, Range};

@@ -1,5 +1,6 @@
-//! The wire format of an amendment, which sets or removes a mark of an account or an owner, or adds to
-//! a total what the customer has used elsewhere.
+//! The wire format of an amendment. It sets or removes a *mark* (a label such as `frozen`) on an
+//! account or an owner. Or it is a *count*, which adds a customer's usage elsewhere to a running total
+//! that a rule limits.
 //!
 //! ```text
 //! offset  bytes  field

@@ -17,8 +17,8 @@
 //! ```
 //!
 //! - The layout is TigerBeetle's `ChangeEvent`; kind 5 and [`Change`] are Quorate's own.
-//! - For an expiry, the transfer is the reservation that ended, and `timestamp` the time when it
-//!   did.
+//! - For an expiry, the transfer is the pending transfer that expired, and `timestamp` is the time of
+//!   the expiry.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -226,7 +226,8 @@ impl ChangesFilter {
     #[doc(hidden)]
     pub const WITHOUT_LOST_ROWS: u8 = 1;
 
-    /// Set the first reserved byte to this value to include the changes that a group has inherited at its split.
+    /// Set the first reserved byte to this value to include the changes that a group inherited when it
+    /// was split off its parent.
     #[doc(hidden)]
     pub const WITH_INHERITED_ROWS: u8 = 2;
 

@@ -1,5 +1,6 @@
-//! The wire formats of the reads that report what the rules know of customers: who has a mark, and
-//! how much of each total a customer has used.
+//! The wire formats of the reads that report what the rules know of customers: who has a *mark* (a
+//! label such as `frozen`), and how much a customer has used of each *total* (a running sum that a rule
+//! limits).
 
 use rules::limits::NAME_BYTES_MAX;
 use zerocopy::little_endian::{U32, U64, U128};
@@ -107,8 +108,8 @@ pub struct Marked {
 pub struct TotalsFilter {
     /// The id of the account, or the owner.
     pub customer: U128,
-    /// The caller's current time. An idle group's clock may still be in an earlier period of a
-    /// total.
+    /// The caller's current time. It is needed because an idle group's clock may still be in an earlier
+    /// period of a total.
     pub now: U64,
     /// It is 1 for an owner, and 0 for an account.
     pub is_of_owner: u8,
@@ -139,15 +140,15 @@ pub struct TotalUsage {
     pub used: U128,
     /// The limit.
     pub most: U128,
-    /// The first time whose transfers are in the sum.
+    /// The start of the time window whose transfers are in the sum.
     pub since: U64,
-    /// The next time at which transfers leave the sum.
+    /// The next time at which old transfers stop counting in the sum.
     pub until: U64,
     /// The first ledger whose transfers count. The group of that ledger keeps the sums of an owner.
     pub ledger: U32,
     /// It is 1 if the sum is that of an owner.
     pub is_of_owner: u8,
-    /// It is 1 if the sum is that of what the customer receives.
+    /// It is 1 if the sum counts what the customer receives.
     pub is_of_credit: u8,
     /// It is 1 if the client may not read every ledger of the sum, and `used` is then 0.
     pub is_withheld: u8,

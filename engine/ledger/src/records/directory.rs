@@ -1,8 +1,9 @@
 //! The directory, which says which group has each ledger.
 //!
-//! A ledger is in the group `ledger mod groups` of the cluster as it was formatted, unless it was
-//! *reassigned*. The directory is the list of all reassignments, and its *version* is their number. It
-//! only grows, so it also has all its earlier versions.
+//! A ledger is in the group `ledger mod groups`, where `groups` counts the *founding* groups with which
+//! the cluster was formatted, unless the ledger was *reassigned*. The directory is the list of all
+//! reassignments, and its *version* is their number. The list only grows, so it contains all earlier
+//! versions.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,7 @@ pub(crate) const ENCODED_BYTES_MAX: usize = 64 * REASSIGNMENTS_MAX + 4 * LEDGERS
 /// The most groups with which a cluster can be formatted.
 const FOUNDING_GROUPS_MAX: u64 = 1 << 20;
 
-/// The change of some ledgers from one group to another.
+/// The move of some ledgers from one group to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Reassignment {
     /// The ledgers, in ascending order.
@@ -66,14 +67,14 @@ pub enum Flaw {
     TooMany,
 }
 
-/// The group of each ledger, in all versions up to one.
+/// The group of each ledger, in one version of the directory and in all earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
     founding_groups: u64,
     reassignments: Vec<Reassignment>,
-    /// Each ledger with each version that has reassigned it.
+    /// A pair `(ledger, version)` for each version that has reassigned a ledger.
     by_ledger: BTreeSet<(u32, u32)>,
-    /// Each group with each version that has changed its ledgers.
+    /// A pair `(group, version)` for each version that has changed a group's ledgers.
     by_group: BTreeSet<(u64, u32)>,
     /// The version that has created each group after the founding ones.
     births: Vec<u32>,
@@ -161,7 +162,7 @@ impl Directory {
         versions.next_back().map_or(0, |(_, version)| *version)
     }
 
-    /// Returns the origin of each group after the founding ones.
+    /// Returns the splits that have created the groups after the founding ones.
     pub fn splits(&self) -> impl Iterator<Item = Split> {
         let splits = self.reassignments.iter().filter(|one| one.is_split);
         splits.map(|one| Split {
@@ -199,7 +200,8 @@ impl Directory {
     /// Returns whether these ledgers are in more than one group.
     #[must_use]
     pub fn parts(&self, ledgers: &Numbers) -> bool {
-        // The ledgers that were never reassigned follow the formula, so a few of each range stand for all.
+        // Ledgers that were never reassigned are in the group `ledger mod groups`, so it is enough to
+        // check the first few of each range.
         let reassigned = self.by_ledger.iter().map(|(ledger, _)| *ledger);
         let samples = ledgers
             .ranges()
@@ -216,7 +218,7 @@ impl Directory {
     /// Returns the next version, in which these ledgers are in the group `to`, or in a new one.
     ///
     /// # Errors
-    /// Fails if no cluster with this directory could do that.
+    /// Fails if the reassignment is invalid for this directory, whatever the ledgers contain.
     pub fn with(&self, ledgers: &[u32], to: Option<u64>) -> Result<Self, Flaw> {
         let mut next = self.clone();
         next.push(Reassignment {
@@ -251,7 +253,8 @@ impl Directory {
                     self.group_of(ledger),
                 ));
             }
-            // Coordinators rely on a group's refusal of a ledger being final.
+            // A ledger must never return to a former group, because coordinators treat a group's answer
+            // that the ledger has moved as final.
             let mut groups = self
                 .destinations(ledger, u32::MAX)
                 .chain([self.group_at(ledger, 0)]);
@@ -302,7 +305,8 @@ impl Directory {
         &self.reassignments[self.reassignments.len() - 1]
     }
 
-    /// Records the time of the last reassignment, and the old history that a split shares.
+    /// Records the time of the last reassignment and, for a split, which files of old history the two
+    /// groups share.
     pub(crate) fn dated(mut self, time: u64, first_chapter: u64, volumes: u64) -> Self {
         if let Some(last) = self.reassignments.last_mut() {
             (last.time, last.first_chapter, last.volumes) = (time, first_chapter, volumes);
@@ -310,7 +314,8 @@ impl Directory {
         self
     }
 
-    /// Encodes the directory after one byte, whose meaning depends on the request or the reply.
+    /// Encodes the byte `tag`, followed by the directory. The tag's meaning depends on the request or
+    /// the reply.
     #[must_use]
     pub fn encode(&self, tag: u8) -> Vec<u8> {
         let archive =
@@ -318,7 +323,8 @@ impl Directory {
         [&[tag], &archive.expect("it is far below 2 GiB")[..]].concat()
     }
 
-    /// Returns the arguments of [`Self::encode`], unless the bytes are malformed.
+    /// Decodes the tag and the directory that [`Self::encode`] has written, unless the bytes are
+    /// malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<(u8, Self)> {
         let (tag, archive) = bytes.split_first()?;
@@ -364,14 +370,15 @@ impl Listing {
     }
 }
 
-/// A step of a reassignment, which is the tag of the directory in its request.
+/// A step of a reassignment. A request encodes it in the tag byte before the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Group 0 accepts the next version, unless another is in progress.
     Propose,
-    /// The group that has the ledgers gives them up. This is the decision.
+    /// The group that has the ledgers gives them up. This is the commit point of the reassignment.
     Release,
-    /// The group that gets the ledgers learns of them. A new group only shows that it can commit.
+    /// The group that gets the ledgers learns of them. A new group knows them already, so the step only
+    /// proves that it can commit entries.
     Adopt,
     /// Group 0 lets requests be routed by the version.
     Publish,
@@ -379,16 +386,17 @@ pub enum Step {
     Withdraw,
 }
 
-/// The result of a step, which is the tag of the directory in its reply.
+/// The result of a step. A reply encodes it in the tag byte before the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepStatus {
     /// The step was taken, now or earlier.
     Done,
-    /// Another version is in progress or was faster, or transactions are open in the ledgers.
+    /// Another version is in progress or was published first, or transactions are open in the ledgers.
     Busy,
     /// A ledger has accounts, so only a split can move it.
     HasAccounts,
-    /// A rule keeps a total for each owner over ledgers that would be in different groups.
+    /// A rule sums each owner's transfers over several ledgers, which the reassignment would put into
+    /// different groups.
     PartsTotal,
 }
 

@@ -1,4 +1,4 @@
-//! The size limits of a ledger and of its requests, and the levels at which its features become
+//! The size limits of a ledger and of its requests, and the format levels at which its features become
 //! available.
 //!
 //! - [`Limits`] are part of a group's configuration. They must be equal on all replicas, because
@@ -74,7 +74,8 @@ pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX_WITH_HORIZON as u64;
 /// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.
 pub const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
 
-/// The base-2 logarithm of the number of chapters that one chapter of the next tier indexes.
+/// The base-2 logarithm of the fan-out, which is the number of chapters (immutable files of history)
+/// that are indexed by one chapter of the next tier.
 pub(crate) const FANOUT_BITS: u32 = 5;
 
 /// The number of chapter tiers. Tier 0 holds rows, and the two upper tiers hold only indexes.
