@@ -1,4 +1,5 @@
-//! The archive: the interface to immutable files, such as snapshots and chapters.
+//! The archive: the interface to a core's immutable files, such as snapshots and chapters (finished
+//! parts of a group's state).
 //!
 //! A file is written in pieces, becomes durable when it is finished, is read in place, and is
 //! eventually removed.
@@ -11,7 +12,8 @@
 //!   limit is refused (backpressure).
 //! - A *retired* file is left out of listings, so that millions of old files do not slow down a
 //!   start. It can still be read and opened under its name.
-//! - Functions whose names end in `now` block on the disk. Use them only before the first turn.
+//! - Functions whose names end in `now` block on the disk. Use them only before the core's event loop
+//!   starts.
 //!
 //! | implementation | where the files are |
 //! |---|---|
@@ -192,7 +194,7 @@ pub struct Place {
     pub is_last: bool,
 }
 
-/// The files with which a new group begins, which are those of its parent.
+/// The files that a new group inherits from its parent, the group from which it is split.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Inheritance {
@@ -200,7 +202,8 @@ pub struct Inheritance {
     pub snapshot: Name,
     /// The chapters that the snapshot lists. The earlier ones are inherited as retired files.
     pub chapters: Range<u64>,
-    /// The lowest number of the files that are named like chapters but index them. They are retired too.
+    /// The lowest file number of the index files, which are named like chapters. They are inherited as
+    /// retired files too.
     pub first_index: u64,
     /// The content of the new group's manifest.
     pub manifest: Vec<u8>,
@@ -370,28 +373,32 @@ pub trait Archive {
         let _ = (now_ns, name);
     }
 
-    /// Starts to remove all finished files of a group, whether listed or retired. No completion follows,
-    /// but that of a later [`Archive::remove`] shows that it has ended. The default removes nothing.
+    /// Starts to remove all finished files of a group, whether listed or retired. No completion
+    /// follows, but the completion of a later [`Archive::remove`] implies that this removal has ended
+    /// too. The default removes nothing.
     #[doc(hidden)]
     fn remove_group(&mut self, now_ns: u64, group: u64) {
         let _ = (now_ns, group);
     }
 
-    /// Starts to offer files to the archive of the core that runs a new group, without copying them. `manifest`
-    /// is the name of that group's first manifest, for which `Finished` or `Failed` follows. Without an
-    /// inheritance, it records that this node must never offer one for that group. The default returns false.
+    /// Starts to offer a parent group's files, without copying them, to the archive of the core that
+    /// runs a newly split group. `manifest` names the new group's first manifest, for which `Finished`
+    /// or `Failed` follows. If no files are given, the call records that this node must never offer any
+    /// to that group. The default returns false.
     #[doc(hidden)]
     fn hand_down(&mut self, _now_ns: u64, _manifest: Name, _files: Option<Inheritance>) -> bool {
         false
     }
 
-    /// Returns the groups to which files are offered, in ascending order. It is cheap while there are none.
+    /// Returns the groups to which `hand_down` has offered files, in ascending order. The call is cheap
+    /// while there are none.
     #[doc(hidden)]
     fn heirs_now(&mut self) -> Vec<u64> {
         Vec::new()
     }
 
-    /// Moves the offered files of a group into the archive, with the manifest last, or else deletes them.
+    /// If the caller accepts the files that are offered to a group, moves them into the archive, with
+    /// the manifest last. Otherwise deletes them.
     ///
     /// # Errors
     /// Fails if the disk does. The call can be repeated.

@@ -1,5 +1,5 @@
-//! Tests with real nodes that a certificate loses its rights when its validity ends, when its
-//! authority's does, and when its node is removed.
+//! Tests with real nodes that a certificate loses its rights when it expires, when its
+//! authority is no longer trusted, and when its node is removed.
 
 use std::fs;
 use std::io::{Read, Write};

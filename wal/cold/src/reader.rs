@@ -1,7 +1,8 @@
 //! Reads stored segments through a bounded cache, with prefetching and one shared download for
 //! concurrent readers.
 //!
-//! - The cache holds complete, verified files. The tier downloads the others.
+//! - The cache holds complete, verified files. Others are downloaded by the tier, which runs the jobs
+//!   on the object store.
 //! - The cache is limited in bytes and is scan-resistant (S3-FIFO), so a single scan does not evict
 //!   everything.
 //! - A prefetch is skipped if the tier is busy.
@@ -151,8 +152,8 @@ impl Reader {
         }
     }
 
-    /// Prefetches at most `most` segments that earlier weeks read in the hour that is about to
-    /// start.
+    /// Prefetches at most `most` segments that were read, in earlier weeks, in the hour that is about
+    /// to start.
     pub fn prepare<S: ObjectStore>(&mut self, tier: &mut Tier<S>, hour: u64, most: usize) {
         for segment in self.prefetch.due(hour, most) {
             self.bring(&mut tier.jobs, segment);

@@ -8,8 +8,8 @@ const LONGEST: u64 = 30_000_000_000;
 /// The number of attempts of a task after which its error is passed to the job.
 pub const ATTEMPTS_MAX: u32 = 10;
 
-/// Returns the delay in nanoseconds after `failures` consecutive failures. The random number `random`
-/// picks it between half and all of a span that doubles with each failure.
+/// Returns the delay in nanoseconds after `failures` consecutive failures. The maximum delay doubles
+/// with each failure, and `random` picks a value between half and all of that maximum.
 #[must_use]
 pub fn wait(failures: u32, random: u64) -> u64 {
     let span = FIRST

@@ -115,8 +115,8 @@ pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> 
         return Err(StoreError::Unsupported);
     };
     let under = (key, wrapped);
-    // Retention extends the locks of rewrapped keys only when the lock of the `Owner` object is too
-    // short, so each key must be locked at least as long as that object.
+    // The backup's retention job extends the locks of rewrapped keys only when it finds the lock of the
+    // `Owner` object too short. So each key must be locked at least as long as that object.
     let longest = lock_of(perform, Kind::Owner.row().place)?;
     each_key(perform, &mut |perform, object, key, original| {
         let bytes = encode(key, original, &under);
@@ -179,7 +179,8 @@ type Visit<'a> =
 fn each_key(perform: Perform<'_>, visit: Visit<'_>) -> Result<Objects, StoreError> {
     let (mut objects, mut next) = (Objects::default(), Some(String::new()));
     let mut unreadable = BTreeMap::<String, String>::new();
-    // The copies of a block are listed together, but copy 10 comes before copy 2.
+    // The copies of a block are listed together, but copy 10 comes before copy 2, so track the highest
+    // copy number seen.
     let (mut block, mut highest) = (String::new(), 0);
     while let Some(after) = next {
         let prefix = String::new();
@@ -215,8 +216,8 @@ fn each_key(perform: Perform<'_>, visit: Visit<'_>) -> Result<Objects, StoreErro
 const UNKNOWN: &str = "this version knows no such kind of object; use the version that the nodes \
                        run, or move the object out of the store if they did not write it";
 
-/// Counts an object that has an envelope, and visits its key. Returns the reason why that key is
-/// unavailable, if there is one.
+/// Counts an object that holds ledger data, and passes its key to `visit`. If the key is unavailable,
+/// returns the reason.
 fn open_object(
     perform: Perform<'_>,
     name: &str,
@@ -229,7 +230,8 @@ fn open_object(
         Err(StoreError::NotFound) => return Ok(None),
         other => return other.and(Err(StoreError::Unsupported)),
     };
-    // Rewrapping the parent of a derived key also covers the objects that a node has yet to store.
+    // For a derived key, rewrap its parent key. That also covers the objects that a node stores under
+    // the same parent later.
     let open = |key| perform(Task::OpenKey(derived::parent_of(&key)));
     match head.map(|head| head.key.map(open)) {
         Ok(None) => objects.clear += 1,

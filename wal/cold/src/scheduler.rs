@@ -1,5 +1,5 @@
-//! The scheduler of a node's work with its object store, which runs uploads, lookups and store
-//! maintenance on one shared tier.
+//! The scheduler of a node's work with its object store. Uploads, lookups and store maintenance share
+//! one `Tier`, which runs their jobs.
 //!
 //! The scheduler never blocks. Its caller provides the time, a work budget and random numbers, and
 //! sleeps between calls.

@@ -1,5 +1,5 @@
-//! The port through which a procedure sends its requests to the store, and the only code that
-//! retries them.
+//! The port (a request queue) through which an `async` procedure sends its requests to the store, and
+//! the only code that retries them.
 //!
 //! The procedure's owner delivers the store's results with [`StorePort::answer`], runs the
 //! procedure with [`StorePort::poll`], and passes its new requests on with [`StorePort::submit`].
@@ -91,7 +91,8 @@ impl StorePort {
         self.clock.poll(procedure, now)
     }
 
-    /// Passes the new requests to `submit` in order. One that is refused is the first of the next call.
+    /// Passes the new requests to `submit` in order. A refused request is kept, and is passed first in
+    /// the next call.
     pub fn submit(&self, mut submit: impl FnMut(u64, Task) -> Result<(), Busy>) {
         let mut state = self.state.lock();
         while let Some((token, task)) = state.refused.take().or_else(|| self.tasks.next_request()) {

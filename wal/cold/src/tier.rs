@@ -83,7 +83,8 @@ pub struct TierCounts {
     pub downloaded_bytes: u64,
 }
 
-/// The store's tokens from here on belong to the shared port. The lower ones are the ids of jobs.
+/// The lowest task token that belongs to the port of `Tier::shared_port`. Lower tokens are the ids of
+/// jobs.
 const SHARED_TOKENS: u64 = 1 << 47;
 
 /// The owner of an object store, which runs jobs on it.

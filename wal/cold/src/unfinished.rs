@@ -3,8 +3,8 @@
 //!
 //! - A store keeps the parts of an upload, and charges for them, until the upload is completed or
 //!   aborted.
-//! - An upload that nobody has continued for a sweep's grace period is aborted. If its file is
-//!   offered later, it is uploaded from the start.
+//! - An upload is aborted if nobody has continued it for the grace period of garbage collection. If its
+//!   file is offered later, the file is uploaded from the start.
 //! - Such an upload is forgotten only when the store confirms the abort.
 //! - Uploads that only a dead process knew remain in the store. A lifecycle rule of the bucket
 //!   should remove them, as docs/buckets.md advises.

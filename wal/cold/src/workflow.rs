@@ -165,8 +165,9 @@ impl Scope {
         }
     }
 
-    /// Uploads a file, or continues its unfinished upload. `retention_at` gets the Unix time of the
-    /// start. Its result is returned, so that the store's lock and the manifest have the same end.
+    /// Uploads a file, or continues its unfinished upload. `retention_at` computes the retention from
+    /// the Unix time at which the upload starts. That retention is returned, so that the manifest can
+    /// record the same end as the store's lock.
     pub(crate) async fn upload(
         &self,
         segment: Segment,

@@ -14,7 +14,8 @@ use cold::store::{Outcome, Task};
 
 use crate::driving::{file, key_provider, perform};
 
-/// Returns the task that creates an object with an envelope, under this key if there is one.
+/// Returns the task that creates an object in the format for ledger data, encrypted under this key if
+/// there is one.
 fn create(name: &str, key: Option<u8>) -> Task {
     let (segment, content) = file(1, 10);
     let key = key.map(|key| key_provider(&[key]).generate().unwrap());

@@ -1,6 +1,7 @@
 //! Tests writers that seal the same log in different ranges and are killed at any step.
 //!
-//! Every segment in a receipt must be in the store, and no entry may be stored twice.
+//! Every segment that an upload's receipt confirms must be in the store, and no entry may be stored
+//! twice.
 
 use cold::manifest::Retention;
 use cold::name::Segment;
@@ -153,7 +154,7 @@ fn a_locked_stay_is_the_stores_too_where_it_has_locks() {
                 for (now, is_there) in [(1_059, true), (1_060, false)] {
                     objects.now = now;
                     let delete = Task::Delete { name: name.clone() };
-                    // The store refuses the first deletion.
+                    // The first deletion fails, because the lock has not ended yet.
                     let _ = perform(&mut *objects, delete);
                     assert_eq!(objects.has(&name), is_there, "seed {seed}, second {now}");
                 }

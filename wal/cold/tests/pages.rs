@@ -102,7 +102,7 @@ fn published(tier: &mut Tier<Counted>, job: Result<JobId, TierBusy>) -> Manifest
     }
 }
 
-/// Reads the whole manifest, as a program for a released version does.
+/// Reads the whole manifest, as a program does that was written against an earlier release.
 pub(crate) fn read(tier: &mut Tier<Counted>) -> Manifest {
     let job = tier.publish(Change::Read, Manifest::empty(GROUP));
     published(tier, job)
@@ -300,7 +300,8 @@ fn no_lost_page_costs_a_line_or_lets_a_sweep_delete_a_referenced_object() {
         tier.store().create(name.clone(), bytes.clone());
         assert_eq!(tier.store().names(""), objects, "{name}");
     }
-    // Without any branch, the leaves look unreferenced.
+    // Lose both copies of every branch page. The leaves then look unreferenced, but the sweep must keep
+    // them.
     for twin in objects.iter().filter(|name| name.ends_with("-01")) {
         tier.store().memory.lose(twin);
         tier.store().memory.lose(&twin[..twin.len() - 3]);
@@ -427,7 +428,8 @@ fn a_writer_that_missed_a_root_keeps_no_link_to_a_leaf_which_that_root_gave_up()
         }
         known
     };
-    // The first leaf shrinks to one line, and the checkpoint after that joins it with the next line.
+    // The first leaf shrinks to one segment, and the following checkpoint packs that segment together
+    // with the next one.
     for (number, merged) in [(64, line(1, 8)), (128, expiring)] {
         known = fill(&mut tier, known, number);
         known = put(&mut tier, known, merged);
@@ -451,7 +453,7 @@ fn leaves_that_merges_have_shrunk_are_joined() {
     let mut known = Manifest::empty(GROUP);
     for index in 1..=640 {
         known = put(&mut tier, known, line(index, index));
-        // Each checkpoint finds one leaf that has become a single line.
+        // Each checkpoint finds one leaf whose segments have been merged into a single one.
         if index % 63 == 0 {
             let first = (index / 63 - 1) * 8 + 1;
             known = put(&mut tier, known, line(first, first + 7));
@@ -519,7 +521,8 @@ fn sound_pages() -> &'static [Vec<u8>] {
         let mut tier = filled(64);
         let objects = tier.store().memory.objects();
         let mut pages: Vec<_> = objects.filter(|one| one.0.starts_with("v2/")).collect();
-        // The root sorts last, and has the most to check.
+        // The root sorts last. It has the most fields to check, so repeat it to have it picked more
+        // often.
         pages.extend([pages[pages.len() - 1]; 20]);
         pages.iter().map(|page| page.1.to_vec()).collect()
     })

@@ -1,5 +1,5 @@
-//! Tests with stores in the released format, whose objects are spelled out here, and with a
-//! manifest that outgrows that format's limit.
+//! Tests with stores in the format of earlier releases, whose objects are spelled out here, and with a
+//! manifest that outgrows that format's limit on segments.
 
 use std::fmt::Write as _;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -102,7 +102,8 @@ fn without_permission_only_the_released_format_is_written() {
     assert!(objects.eq(edits.chain(snapshots)));
 }
 
-/// A released version reads only edits of version 1, and so it stops before it can sweep.
+/// An earlier release reads only edits of version 1, so it fails at a checkpoint before its sweep can
+/// delete anything.
 #[test]
 fn a_checkpoint_has_a_version_that_released_nodes_refuse() {
     let mut tier = Tier::new(released(127, ""), false, 1 << 20);
@@ -200,7 +201,8 @@ fn a_full_manifest_grows_on_at_a_bounded_cost() {
     });
     assert!(first.0 < 50 && first.1 < 100_000, "{first:?}");
 
-    // The old segments are empty objects, so the lookup ends at the download of the right one.
+    // The old segments are empty objects, so the download fails. The error shows that the lookup has
+    // found the right segment.
     let lookup = cost(&mut leader, |leader| {
         let Err(JobError::Object { name, .. }) = look_up(leader, 777) else {
             panic!("the object is empty");

@@ -252,7 +252,8 @@ fn variables_of_the_client_have_their_effect_and_the_address_comes_first() {
     assert!(real.fetch(file(1, 100).0).is_ok());
 }
 
-/// A 404 from the agent that provides the node's role must not be mistaken for a missing object.
+/// A 404 from the agent that provides the credentials of the node's IAM role must not be mistaken for a
+/// missing object.
 #[test]
 fn a_role_that_is_not_there_is_no_missing_object_and_a_busy_agent_is_no_refusal() {
     let server = Server::start();
@@ -357,7 +358,8 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
     );
 }
 
-/// The range of the read is far larger than the object, as it is for every restore point.
+/// The requested range is far larger than the object, as in every read of a restore point. That must
+/// not lengthen the timeout.
 #[test]
 fn an_unanswered_read_is_given_up_as_early_as_any_request() {
     let server = Server::start();

@@ -37,7 +37,7 @@ fn founded(folder: &Path, cluster: u64, store: &str) -> Real {
     real
 }
 
-/// Checks that every kind of task fails for the time being, with this cause.
+/// Checks that every kind of task fails with a temporary error that names this cause.
 fn is_refused(real: &mut Real, cause: &str) {
     let name = OBJECT.to_owned();
     for result in [

@@ -1,4 +1,5 @@
-//! Tests sweeps that race with writers and with other sweeps, each paused at every step.
+//! Tests sweeps (garbage collections) that race with writers and with other sweeps, each paused at
+//! every step.
 //!
 //! Every segment that the manifest references must exist, however wrong the clocks are.
 
@@ -52,8 +53,8 @@ fn begun() -> World {
     world
 }
 
-/// A writer runs for some turns, and then a sweep with a wrong clock. The writer then finishes, and
-/// the sweep finishes last. Every combination of turn counts is tried.
+/// A writer runs for some turns, and then a sweep with a wrong clock runs for some turns. The writer
+/// then finishes, and the sweep finishes last. Every combination of turn counts is tried.
 #[test]
 fn what_is_named_while_a_sweep_stands_still_is_never_deleted() {
     let (mut deleted, mut renamed) = (0, 0);
@@ -170,7 +171,7 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
             assert_eq!((name, error), missing);
             reported += 1;
         }
-        // If only the newest edit is lost, nothing shows that it existed.
+        // If only the newest edit is lost, nothing shows that it existed, so its segment is deleted.
         let left = if lost == 12 { 11 } else { 12 };
         assert_eq!(segments(&mut driven), left, "{lost}");
     }

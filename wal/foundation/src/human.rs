@@ -26,7 +26,8 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
-/// Acts as [`size`], but gives every size from 1 KiB on a decimal place, so that columns line up.
+/// Acts as [`size`], but prints one decimal place for every size of 1 KiB or more, so that columns line
+/// up.
 #[must_use]
 pub fn decimal_size(bytes: u64) -> String {
     match UNITS.into_iter().find(|(_, unit)| bytes >= *unit) {
@@ -35,7 +36,8 @@ pub fn decimal_size(bytes: u64) -> String {
     }
 }
 
-/// Returns a size as a whole number of the largest unit that divides it, unless it is 0 or none does.
+/// Returns a size as a whole number of the largest unit that divides it. Returns `None` if the size is
+/// 0 or no unit divides it.
 #[must_use]
 pub fn whole_units(bytes: u64) -> Option<(u64, &'static str)> {
     let (name, unit) = UNITS

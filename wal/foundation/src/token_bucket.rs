@@ -1,7 +1,8 @@
 //! The token bucket behind every rate limit.
 //!
-//! In any period a bucket grants its rate times the period, plus its capacity. Tokens are whole
-//! numbers, so a limit of few events per second counts nanoseconds ([`TokenBucket::of_time`]).
+//! In any period a bucket grants at most its rate times the period, plus its capacity. Tokens are whole
+//! numbers, so a limit of only a few events per second uses nanoseconds as its tokens
+//! ([`TokenBucket::of_time`]).
 
 const SECOND_NS: u64 = 1_000_000_000;
 

@@ -37,7 +37,7 @@ pub enum Part {
     /// A data block, counted from 0.
     #[error("block {0}")]
     Block(u32),
-    /// The footer and the envelope at the end of the file.
+    /// The footer and the envelope (the fixed-size trailer) at the end of the file.
     #[error("the footer")]
     Footer,
 }

@@ -11,7 +11,8 @@ pub const SEGMENT_BLOCK_BYTES_MOST: u32 = 1 << 20;
 /// The maximum number of blocks in a segment.
 pub const SEGMENT_BLOCKS_MAX: u32 = 1 << 20;
 
-/// The maximum size of an entry's head in bytes.
+/// The maximum size in bytes of an entry's head, the small opaque part that is stored next to its
+/// payload.
 pub const ENTRY_HEAD_MAX: usize = 256;
 
 /// The maximum size of an entry's payload in bytes. It equals the limit of the write-ahead log.

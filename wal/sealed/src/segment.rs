@@ -80,7 +80,7 @@ impl Codec {
     }
 }
 
-/// The owner of a segment and the settings of its layout.
+/// The cluster and group that a segment belongs to, and the settings of its layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentSpec {
     /// The id of the cluster.

@@ -9,8 +9,8 @@
 //!   name that referred to a file before the failure still refers to a file afterwards.
 //! - Finished files are mapped read-only and never change. Readers keep the bytes of a removed
 //!   file.
-//! - Before the first turn, the files of a group's state are read completely, and an unreadable
-//!   part is an error of that file. If a page becomes unreadable later, the core detects this
+//! - Before the core's event loop starts, the files of a group's state are read completely, and a file
+//!   with an unreadable part fails to open. If a page becomes unreadable later, the core detects this
 //!   before it sends any result that depends on the page.
 //! - If the scrubber is enabled, that first read skips chapters that have not changed since their
 //!   last verification.
@@ -58,7 +58,8 @@ use crate::shortage::Shortage;
 
 /// The extension of an unfinished file. The next start removes all files with this extension.
 pub const UNFINISHED: &str = "partial";
-/// The subfolder for files that are set aside. The node never reads or removes them.
+/// The subfolder for files that are taken out of the archive but kept for the operator. The node never
+/// reads or removes them.
 const SET_ASIDE: &str = "set-aside";
 /// The number of bytes after which written data is pushed to the disk. Small steps keep the
 /// device's cache nearly empty, which matters because the log's next durable write must flush that
@@ -285,7 +286,7 @@ enum Command {
     Retire(Name),
     Evict(Name),
     RemoveGroup(u64),
-    /// Offers files in the archive at this path.
+    /// Offers files to a newly split group, whose archive is at this path.
     HandDown(PathBuf, Name, Option<Inheritance>),
     /// Records whether a chapter passed its verification.
     Judge(Name, bool),
@@ -595,7 +596,7 @@ impl Archive for FolderArchive {
     fn has_lost(&mut self) -> bool {
         let has_lost = self.watch.has_lost();
         if has_lost {
-            // The damaged chapter is unknown, so the next start must verify all chapters.
+            // It is not known which chapter is damaged, so the next start must verify all chapters.
             self.state.unchanged().clear();
         }
         has_lost
@@ -876,7 +877,7 @@ fn rename(state: &FolderState, name: Name, map: &Arc<Mapping>) -> io::Result<Wea
     Ok(held.unwrap_or_default())
 }
 
-/// Moves a file into the subfolder, under its name and the first number that is free.
+/// Moves a file into the subfolder `SET_ASIDE`, under its name and the first number that is free.
 fn set_aside(state: &FolderState, name: Name) -> io::Result<()> {
     let folder = state.path.join(SET_ASIDE);
     fs::create_dir_all(&folder)?;

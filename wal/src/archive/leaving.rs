@@ -42,7 +42,8 @@ impl Departures {
     pub(crate) fn take(&mut self, path: PathBuf, readers: Weak<Mapping>) {
         let file = File::options().write(true).open(&path).ok();
         let length = file.as_ref().and_then(|file| file.metadata().ok());
-        // Another group may have a link to a read-only file, or still read it.
+        // Do not truncate a read-only file, because another group may have a hard link to it or still
+        // read it.
         let length = length.filter(|metadata| !metadata.permissions().readonly());
         self.queue.push_back(DeletedFile {
             path,

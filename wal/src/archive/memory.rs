@@ -30,7 +30,7 @@ enum Pending {
     Retire(Name),
     Evict(Name),
     RemoveGroup(u64),
-    /// The first field is the store of the new group's core, unless that is this one.
+    /// The first field is the store of the core that runs the new group, or `None` for this store.
     HandDown(Option<MemoryStore>, Name, Option<Inheritance>),
 }
 
@@ -45,13 +45,15 @@ impl Pending {
             Self::Retire(name) => Self::Retire(*name),
             Self::Evict(name) => Self::Evict(*name),
             Self::RemoveGroup(group) => Self::RemoveGroup(*group),
-            // A copy of one disk must not write to another.
+            // Drop the reference to the other core's store, because a copy of this disk must not write
+            // there.
             Self::HandDown(_, manifest, files) => Self::HandDown(None, *manifest, files.clone()),
         }
     }
 }
 
-/// The files that are offered to a group, each with whether it is retired, or `None` if none may ever be.
+/// The files that are offered to a newly split group, each with whether it is retired. `None` means
+/// that files must never be offered to that group.
 type Offer = Option<Vec<(Name, Arc<Vec<u8>>, bool)>>;
 
 #[derive(Debug, Default)]

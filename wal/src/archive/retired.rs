@@ -1,4 +1,5 @@
-//! The paths of an archive's retired files, which are spread over subfolders.
+//! The paths of an archive's retired files, which are old files that listings leave out. They are
+//! spread over subfolders.
 //!
 //! ```text
 //! old/{group}/{number / 65,536 in hexadecimal}/{name}

@@ -1,13 +1,12 @@
-//! The list of chapters that a start need not verify, because they have not changed since their
-//! last verification.
+//! The list of chapters (immutable files of a group's state) that a starting node need not verify,
+//! because they have not changed since their last verification.
 //!
 //! ```text
 //! boot id: 36 bytes of text, 8 zeros | CRC-32                                          the first 48 bytes
 //! group u64 | number u64 | length u64 | inode u64 | changed: i64 s, u32 ns | CRC-32    48 for each chapter
 //! ```
 //!
-//! - The file is only an optimisation. A chapter without a valid record is verified before it is
-//!   used.
+//! - The list is only an optimisation. A chapter without a valid record is verified before it is used.
 //! - Writing, copying or restoring a file changes its inode or its change time (`ctime`), which
 //!   programs cannot set. Corruption by the disk is found by the scrubber, as in a running node.
 //! - The last record of a chapter counts. Records are in the order of the verifications, so a new
@@ -27,7 +26,8 @@ use crate::archive::{FileKind, Name};
 const FILE: &str = "unchanged";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const RECORD: usize = 48;
-/// A longer file is discarded. This is room for more than ten million chapters.
+/// The maximum size of the list's file, which is room for more than ten million chapters. A longer file
+/// is discarded.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 /// An upper bound on the bytes that a disk may lose in a power failure although it reported them as
 /// durable.
@@ -315,7 +315,8 @@ mod tests {
         // Write the same bytes again and restore the modification time.
         let before = metadata(&files[1]);
         let times = fs::FileTimes::new().set_modified(before.modified().expect("it has one"));
-        // The clock of `ctime` ticks only a few hundred times per second.
+        // The clock of `ctime` ticks only a few hundred times per second, so repeat until `ctime` has
+        // changed.
         while metadata(&files[1]).ctime_nsec() == before.ctime_nsec() {
             files[1].write_all_at(&[7], 50).expect("room");
             files[1].set_times(times).expect("it is ours");

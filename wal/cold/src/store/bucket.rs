@@ -4,7 +4,8 @@
 //!   objects may be refused.
 //! - Multipart uploads, checksums and locks are used only with S3. The other two services take the
 //!   largest object in one conditional request.
-//! - Whatever the client concludes about the server from its responses, it checks again later.
+//! - The client infers the server's features from its responses. Each such conclusion expires, and is
+//!   then checked again.
 
 mod answer;
 mod azure;

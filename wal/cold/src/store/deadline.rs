@@ -2,9 +2,10 @@
 //! transfer is not cut off.
 //!
 //! - A task is given up when it has made no progress for [`STALL`].
-//! - The progress of an upload or an `fsync` cannot be seen, so these get time by their size.
-//! - After a timeout, tasks for the same name get twice and then four times as long. A store that is
-//!   merely slow therefore works too.
+//! - The progress of an upload or an `fsync` cannot be observed, so their timeouts depend on their
+//!   size.
+//! - After a timeout, tasks for the same object name get twice and then four times as long. A store
+//!   that is merely slow therefore works too.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 /// The time without progress after which a task is given up.
 pub(super) const STALL: Duration = Duration::from_secs(10);
 
-/// The largest factor by which timeouts lengthen the deadlines for a name.
+/// The largest factor by which the timeout for an object name grows after earlier timeouts.
 const FACTOR_MAX: u32 = 4;
 
 /// The number of names whose factor is remembered.
@@ -61,7 +62,8 @@ impl Deadline {
     }
 }
 
-/// Marks a task as abandoned when its caller stops waiting, also at the end of the runtime.
+/// A guard that marks a task as abandoned when its caller stops waiting, or when the runtime shuts
+/// down.
 struct Waiting(Arc<Deadline>);
 
 impl Drop for Waiting {
@@ -83,7 +85,8 @@ impl Deadlines {
         Self { stall, factors }
     }
 
-    /// Runs a task for the object with this name. If it misses its deadline, returns that as a text.
+    /// Runs a task for the object with this name. Returns an error message if the task misses its
+    /// deadline.
     pub(super) async fn watch<F: Future>(
         &self,
         name: &str,

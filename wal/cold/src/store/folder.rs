@@ -45,8 +45,9 @@ struct FolderState {
 }
 
 impl Folder {
-    /// Refuses only a path that leads through a file. A folder that is missing, inaccessible or
-    /// unresponsive may be a share that comes back, so its tasks report that.
+    /// Opens the store, and refuses a path only if one of its components is a file. A folder that is
+    /// missing, inaccessible or unresponsive may be a network share that comes back, so those errors
+    /// are left for the tasks to report.
     pub(super) fn open(path: &Path) -> Result<Self, OpenError> {
         let named = |error| OpenError::Folder(path.display().to_string(), error);
         let path = std::path::absolute(path).map_err(named)?;

@@ -4,8 +4,8 @@
 //!   objects are [derived](crate::key::derived) from a parent key, which is replaced every hour.
 //! - Older versions cannot open derived keys. These are therefore used only in a store that has the
 //!   object `identity`, which a cluster creates when all its nodes are new enough.
-//! - A rotation finds a parent key only through an object that uses it. A parent key is therefore
-//!   replaced early if no object has been stored with it for some minutes.
+//! - A key rotation finds a parent key only through a stored object that uses it. A parent key is
+//!   therefore replaced early if no object has been stored with it for some minutes.
 //! - The provider runs on a thread of its own, so a provider that hangs delays no other task.
 
 use std::sync::{Arc, Mutex};

@@ -5,7 +5,7 @@
 //! - Every task has a deadline. After a timeout or a broken connection, a change is reported as
 //!   unknown, and a read as unavailable.
 //! - Opening and dropping a store take a bounded time, whatever the store does.
-//! - Nothing is retried here. The tier does that.
+//! - Nothing is retried here. The caller, `Tier`, does that.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -25,7 +25,8 @@ struct RunningJob {
     /// The lock makes a tier `Sync`, which a bare procedure is not.
     procedure: Shared<Procedure<'static, Result<Finished, JobError>>>,
     port: StorePort,
-    /// The port's token for the job's one request in flight. The store knows it by the job's id.
+    /// The port's token for the job's one request in flight. The token that the store gets is the job's
+    /// id instead.
     token: Option<u64>,
     /// True if the job can continue without a result from the store.
     is_ready: bool,

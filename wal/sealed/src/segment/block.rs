@@ -9,9 +9,9 @@
 //! 48  u32 layouts   52  u32 records   56  stored bytes
 //! ```
 //!
-//! A block is first *packed* and then compressed. With columns, the packed bytes are everything
-//! that is not an array of records, in order, followed by the columns of all arrays. Without
-//! columns, the packed bytes are the canonical bytes.
+//! A block is first *packed* and then compressed. If it uses columns, the packed bytes start with
+//! everything that is not an array of 128-byte records, in order, and end with all such arrays
+//! transposed into columns. Otherwise the packed bytes are the canonical bytes.
 //!
 //! - A block that does not shrink is stored uncompressed.
 //! - A payload counts as an array of records if its length is a positive multiple of 128.

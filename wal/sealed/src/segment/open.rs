@@ -1,4 +1,5 @@
-//! Opens a segment by validating its header, envelope and footer, and their consistency.
+//! Opens a segment by validating its header, envelope (fixed-size trailer) and footer, and their
+//! consistency.
 //!
 //! - The footer is parsed only after its length, checksum and version have been checked. It is
 //!   validated once.

@@ -54,7 +54,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         open::open(bytes)
     }
 
-    /// Returns the segment's owner and the settings of its layout.
+    /// Returns the segment's cluster and group, and the settings of its layout.
     #[must_use]
     pub const fn spec(&self) -> &SegmentSpec {
         &self.spec

@@ -5,8 +5,8 @@
 //! 32  u16 head_bytes   34  6 zeros   40  head   ..  payload
 //! ```
 //!
-//! A record's header and head are always in one block. Its payload may continue in the following
-//! blocks.
+//! A record's fixed header and its head (the entry's small opaque part) are always in one block. Its
+//! payload may continue in the following blocks.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -4,8 +4,8 @@
 //! - The worker runs under `SCHED_IDLE`, which an unprivileged thread cannot leave. The caller
 //!   therefore keeps its normal priority. It runs a step itself when the step is urgent or the
 //!   worker is starved, and then also runs the next 64.
-//! - A step that the worker has started cannot be taken back. If the cores end up waiting for that
-//!   step, their processors become idle and the worker can finish it.
+//! - Once the worker has started a step, the caller cannot run that step itself. If the cores end up
+//!   waiting for the step, their processors become idle and the worker can finish it.
 //! - If the system refuses `SCHED_IDLE`, the worker is an ordinary thread.
 #![expect(unsafe_code, reason = "attributes of a thread have no safe call")]
 

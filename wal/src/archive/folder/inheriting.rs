@@ -6,7 +6,8 @@
 //! offered/{group}.never      this node must not make an offer to the group
 //! ```
 //!
-//! A file with several names is read-only, which keeps it from being truncated when one of them is removed.
+//! A file with several hard links is read-only, which keeps it from being truncated when one link is
+//! removed.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -168,8 +168,8 @@ pub(super) fn may_be_behind_the_end() -> bool {
     matches!(last(), LastResponse::Bucket(status) if status.is_success() || status == StatusCode::RANGE_NOT_SATISFIABLE)
 }
 
-/// Returns whether the server may have refused only the form of the request, so that another form
-/// could succeed.
+/// Returns whether the server may have refused only the form of the request (with or without
+/// checksums), so that the other form could succeed.
 pub(super) fn is_form_refused(error: &Error) -> bool {
     match last() {
         LastResponse::Bucket(StatusCode::BAD_REQUEST) => {

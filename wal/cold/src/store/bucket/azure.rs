@@ -80,7 +80,7 @@ impl Azure {
 /// and give `None`.
 fn key_of(variable: &str) -> Option<AzureConfigKey> {
     match variable {
-        // Azure's own tools have these two names.
+        // Azure's own tools use these two variable names.
         "AZURE_STORAGE_KEY" => Some(AzureConfigKey::AccessKey),
         "IDENTITY_ENDPOINT" => Some(AzureConfigKey::MsiEndpoint),
         _ if variable.starts_with("AZURE_") => variable.to_ascii_lowercase().parse().ok(),

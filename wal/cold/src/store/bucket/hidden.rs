@@ -5,10 +5,10 @@
 //!
 //! - The marker must be older than the end of the lock. An object that retention deleted after its
 //!   lock had ended counts as deleted.
-//! - The marker must be younger than the store. A prefix that was emptied and used again does not get
-//!   the objects of its former cluster back.
-//! - A node looks only for the kinds of objects that it never deletes, so that its listings need not
-//!   go through the versions of all expired ones.
+//! - The marker must be younger than the store. Otherwise a prefix that was emptied and used again
+//!   would show the objects of its former cluster.
+//! - A node searches for hidden versions only among the kinds of objects that it never deletes, so that
+//!   its listings need not go through the versions of all expired objects.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,7 +44,8 @@ pub(super) struct Hidden {
     finds_all: AtomicBool,
     /// True once a hidden object has been found.
     has_found: AtomicBool,
-    /// The conclusion that the bucket has no locks, or hides its versions from these credentials.
+    /// The cached conclusion that the bucket has no locks, or does not show its versions to these
+    /// credentials.
     is_blind: Conclusion,
 }
 
@@ -123,8 +124,8 @@ impl Hidden {
         Ok(listed.map(|()| found))
     }
 
-    /// Returns the advice for a store that looks empty, if its objects are hidden and none of them
-    /// can be found.
+    /// Returns advice for the operator if the store looks empty because markers hide its objects, and
+    /// no hidden version can be found.
     pub(super) async fn obstacle(
         &self,
         signed: &Signed,
@@ -163,8 +164,9 @@ impl Hidden {
         }
         let has_locks = lock::require_locks(signed, summary).await;
         if has_locks.as_ref().is_err_and(StoreError::is_passing) {
-            // A server without versioning may always fail the query for locks with a temporary
-            // error. It cannot hide objects, so check whether its responses have version headers.
+            // A server without versioning may fail every query for locks with a temporary error. Such a
+            // server cannot hide objects, so skip the search if a probe's response has no version
+            // headers.
             let probe = signed.head(summary, &self.prefix.path(PROBE), None).await?;
             let signs = ["x-amz-version-id", "x-amz-delete-marker"].map(|it| probe.header(it));
             let has_answered = probe.status.is_success() || probe.status == StatusCode::NOT_FOUND;
@@ -195,7 +197,8 @@ impl Hidden {
     ) -> Result<Option<Object>, StoreError> {
         let mut walk = Walk::new(path.as_ref());
         while walk.next.is_some() {
-            // No other key with this prefix sorts before the key itself.
+            // A key sorts before all longer keys that start with it, so only the first listed object
+            // can match.
             if let Some(first) = walk.page(signed, summary).await?.into_iter().next() {
                 return Ok(Some(first).filter(|first| first.key == path.as_ref()));
             }

@@ -1,4 +1,5 @@
-//! The client of an S3 bucket, with the uploads that only S3 gets: checksummed and in parts.
+//! The client of an S3 bucket, including checksummed and multipart uploads, which are used only with
+//! S3.
 //!
 //! Checksums are sent if the server accepts them. Correctness does not depend on that, because each
 //! file is read back and verified.
@@ -27,8 +28,8 @@ pub(super) struct S3 {
     /// The client that sends checksums. `plain` sends none.
     checked: AmazonS3,
     pub(super) plain: AmazonS3,
-    /// The conclusions that the server refuses checksums in whole objects, and in multipart
-    /// uploads.
+    /// The cached conclusion that the server refuses checksums in single puts. `parts_are_plain` is the
+    /// same for multipart uploads.
     puts_are_plain: Conclusion,
     parts_are_plain: Conclusion,
     pub(super) signed: Signed,

@@ -45,7 +45,7 @@ pub(super) fn no_retries() -> RetryConfig {
     }
 }
 
-/// Reads a file of certificates, which may have 16 MiB. A system's complete bundle has far less.
+/// Reads a file of certificates of at most 16 MiB. A system's complete bundle is far smaller.
 fn read_bundle(path: &Path) -> io::Result<Vec<u8>> {
     const BYTES_MAX: u64 = 16 << 20;
     // Opening a named pipe would wait for a writer.

@@ -1,9 +1,10 @@
 //! Runs blocking calls to a file system on threads, and limits the calls that never return.
 //!
-//! A call to a share that hangs cannot be interrupted, so its thread is left behind when its task is
-//! given up. Further calls for the same name then pause for as long as the hang has lasted, and so do
-//! all calls once many hang. The number of such threads thus grows only with the logarithm of the
-//! time, and a share that is mounted again is found even if the old calls hang for ever.
+//! A hung call to a network share cannot be interrupted, so its thread is left behind when its task is
+//! given up. Further calls for the same object name are then refused for as long as the hang has
+//! already lasted. Once many calls hang, this pause applies to all names. The number of abandoned
+//! threads thus grows only with the logarithm of the time, and a share that is mounted again is found
+//! even if the old calls hang for ever.
 
 use std::io::{self, ErrorKind};
 use std::sync::Mutex;
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
     use crate::store::deadline::block_on;
 
-    /// Gives up a call that hangs until the returned sender is dropped.
+    /// Starts a call that hangs until the returned sender is dropped, and stops waiting for that call.
     async fn hang(calls: &Calls, name: &str) -> Sender<()> {
         let ((release, released), (begun, has_begun)) =
             (channel(), tokio::sync::oneshot::channel());

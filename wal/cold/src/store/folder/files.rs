@@ -21,7 +21,7 @@ use rustix::io::Errno;
 
 use crate::store::deadline::{Deadline, locked, time_to_write};
 
-/// The prefix below which the backup uses each directory for only an hour.
+/// The name prefix of the backup's restore points, which have one directory for each hour.
 const HOURLY: &str = "v2/moments/";
 
 /// The number of bytes after which a read reports its progress.
@@ -33,8 +33,8 @@ const SYNCING: Duration = Duration::from_secs(20);
 /// The number of directories that are remembered as durable.
 const DURABLE_MAX: usize = 4_096;
 
-/// The types of `statfs` for SMB. Linux lets such a server replace the target of every rename, so
-/// `RENAME_NOREPLACE` does not hold against another machine.
+/// The file system types that `statfs` reports for SMB. Linux lets an SMB server replace the target of
+/// every rename, so `RENAME_NOREPLACE` does not protect a file that another machine has created.
 const SMB: [u32; 2] = [0xff53_4d42, 0xfe53_4d42];
 
 const NO_HARD_LINKS: &str = "the file system has no hard links, and no rename that refuses to replace a \
@@ -58,7 +58,7 @@ impl Files {
         go_on(deadline, SYNCING)?;
         let (directory, file) = self.enter(root, name)?;
         let directory = directory.as_fd();
-        // A listing leaves out names that end with `#` and digits.
+        // The temporary name ends with `#` and digits, so listings leave it out.
         let random = ring::rand::generate(&SystemRandom::new());
         let random = random.map_err(|_| io::Error::other("the system gives no random bytes"))?;
         let temporary = format!("{file}#{}", u64::from_le_bytes(random.expose()));
@@ -239,7 +239,8 @@ pub(super) fn make_directory(parent: BorrowedFd<'_>, name: &OsStr) -> Result<(),
 
 pub(super) fn sync_directory(directory: BorrowedFd<'_>) -> Result<(), Errno> {
     match fs::fsync(directory) {
-        // Some network file systems have no such call, because their server commits every entry.
+        // Some network file systems cannot sync a directory, because their server commits every entry
+        // by itself.
         Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
         result => result,
     }

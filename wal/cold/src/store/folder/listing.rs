@@ -136,7 +136,8 @@ mod tests {
         for nth in 0..=LIST_MAX {
             create(root.path(), &format!("2/{nth:04}"));
         }
-        // Each of these directories has a link to itself, so a listing that enters it fails.
+        // Each of these directories contains a symbolic link loop, so a listing that enters the
+        // directory fails.
         for hour in ["m/1", "m/3"] {
             std::fs::create_dir(root.path().join(hour)).unwrap();
             std::os::unix::fs::symlink("loop", root.path().join(hour).join("loop")).unwrap();

@@ -1,7 +1,8 @@
 //! Opens the folder of a store, and recognizes an empty mount point or another store at its path.
 //!
-//! The objects `owner` and `identity` are remembered when they are first seen, and compared for every
-//! task. A folder that has lost only its `owner` still has other objects, and may get a new one.
+//! The objects `owner` and `identity` identify the store. They are remembered when they are first seen,
+//! and compared for every task. A folder that has lost only its `owner` still has other objects, and
+//! may get a new `owner`.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
