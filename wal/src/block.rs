@@ -10,8 +10,8 @@
 //! 96  records, each 8-byte aligned; then zeros up to a multiple of 4,096
 //! ```
 //!
-//! - `header_crc` covers bytes 8..96. It is seeded with the log's identity and creation time
-//!   (`birth`), the segment, the incarnation and the offset.
+//! - `header_crc` covers bytes 8..96. It is seeded with the log's identity and creation time (`birth`),
+//!   the segment, the incarnation and the offset. Each opening of the log starts a new *incarnation*.
 //! - `records_crc` is the CRC-32 over the `header_crc` words of the records in order, so a missing
 //!   record is detected.
 //! - `previous_crc` is the `header_crc` of the previous block, so the blocks form a chain.
@@ -21,7 +21,7 @@
 //! - `origin` is the sequence number of this incarnation's first block. Blocks of older
 //!   incarnations are valid only below it.
 //! - `metas` counts the block's metadata records. `turns` counts its entries that superseded other
-//!   entries or restarted their group. Both saturate at 255.
+//!   entries or restarted their group, which drops all its earlier entries. Both saturate at 255.
 //! - `metas_before` and `turns_before` are the same counts for all earlier blocks, modulo 65,536.
 //!   If a block is lost, they show which kinds of records it held. Version 1 has zeros in all four
 //!   counts.

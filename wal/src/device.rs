@@ -257,8 +257,8 @@ pub trait Device: Source {
     /// Returns the name of the implementation and the kernel features that it uses.
     fn traits(&self) -> Traits;
 
-    /// Returns the storage for the log's watermarks, or `None` if the device keeps no watermarks.
-    /// The log calls this once, while opening.
+    /// Returns the storage for the watermarks, which record how far the log was durable, or `None` if
+    /// the device keeps none. The log calls this once, while opening.
     fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
         None
     }

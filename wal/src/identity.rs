@@ -36,7 +36,7 @@ pub struct Life {
 }
 
 impl Life {
-    /// Returns the checksum seeds for one segment in one incarnation of the log.
+    /// Returns the checksum seeds for one segment in one incarnation (one opening) of the log.
     #[must_use]
     pub fn seeds(&self, segment: u64, incarnation: u32) -> Seeds {
         let mut hasher = Hasher::new();

@@ -1,8 +1,8 @@
 //! The in-memory index of live records, which maps each group's entries and newest metadata to
 //! their positions on disk.
 //!
-//! - A group's entries are contiguous from `first`. An entry that was lost to damage has the
-//!   position [`Position::LOST`].
+//! - A group's entries are contiguous from `first`. An entry *restarts* its group if it drops all
+//!   earlier entries. An entry that was lost to damage has the position [`Position::LOST`].
 //! - The index takes twelve bytes per entry, and is rebuilt when the log is opened.
 //! - Every position that stops being live is reported to the caller exactly once. The accounting of
 //!   space depends on this.

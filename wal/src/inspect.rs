@@ -1,7 +1,7 @@
 //! Examines a stopped log without writing to it, and reports its files, its records and any damage.
 //!
-//! It runs the same recovery code as opening the log, but does not read the watermarks. Encrypted
-//! payloads are returned as they are stored.
+//! It runs the same recovery code as opening the log, but does not read the watermark file, which
+//! records how far the log was durable. Encrypted payloads are returned as they are stored.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -44,7 +44,8 @@ pub enum FileStatus {
         identity: Identity,
         /// Sequence number of the segment.
         segment: u64,
-        /// The incarnation of the log that started the segment.
+        /// The incarnation of the log that started the segment. Each opening of the log is a new
+        /// incarnation.
         incarnation: u32,
         /// The sequence number of the segment's first block.
         first_block: u64,

@@ -10,7 +10,8 @@ use crate::segment::SEGMENT_HEADER_BYTES;
 /// The largest payload of one record in bytes: a batch of 1 MiB plus space for its framing.
 pub const RECORD_PAYLOAD_MAX: usize = (1 << 20) + (64 << 10);
 
-/// Largest head of one record in bytes.
+/// The largest size in bytes of a record's head, the small opaque part that is stored next to its
+/// payload.
 pub const HEAD_BYTES_MAX: usize = 256;
 
 /// Largest payload of a [`crate::Kind::Meta`] record in bytes. The newest of each group is kept in
@@ -20,9 +21,9 @@ pub const META_BYTES_MAX: usize = 4096;
 /// The default size of a block's buffer in bytes. It holds the largest record with all headers.
 pub const BLOCK_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 
-/// The size in bytes at which a block is closed. A single record or a relocation may form a larger
-/// block. A disk completes several concurrent writes of this size faster than a few of twice the
-/// size, and later writes wait less.
+/// The size in bytes at which a block is closed. A single record, or entries that are moved out of an
+/// old segment, may form a larger block. A disk completes several concurrent writes of this size faster
+/// than a few of twice the size, and later writes wait less.
 pub(crate) const BLOCK_FILL_BYTES: usize = 512 << 10;
 
 /// The minimum number of segments: one that is being filled, one that is ready, and two that are
@@ -35,7 +36,8 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// The largest segment size in bytes. Offsets within a segment must fit into 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
-/// The maximum size of a manifest in the archive. The chapters of a full group take less than half.
+/// The maximum size in bytes of a manifest, which lists a group's files. Listing all chapter files of a
+/// full group takes less than half of it.
 pub const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
 /// The number of write latencies that are kept between two calls of
@@ -52,8 +54,8 @@ pub(crate) const FULL_WRITE_RETRY_NS: u64 = 10_000_000;
 /// The delay in nanoseconds before a failed creation of a segment file is tried again.
 pub(crate) const FULL_CREATE_RETRY_NS: u64 = 100_000_000;
 
-/// The longest run of lost entries that the index tracks one by one. A longer gap is reported, and
-/// the group restarts after it.
+/// The longest run of lost entries that the index tracks one by one. A longer gap is reported, and the
+/// index keeps only the group's entries after it.
 pub(crate) const GAP_ENTRIES_MAX: u64 = 1 << 24;
 
 const _: () = assert!(

@@ -345,7 +345,8 @@ impl Watermarks {
         self.is_dirty = true;
     }
 
-    /// Returns the other nodes' reports that were found when the log was opened.
+    /// Returns what other nodes had reported about their logs, as found in the file when this log was
+    /// opened.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
         let first = (0..PEER_MARKS_MAX)
             .filter_map(|index| checked(&self.found, PEERS_AT + index * WATERMARK_BYTES));

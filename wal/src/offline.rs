@@ -1,6 +1,6 @@
 //! Reads a stopped log without changing it, and writes a new log with blocking calls.
 //!
-//! A restore and a change of a node's cores use this before any core runs.
+//! This is used before any core runs, to restore a backup or to change a node's number of cores.
 
 use crate::device::{Device, DeviceError};
 use crate::error::{AppendError, Failure, WalError};
@@ -100,9 +100,9 @@ impl<D: Device> NewLog<D> {
         }
     }
 
-    /// Stores the watermarks of the log's groups, in the order of their indexes, and the reports of
-    /// other nodes. The reports get indexes beyond those to which a core moves them when it starts,
-    /// so that it overwrites none that it has yet to move.
+    /// Stores the watermarks of the log's groups, in the order of their indexes, and what other nodes
+    /// have reported about their logs. A starting core moves these reports to lower indexes. They are
+    /// stored beyond that range, so that the core overwrites no report before it has moved it.
     pub fn mark(&mut self, groups: &[Option<GroupMark>], peers: &[PeerMark]) {
         self.wal.reserve_marks(groups.len());
         for (index, group) in groups.iter().enumerate() {
@@ -119,7 +119,8 @@ impl<D: Device> NewLog<D> {
     /// Fails if the device fails or is full.
     pub fn finish(mut self) -> Result<(), DeviceError> {
         self.flush()?;
-        // Without the end marker, a start would take damage in the last block for a torn write.
+        // Without the end marker, an empty final block, recovery would mistake damage in the last
+        // records for a torn write.
         self.wal.write_end_marker();
         self.flush()?;
         self.wal.settle_marks();

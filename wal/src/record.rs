@@ -25,7 +25,8 @@ use crate::mutants::{Mutant, is_planted};
 /// Bytes of a record's fixed header.
 pub const RECORD_HEADER_BYTES: usize = 40;
 
-/// The number of bytes of the fixed header that `header_crc` covers. It also covers the head.
+/// The number of bytes of the fixed header that `header_crc` covers. The checksum also covers the
+/// record's `head`.
 const COVERED_BYTES: usize = 36;
 
 /// The largest head that is checksummed in one call together with the header.

@@ -11,8 +11,8 @@
 //!
 //! - Every returned record had reached the disk completely. Records are returned in the order of
 //!   appending.
-//! - Truncated blocks never come back. The next block starts a new incarnation, which invalidates
-//!   the blocks of older incarnations from that point on.
+//! - Truncated blocks never come back. Each opening starts a new *incarnation* of the log, whose first
+//!   block invalidates the blocks of older incarnations from that point on.
 //! - Losses are reported at their position in the log order. They name the group and index if a
 //!   header or the neighbouring entries reveal them. Otherwise they give the number and kinds of
 //!   the records, as far as the surrounding blocks count them.
@@ -88,8 +88,9 @@ pub enum Lost {
         /// group.
         turns: bool,
     },
-    /// The end of the log is missing, which only the watermarks reveal. If the watermarks covered
-    /// every acknowledgement, [`crate::Wal::marked`] returns the state that each group had reached.
+    /// The end of the log is missing. Only the watermarks, which record in a separate file how far the
+    /// log was durable, reveal this. If they covered every acknowledgement, [`crate::Wal::marked`]
+    /// returns the state that each group had reached.
     End,
 }
 
@@ -189,7 +190,8 @@ pub(crate) fn recover<D: Source>(
     let mut window = Window::new(device);
     let survey = survey::survey(&mut window, &slots, options, watermark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, watermarks));
-    // If the watermarks belong to a different log, the records that it acknowledged are lost.
+    // If the watermarks belong to a different log, the records that the other log acknowledged are
+    // lost.
     let is_exchanged = watermark.is_some_and(|watermark| watermark.birth != life.birth);
     let watermark = watermark.filter(|_| !is_exchanged);
     let mut walk = Walk {

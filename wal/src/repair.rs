@@ -243,7 +243,7 @@ fn patch(job: &Job, bytes: &mut [u8], sight: &LogView<'_>, cipher: &LogCipher) -
     if block::is_intact(&header, seeds, bytes) {
         return Some(Patched::WasWhole);
     }
-    // All records of a block were written during one opening, so they share one key.
+    // All records of a block were written during one opening of the log, so they share one key.
     let key = cipher.written(corrupt.segment, (corrupt.offset + corrupt.bytes - 1) as u32);
     let overhead = key.as_ref().map_or(0, |_| OVERHEAD_BYTES);
     let mut offsets = Vec::with_capacity(job.records.len());

@@ -37,7 +37,7 @@ pub(crate) struct Scrub {
     /// The size in bytes of the next block if it did not fit into the last read, and 0 otherwise.
     large: usize,
     bytes_per_second: u64,
-    /// The bucket starts empty, at the first attempt to read.
+    /// The token bucket of the rate limit. It is created empty at the first attempt to read.
     bucket: Option<TokenBucket>,
     /// The segment that is being scrubbed. `offset` is the position of the next block in it.
     segment: u64,
@@ -170,8 +170,8 @@ impl Scrub {
             .iter()
             .find(|segment| segment.sequence == self.segment);
         let bytes = &operation.buffer[..operation.bytes];
-        // If the file was retired during the read, the result is ignored and the next segment
-        // follows.
+        // If the segment became unneeded and gave up its file during the read, the result is ignored
+        // and the next segment follows.
         if holder.is_some_and(|segment| segment.slot == operation.slot) {
             self.bytes += bytes.len() as u64;
             if is_read {
@@ -212,8 +212,8 @@ impl Scrub {
                 continue;
             };
             if header.block_bytes() > bytes.len() - at {
-                // The block is incomplete here. The next read starts at it and is enlarged if
-                // necessary.
+                // This read holds only a part of the block. The next read starts at the block, and is
+                // enlarged if necessary.
                 if at == 0 && was_large {
                     return header.block_bytes() as u64;
                 }

@@ -1,11 +1,12 @@
-//! Tracks which segment files are in use, retired, free or being created.
+//! Tracks which segment files are in use, retired (unneeded, but not yet reusable), free or being
+//! created.
 //!
 //! - The segments in use have consecutive sequence numbers. Only the oldest is ever retired, so a
 //!   record never disappears before a record that it superseded.
 //! - A retired file is reused only after a durable block has declared its segment unneeded.
-//! - Two free files are reserved, for relocations and for opening. A full log can therefore be
-//!   opened, and can free space by releasing entries. Ordinary appends are refused while the
-//!   reserve is incomplete.
+//! - Two free files are reserved, for moving live records out of the oldest segment and for opening the
+//!   log. A full log can therefore be opened, and can free space by releasing entries. Ordinary appends
+//!   are refused while the reserve is incomplete.
 
 use std::collections::VecDeque;
 
@@ -40,7 +41,8 @@ pub(crate) struct Segment {
     /// The log's LSN when a record of this segment last became unneeded. The segment can be retired
     /// only after that LSN is durable.
     pub(crate) last_death: u64,
-    /// The incarnations that wrote to the segment, as pairs of start offset and incarnation.
+    /// The incarnations (openings of the log) that wrote to the segment, as pairs of start offset and
+    /// incarnation.
     pub(crate) incarnations: Vec<(u32, u32)>,
 }
 
@@ -192,7 +194,8 @@ impl Space {
                 .is_some_and(|oldest| oldest.entries == 0 && oldest.metas > 0)
     }
 
-    /// Returns whether the oldest segment will be retired without further releases.
+    /// Returns whether the oldest segment will be retired even if the caller releases no further
+    /// entries.
     fn oldest_is_leaving(&self) -> bool {
         self.used.len() > 1 && self.used.front().is_some_and(|oldest| oldest.entries == 0)
     }
@@ -208,7 +211,7 @@ impl Space {
         }
     }
 
-    /// Returns whether a file will become available without further releases.
+    /// Returns whether a file will become available even if the caller releases no further entries.
     pub(crate) fn has_some_soon(&self) -> bool {
         let may_grow = self.files < self.segments_max && self.refused_ns.is_none();
         self.creating || may_grow || !self.retired.is_empty() || self.oldest_is_leaving()

@@ -48,7 +48,7 @@ pub struct Stats {
     /// The number of unneeded segments whose files become free once a durable block declares them
     /// unneeded.
     pub segments_retired: usize,
-    /// The number of segments retired since opening.
+    /// The number of segments that have become unneeded since the log was opened.
     pub segments_recycled: u64,
     /// The number of segment files created since opening.
     pub segments_created: u64,

@@ -224,8 +224,8 @@ impl<D: Device> Wal<D> {
         Ok((wal, recovered.opening))
     }
 
-    /// Writes the first block of this incarnation and waits until it is durable. That block
-    /// invalidates everything that earlier incarnations left after its position.
+    /// Writes the first block of this incarnation (this opening of the log) and waits until it is
+    /// durable. That block invalidates everything that earlier incarnations left after its position.
     fn resume(&mut self, tail_is_sound: bool) -> Result<(), WalError> {
         let missing = self
             .options
@@ -1290,8 +1290,8 @@ impl<D: Device> Wal<D> {
             life: &self.life,
             buffers: &mut self.reading.buffers,
         };
-        // The kernel may report a file's write error only once, to any writer, so this error can
-        // also concern an ordinary block.
+        // The kernel may report a file's write error only once, to any writer. The repair's error can
+        // therefore concern an ordinary block too, so the log must fail.
         if let Err(error) = self.repair.written(operation, result, &mut sight) {
             self.failed.get_or_insert(Failure::Write(error));
         }

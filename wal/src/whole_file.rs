@@ -29,7 +29,7 @@ pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 /// Returns the errors of [`read`].
 pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let file = open(path)?;
-    // Where the file system has no locks, no writer can take one either.
+    // An error is ignored: if the file system has no locks, no writer can hold one either.
     let _ = file.lock_shared();
     read_with_timeout(&file, bytes_max, Some(SILENCE_SECONDS_MAX))
 }

@@ -30,8 +30,8 @@ fn open(disk: &MemoryDisk) -> Opened<MemoryDevice> {
 /// The slot and the offset of each record's payload, by LSN.
 type Locations = BTreeMap<u64, (u32, u64)>;
 
-/// Builds an idle log with several segments, two incarnations and three groups. It ends with an end
-/// marker. Also returns the records and the locations of their payloads, by LSN.
+/// Builds an idle log that was opened twice, with several segments and three groups. It ends with an
+/// end marker (an empty block). Also returns the records and the locations of their payloads, by LSN.
 fn sample() -> (MemoryDisk, BTreeMap<u64, Made>, Locations) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 5);
     let mut appended = BTreeMap::new();
@@ -439,7 +439,7 @@ fn a_settled_write_is_missed_though_the_front_was_given_up() {
     );
 }
 
-/// Every file was recycled several times, and some incarnations crashed. A lost write therefore
+/// Every file was recycled several times, and the log crashed several times. A lost write therefore
 /// uncovers an older block that is valid for the same offset.
 #[test]
 fn a_settled_write_is_missed_where_an_older_one_lies() {
@@ -456,8 +456,8 @@ fn a_settled_write_is_missed_where_an_older_one_lies() {
                 opened.wal.release(1, index.saturating_sub(kept));
             }
             if life < lives {
-                // Tear the first of two writes in flight. The next incarnation overwrites the
-                // remains of the second.
+                // Tear the first of two writes in flight. The reopened log overwrites the remains of
+                // the second.
                 put(&mut opened.wal, &Made::entry(1, index + 1, 1, 500));
                 opened.wal.submit(1);
                 put(&mut opened.wal, &Made::entry(1, index + 2, 1, 500));
@@ -492,8 +492,8 @@ struct Found {
     with_older: u64,
 }
 
-/// Loses each provably durable write, and misdirects it over every other one. Checks that recovery
-/// reports every missing entry above index `given_up`.
+/// For each provably durable write, simulates its loss, and its landing on each of the other such
+/// writes. Checks that recovery reports every missing entry above index `given_up`.
 fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found) {
     let whole = open(&MemoryDisk::from_image(SEGMENT_BYTES, disk.image()));
     let all: BTreeMap<u64, Made> = whole

@@ -47,8 +47,8 @@ struct Model {
     appended: BTreeMap<u64, Made>,
     /// For each group, the LSN of each live entry by its index.
     entries: BTreeMap<u64, BTreeMap<u64, u64>>,
-    /// For each group, the highest index that any incarnation released. Recovery may or may not
-    /// return released entries.
+    /// For each group, the highest index that was ever released, including before a crash. Recovery may
+    /// or may not return released entries.
     released: BTreeMap<u64, u64>,
 }
 

@@ -1,5 +1,5 @@
-//! Tests that the watermarks reveal the loss when a log's end was erased or the log was restored
-//! from a copy.
+//! Tests that the watermarks, which record how far a log was durable, reveal the loss when the log's
+//! end was erased or the log was restored from a copy.
 
 use wal::device::memory::MemoryDisk;
 use wal::marks::{GroupLoss, GroupMark, Trust};

@@ -8,7 +8,8 @@ use crate::record::Kind;
 pub(crate) struct Tally {
     /// The number of metadata records.
     pub(crate) metas: u16,
-    /// The number of entries that superseded other entries or restarted their group.
+    /// The number of entries that superseded other entries or restarted their group, which drops all
+    /// its earlier entries.
     pub(crate) turns: u16,
 }
 

@@ -106,8 +106,8 @@ impl Keyring {
         DataKeys::new(&self.newest, &self.older)
     }
 
-    /// Decrypts another edition with this keyring's newest key. Returns `None` if that edition has
-    /// a different newest key.
+    /// Decrypts another version of the keyring with this one's newest key. Returns `None` if that
+    /// version has a different newest key.
     #[must_use]
     pub fn reopen(&self, stored: &StoredKeyring<'_>, owner: (u64, u32)) -> Option<Self> {
         stored.open(self.newest, owner)

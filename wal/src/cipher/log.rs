@@ -8,7 +8,8 @@
 //! - A key serves one segment during one opening of the log, and each opening has a new salt. An
 //!   offset that is written again after a crash, in a restored image or in a copy therefore uses a
 //!   different key.
-//! - The tag also covers the record's offset, header and head.
+//! - The authentication tag also covers the record's offset, its header and its head (the small opaque
+//!   part next to the payload).
 //! - The nonce is an HMAC of those fields and of the payload's checksum. A repair therefore
 //!   reproduces the same bytes. Clones of a running process that write different records at the
 //!   same offset use different nonces.
@@ -168,8 +169,8 @@ pub(crate) struct LogCipher {
     life: Life,
     writing: Option<Box<SegmentKey>>,
     reading: Option<Box<SegmentKey>>,
-    /// The key derivation of each opening, with the segment and offset from which it applies, in
-    /// log order.
+    /// For each time that the log was opened, the inputs of its key derivation, with the segment and
+    /// offset from which they apply, in log order.
     openings: Vec<((u64, u32), Derivation)>,
     /// The buffer that holds the most recently decrypted payload.
     payload: Vec<u8>,
@@ -200,7 +201,8 @@ impl LogCipher {
         }
     }
 
-    /// Records that this opening appends from the given segment and offset on.
+    /// Records that the key derivation of the current opening applies from the given segment and offset
+    /// on.
     pub(crate) fn begin(&mut self, segment: u64, offset: u32) {
         let own = self.keys.as_ref().map(|keys| ((segment, offset), keys.own));
         self.openings.extend(own);

@@ -85,8 +85,8 @@ impl Folder {
             folder.open_slot(slot)?;
         }
         folder.watermarks = match open_watermarks(path) {
-            // A log can work without its watermarks. But if the process only lacks descriptors,
-            // memory or permissions, fail instead of losing them.
+            // A log can work without its watermark file. But if the process only lacks descriptors,
+            // memory or permissions, fail instead of losing the watermarks.
             Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
             opened => opened.ok(),
         };

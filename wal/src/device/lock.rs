@@ -43,8 +43,8 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing is not enough, because a child process that another thread is starting has a copy
-        // of the descriptor until it executes its program.
+        // Unlock explicitly. Closing the descriptor is not enough, because a child that another thread
+        // has just forked holds a copy of it until `exec`.
         if !self.is_left_to_copies {
             let _ = flock(&self.file, FlockOperation::Unlock);
         }

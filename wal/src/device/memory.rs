@@ -154,8 +154,8 @@ struct Inner {
 struct WatermarkFile {
     seen: Vec<u8>,
     on_disk: Vec<u8>,
-    /// The number of log writes that were durable at the last call of `settle`, as covered by the
-    /// cached and by the on-disk watermarks.
+    /// The number of durable log writes that the watermarks in the page cache cover, as of the last
+    /// call of `settle`. `on_disk_upto` is the same for the watermarks on the disk.
     seen_upto: u64,
     on_disk_upto: u64,
     power_losses: u32,
@@ -349,8 +349,8 @@ impl MemoryDisk {
         self.lock().stale.push((slot, offset, before));
     }
 
-    /// Returns the bytes that the latest durable write of exactly this range overwrote. They may
-    /// stem from an earlier use of the file or from a truncated incarnation. Returns zeros if the
+    /// Returns the bytes that the latest durable write of exactly this range overwrote. They may stem
+    /// from an earlier use of the file or from a tail that recovery truncated. Returns zeros if the
     /// disk does not remember such a write.
     #[must_use]
     pub fn before(&self, slot: u32, offset: u64, bytes: u64) -> Vec<u8> {
@@ -373,12 +373,12 @@ impl MemoryDisk {
         self.edit(slot, |bytes| bytes[offset as usize] ^= 1 << (bit & 7));
     }
 
-    /// Picks, by the random number `roll`, a durable write whose damage recovery cannot mistake for
-    /// a torn tail. Returns its slot, offset and length, or `None` if the picked write does not
-    /// qualify.
+    /// Uses the random number `roll` to pick a durable write to damage, such that recovery cannot
+    /// mistake the damage for a torn tail. Returns the write's slot, offset and length, or `None` if
+    /// the picked write does not qualify.
     ///
-    /// A write qualifies if it was not overwritten, and at least two later writes were started
-    /// after it and all earlier writes had become durable.
+    /// A write qualifies if it was not overwritten, and if at least two later writes started when this
+    /// write and all earlier ones were already durable.
     #[must_use]
     pub fn settled_write(&self, roll: u64) -> Option<(u32, u64, u64)> {
         let inner = self.lock();

@@ -400,8 +400,9 @@ impl Device for UringDevice {
                 iov_len: buffer.len(),
             })
             .collect();
-        // SAFETY: the kernel pins the pages and touches them only for operations begun above, which
-        // keep their buffer; memory freed after its last completion is never named again.
+        // SAFETY: the kernel pins the pages, and accesses them only for submitted operations, each of
+        // which owns its buffer until it completes. No operation refers to a buffer after that buffer
+        // is freed.
         let registered = unsafe { self.ring.submitter().register_buffers(&vectors) };
         self.buffers_registered = registered.is_ok();
         if self.buffers_registered {

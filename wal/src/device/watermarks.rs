@@ -1,5 +1,5 @@
-//! Stores the watermarks of a log in a memory-mapped file, so that storing a watermark needs no
-//! system call.
+//! Stores the watermarks, which record how far a log was durable, in a memory-mapped file, so that
+//! storing one needs no system call.
 #![expect(
     unsafe_code,
     reason = "a mapping and the handing over of a range have no safe form"

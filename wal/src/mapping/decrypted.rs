@@ -124,8 +124,8 @@ impl Cache {
         while self.is_full() && self.evict_oldest() {}
         let to = (start + chunk * CHUNK_BYTES) as *mut c_void;
         let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
-        // SAFETY: nobody else knows the memory, and the target is a chunk of a mapping of ours that
-        // has no bytes yet.
+        // SAFETY: nothing else refers to `memory`, and the target is a chunk of one of our mappings
+        // that is not resident yet.
         while unsafe { libc::mremap(memory.0, CHUNK_BYTES, CHUNK_BYTES, flags, to) } != to {
             // The process has run out of mappings, so evict a chunk and try again.
             self.evict_oldest().then_some(())?;

@@ -4,9 +4,10 @@
 //!
 //! - Our handler must run first. If the program installs its own, [`keep`] installs ours again, and
 //!   ours passes on every fault that is not in one of our mappings.
-//! - The displaced handler may call or restore the one that it found, which is ours. To avoid an
+//! - The displaced handler may call or reinstall its own predecessor, which is our handler. To avoid an
 //!   endless loop between the two, ours has a separate entry point for each displaced handler.
-//! - A SIGBUS that somebody sends is not a fault, and our handler never ends the process for it.
+//! - A SIGBUS that is sent explicitly, as by `kill`, is not a fault, and our handler never ends the
+//!   process for it.
 //! - The kernel kills a thread that faults while it blocks SIGBUS, so each reader unblocks it.
 #![expect(unsafe_code, reason = "signal handlers have no safe form")]
 
@@ -151,9 +152,9 @@ fn handle(slot: usize, info: *mut siginfo_t, context: *mut c_void) {
 fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut c_void) {
     let displaced = slot.load(SeqCst);
     let handler = (displaced & !FLAGS) as usize;
-    // Do not pass a SIGBUS that is no fault to a crash reporter such as Rust's, which is recognised
-    // by also handling SIGSEGV. It would end the process, or restore the default action while other
-    // threads are decrypting.
+    // A SIGBUS that was sent explicitly is not passed to a crash reporter such as Rust's, which we
+    // recognise because it also handles SIGSEGV. The reporter would end the process, or restore the
+    // default action while other threads are decrypting.
     if !is_fault && exchange(libc::SIGSEGV, None).sa_sigaction == handler {
         return;
     }
@@ -167,8 +168,8 @@ fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut
         }
         return;
     }
-    // SAFETY: the kernel reported this function as the handler, and by the flag which of the two
-    // signatures it has.
+    // SAFETY: the kernel reported this function as the handler, and the flag `TAKES_INFO` says which of
+    // the two signatures it has.
     unsafe {
         match displaced & TAKES_INFO {
             0 => transmute::<usize, extern "C" fn(c_int)>(handler)(SIGBUS),

@@ -2,9 +2,9 @@
 //! free.
 //!
 //! - A file without a readable header is identified by its first valid block.
-//! - If two files hold the same segment, the file of the later incarnation wins, because the other
-//!   was discarded. Within one incarnation, the file with a valid header wins, because the other
-//!   holds a misdirected block.
+//! - If two files hold the same segment, the file of the later incarnation (opening of the log) wins,
+//!   because the other was discarded. Within one incarnation, the file with a valid header wins,
+//!   because the other holds a misdirected block.
 
 use std::collections::BTreeMap;
 
@@ -154,8 +154,8 @@ pub(crate) fn survey<D: Source>(
     })
 }
 
-/// Finds incarnations that started after the offset which the next segment's header gives as the
-/// end of a segment.
+/// Finds incarnations that started beyond the recorded end of a segment, which the next segment's
+/// header states.
 ///
 /// If the first write of a segment is torn, the next incarnation continues in the rest of the
 /// previous segment. The header of the torn segment must not hide those blocks.
@@ -310,9 +310,10 @@ fn used_again<D: Source>(
 
 /// Searches for valid blocks in a file whose header is invalid.
 ///
-/// If there are blocks of several segments, the highest segment wins: the others stem from an
-/// earlier use of the file or from misdirected writes. `foreign` is the segment of a header that
-/// belongs to another file. Its block counts only if the file holds nothing else.
+/// If there are blocks of several segments, the highest segment wins: the others stem from an earlier
+/// use of the file or from misdirected writes. If the file starts with another file's header, `foreign`
+/// is the segment that this header names. The block written with that header counts only if the file
+/// holds nothing else.
 fn salvage<D: Source>(
     window: &mut Window<'_, D>,
     slot: u32,

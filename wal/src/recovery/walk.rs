@@ -1,5 +1,5 @@
-//! The second pass of recovery, which walks over the blocks from the oldest segment to the last
-//! valid block.
+//! The second pass of recovery, which walks over the blocks from the oldest segment to the last valid
+//! block. A *hole* is a missing or incomplete block, and an *incarnation* is one opening of the log.
 
 use crate::block::tally::Tally;
 use crate::block::{self, BLOCK_HEADER_BYTES, BlockHeader, Records};
@@ -135,9 +135,9 @@ impl<D: Source> Walk<'_, D> {
         let (slot, segment, offset) = (candidate.slot, candidate.segment, offset as u32);
         let tail = self.space.used.back();
         if segment < self.live {
-            // A block in the truncated tail declared this segment unneeded, and a later recovery
-            // may see that block again and skip the segment. So the log continues with segment
-            // `live`, the oldest that the block still allows.
+            // A block in the truncated tail declared this segment unneeded, and a later recovery may
+            // see that block again and skip the segment. So the log continues with segment `live`, the
+            // oldest one that the block declares as needed.
             self.space.used.clear();
             self.index = Index::default();
             return BlockLocation {
@@ -713,8 +713,8 @@ impl<D: Source> Walk<'_, D> {
         });
     }
 
-    /// Reports a possible loss if more files than segments are missing. Such a file may have been
-    /// free, or may have held the end of the log.
+    /// Reports a possible loss if there are more missing files than missing segments. Each extra file
+    /// may have been free, or may have held the end of the log.
     pub(crate) fn judge_missing_files(&mut self, files: usize) {
         if self.has_seen_all && self.marked() < self.expected {
             // The watermarks prove that the end of the log is intact.

@@ -88,8 +88,8 @@ pub(crate) struct Window<'a, D: Source> {
     pub(crate) bytes_read: u64,
     /// The number of 4 KiB pages that could not be read.
     pub(crate) unreadable: u64,
-    /// A read failed because the process lacks a resource. The bytes may be intact, so the log
-    /// must not be opened without them.
+    /// The error of a read that failed because the process lacks a resource. The unread bytes may be
+    /// intact, so opening must fail instead of treating them as damage.
     pub(crate) shortage: Option<DeviceError>,
 }
 
