@@ -169,7 +169,7 @@ pub(super) fn may_be_behind_the_end() -> bool {
 }
 
 /// Returns whether the server may have refused only the form of the request (with or without
-/// checksums), so that the other form could succeed.
+/// checksums), so that another form could succeed.
 pub(super) fn is_form_refused(error: &Error) -> bool {
     match last() {
         LastResponse::Bucket(StatusCode::BAD_REQUEST) => {
