@@ -168,7 +168,7 @@ pub(super) fn may_be_behind_the_end() -> bool {
     matches!(last(), LastResponse::Bucket(status) if status.is_success() || status == StatusCode::RANGE_NOT_SATISFIABLE)
 }
 
-/// Returns whether the server may have refused only the form of the request (with or without
+/// Returns whether the server may have refused only the form of the request (such as its use of
 /// checksums), so that another form could succeed.
 pub(super) fn is_form_refused(error: &Error) -> bool {
     match last() {
