@@ -50,7 +50,8 @@ fn live(client: &LedgerClient) {
     assert!(created.iter().all(|one| one.status.get() == u32::MAX));
 }
 
-/// Asserts that a settings file finds the node in `folder`, although `--at` and a variable are given.
+/// Asserts that `--config` finds the node in `folder`, even with `--at` and with a wrong
+/// `QUORATE_ADDRESSES`.
 fn assert_same_by_settings(folder: &str, then: &Value) {
     let file = format!("{folder}.toml");
     std::fs::write(&file, format!("data_dir = '{folder}'")).expect("room");

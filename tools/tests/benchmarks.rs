@@ -200,7 +200,8 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
     merge_and_compare(folder, &reports);
 }
 
-/// Checks that the saved reports of two simultaneous runs add up, and that one run each proves no difference.
+/// Checks that the saved reports of two simultaneous runs add up, and that a comparison with only one
+/// run on each side claims no difference.
 fn merge_and_compare(folder: &Path, reports: &[Value; 2]) {
     // PowerShell saves the output of a command in UTF-16.
     let wide = format!("\u{feff}{:#}", reports[1]).replace('\n', "\r\n");

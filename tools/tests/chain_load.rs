@@ -73,7 +73,7 @@ pub(crate) fn while_paying(ledger: &LedgerClient, change: impl FnOnce(&dyn Fn() 
     paid.into_inner().into()
 }
 
-/// Checks that each group has every chain once, and still knows the first.
+/// Checks that each group has booked every chain once, and still knows the first chain.
 pub(crate) fn assert_paid(ledger: &LedgerClient, client: &mut Client, paid: u128) {
     (0..GROUPS).for_each(|group| assert_eq!(credits_in(client, group), paid));
     let results = results_of(ledger.create_transfers(&chain(0)));

@@ -75,7 +75,7 @@ fn holders(report: &Value) -> Vec<BTreeSet<usize>> {
         .collect()
 }
 
-/// Fills a chapter in each group, so that each has files.
+/// Fills a chapter (a file of transfers) in each group, so that each has files.
 fn write_chapters(ledger: &LedgerClient) {
     for number in 1..=GROUPS {
         let first = OTHER_IDS * u128::from(number);

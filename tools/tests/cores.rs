@@ -36,7 +36,8 @@ fn nodes_take_other_numbers_of_cores_in_turn_while_chains_are_paid() {
             (0..GROUPS).for_each(|group| assert!(credits_in(&mut reader, group) > before));
         }
     });
-    // Each node keeps its number, and a client that expects the founding number finds the groups.
+    // Each node keeps its number of cores, and a client that expects the original number still finds
+    // the groups.
     cluster.start_all("");
     assert_paid(&ledger, &mut cluster.client(2), paid);
     assert_eq!(
@@ -181,7 +182,7 @@ fn a_folder_from_before_the_change_and_a_new_disk_are_recognized() {
         create_transfers(&mut client, &transfers(paid, 1));
         cluster.status(0)["running_ns"].as_u64() > Some(3_000_000_000)
     });
-    // The witnesses change their cores too.
+    // The peers, which know that the folder is outdated, change their numbers of cores too.
     for node in [1, 2] {
         cluster.stop(&[node]);
         cluster.start(node, "--cores 3");

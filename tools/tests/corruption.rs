@@ -1,5 +1,5 @@
-//! Corrupts bytes in a log and in a chapter of three running nodes, and checks that the damage is
-//! reported and repaired from the peers.
+//! Corrupts bytes in a log and in a chapter (an immutable file of transfers) of three running nodes,
+//! and checks that the damage is reported and repaired from the peers.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -126,8 +126,8 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     assert_eq!(count_found(&mut admin, ids), BATCHES as usize + 2);
 }
 
-/// Updates the archive's record of a chapter's change time to match the file. The node then cannot
-/// see that the file was written to, as if the disk had corrupted it silently.
+/// Updates the node's record of a chapter's change time to match the file. The node then cannot see
+/// that the file was written to, as if the disk had corrupted it silently.
 fn hide_the_change(folder: &Path, number: u64, chapter: &Path) {
     const RECORD: usize = 48;
     let notes = folder.join("core-000/archive/unchanged");
@@ -157,7 +157,8 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
     let applied = (0..3).map(|node| of_node(node, "applied"));
     let (applied, mut sent) = (applied.max().flatten(), BATCHES);
     until("every node has a state with chapters", || {
-        // More transfers would turn the first chapter into old history.
+        // The transfers are limited, because more would move the first chapter out of the snapshot and
+        // into old history.
         if sent < 3 * BATCHES {
             send(&mut admin, sent);
             sent += 1;

@@ -321,7 +321,7 @@ fn damaged_logs(base: &Path, made: &WrittenFolder) {
         group,
         entries,
     };
-    // The cases damage the second-to-last file, because none of its entries has been released.
+    // The cases damage the second-to-last file, because the log still needs all its entries.
     let nth = made.used.len() - 2;
     with("a segment's header", &|made| {
         flip(&made.used[nth], 100);
@@ -685,7 +685,8 @@ fn foreign(spec: sealed::SegmentSpec) -> Vec<u8> {
 fn every_damage_to_a_nodes_folder_is_told_with_its_place_and_what_to_do() {
     let base = tempfile::tempdir().expect("a folder");
     let deadline = SystemClock.now().plus(3 * TIMEOUT.as_nanos() as u64);
-    // How much a killed node has released depends on its speed; this test needs three files in use.
+    // The test needs three log files in use. How many a node has freed when it is killed depends on its
+    // speed, so the setup may be repeated.
     let made = loop {
         let made = WrittenFolder::look(written(base.path()));
         if made.is_needed(base.path()) {

@@ -39,7 +39,8 @@ fn a_format_that_is_killed_at_any_step_can_be_repeated() {
     ] {
         for nth in 1.. {
             let dir = base.path().join("node");
-            // Only the repetition of an interrupted `format` removes files.
+            // `format` removes files only after an interrupted run, so the `unlink` cases interrupt one
+            // first.
             assert!(!call.starts_with("unlink") || interrupt_format(&dir, "rename", 2));
             let is_killed = interrupt_format(&dir, call, nth);
             if Folder::peek(&dir, Some(9)).is_err() {

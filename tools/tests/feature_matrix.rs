@@ -1,9 +1,10 @@
 //! Takes a ledger that has all features through every procedure, on real processes.
 //!
-//! Most lost data lies where two features meet, such as evicted history and a rotation of keys. The
-//! test therefore has two tables, [`FEATURES`] and [`PROCEDURES`], and **a new feature adds a row to one
-//! of them**. After each procedure, every feature is used again, and every interface must answer as
-//! the model does. A procedure destroys the keys, stores and disks that the manual no longer demands.
+//! Data is most often lost where two features meet, such as evicted history (old transfers that only
+//! the object store has) and a rotation of keys. The test therefore has two tables, [`FEATURES`] and
+//! [`PROCEDURES`], and **a new feature adds a row to one of them**. After each procedure, every feature
+//! is used again, and every interface must answer as the model does. A procedure destroys all keys,
+//! stores and disks that, according to the manual, are not needed after it.
 //!
 //! Evicted history needs two million transfers, so one ledger goes through all procedures in turn.
 #![expect(clippy::print_stderr, reason = "a failure needs the steps before it")]

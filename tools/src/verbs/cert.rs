@@ -142,7 +142,7 @@ struct Row {
     serial: String,
     until: String,
     days_left: u64,
-    /// The reason why the folder cannot be used, other than the end of the certificate itself.
+    /// The reason why the folder cannot be used, other than the expiry of the certificate itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
 }
@@ -182,7 +182,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             };
             let authority = Authority::create(&out_flags.out.join(AUTHORITY), domain, cluster);
             if authority.is_err() {
-                // Another command may have created one meanwhile.
+                // Another command may have created an authority meanwhile.
                 check_new(&out_flags.out)?;
             }
             let authority = authority.map_err(|error| authority_failure(&error, &out_flags.out))?;

@@ -201,7 +201,8 @@ fn print_group(
 struct Feed<'a> {
     client: Client,
     group: GroupId,
-    /// The last version of the directory that has changed the group's ledgers, once it is known.
+    /// The version of the directory (the map from ledgers to groups) in which the group's ledgers last
+    /// changed, once it is known.
     version: Option<u32>,
     /// True if the ledger has gone to a group that numbers its changes independently.
     was_assigned: bool,
@@ -244,7 +245,8 @@ impl Feed<'_> {
         Ok(changes.to_vec())
     }
 
-    /// Sends a read to the group that has the ledger now. A new group continues its parent's numbers.
+    /// Sends a read to the group that has the ledger now. A group that was split off continues its
+    /// parent's change numbers.
     fn request(&mut self, mut filter: ChangesFilter) -> Result<Vec<u8>, ClientError> {
         let (ledger, group, known) = (self.arguments.ledger, &mut self.group, &mut self.version);
         self.client.with_directory(|client, directory| {
@@ -263,8 +265,8 @@ impl Feed<'_> {
         })?
     }
 
-    /// Checks that `last` is the change that the cursor was made for, and returns its anchor, which
-    /// is the latest change up to it that has a timestamp.
+    /// Checks that `last` is the change that the cursor was made for. Returns the *anchor*: the latest
+    /// change at or before `last` that has a timestamp.
     fn check(&mut self, last: &Change, cursor: Option<Cursor>) -> Result<Change, Failure> {
         let Some(cursor) = cursor else {
             return Ok(*last);
@@ -388,8 +390,8 @@ fn warn_of_other_groups(group: GroupId, groups: u64) {
     );
 }
 
-/// Reads a group's changes. An inherited change may name accounts that the group does not have. Such a
-/// change is read from the parent group instead.
+/// Reads a group's changes. A change that was inherited in a split may name accounts that the group
+/// does not have. Such a change is read from the parent group instead.
 fn read_with_ancestors(
     client: &mut Client,
     directory: &Directory,

@@ -187,7 +187,8 @@ quorate debug inspect --data-dir /var/lib/quorate
     },
 ];
 
-/// The files of rules. They are no shell scripts, so each is printed only when it is named.
+/// The example files of compliance rules. They are not shell scripts, so each is printed only when it
+/// is named.
 static FILES: [Topic; 4] = [
     Topic {
         name: "rules-united-states",

@@ -203,7 +203,8 @@ impl ExportRun<'_> {
         Ok(self.report)
     }
 
-    /// Fails if the rules do not list the machine's site. `source` must answer for group 0.
+    /// Fails if the data residency rules do not list this machine's site. `source` must answer for
+    /// group 0.
     fn check_residency(&mut self, source: &mut impl Source) -> Result<(), Failure> {
         let demands = rules_if_readable(stored::copy_demands(source), &self.arguments.nodes)?;
         let own = self
@@ -254,10 +255,11 @@ impl ExportRun<'_> {
 /// A store, and the groups that have been rebuilt from it.
 struct Backup {
     session: Session,
-    /// The copies that `--follow` keeps for its next update, by group.
+    /// The rebuilt copy of each group, which `--follow` keeps for its next update.
     copies: BTreeMap<u64, GroupCopy>,
     folder: TempDir,
-    /// The cluster and the origin of the timeline that the copies belong to.
+    /// The cluster number and the origin of the timeline that the copies belong to. A *timeline* is a
+    /// cluster's line of descent, which a restore forks.
     timeline: Option<(u64, Option<u64>)>,
 }
 

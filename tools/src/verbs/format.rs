@@ -156,9 +156,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// Returns advice if a node with these cores and groups would leave most of the processors idle. A
-/// busy core needs about two processors, because its gateway, its chapters and its uploads have
-/// threads of their own.
+/// Returns advice if a node with these cores and groups would leave most of the processors idle. A busy
+/// core needs about two processors, because its gateway, its history files and its uploads have threads
+/// of their own.
 fn advice(cores: u16, groups: u64, processors: usize) -> Option<String> {
     let (busy, fitting) = (groups.min(cores.into()), (processors as u64 / 2).min(256));
     (2 * busy < fitting).then(|| {

@@ -170,8 +170,8 @@ fn add_key(path: &Path) -> io::Result<String> {
     Ok(name)
 }
 
-/// Checks or rotates the keyrings of a folder and of the copies that were set aside in it, and
-/// returns their paths.
+/// Checks or rotates the keyrings of a data folder, and of the safety copies that were made in it
+/// before a loss was accepted. Returns their paths.
 fn visit_folder(
     dir: &Path,
     provider: &mut Provider,

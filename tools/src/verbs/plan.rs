@@ -1,4 +1,5 @@
-//! `quorate plan` finds the best sites for a bank's replicas, leaders and deciders.
+//! `quorate plan` finds the best sites for a bank's replicas, its leaders, and the clusters that decide
+//! payments between regions.
 
 mod inputs;
 

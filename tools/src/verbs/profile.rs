@@ -174,7 +174,8 @@ impl Port {
         })
     }
 
-    /// Returns the body of the answer for a path, which takes the node this long.
+    /// Returns the body of the answer for a path. `takes` is the time that the node needs to produce
+    /// it.
     fn get(&self, path: &str, takes: Duration) -> Result<String, Failure> {
         let answer = self
             .exchange(path, takes)

@@ -1,6 +1,7 @@
 //! `quorate cluster split` and `quorate cluster assign` give ledgers to another group.
 //!
-//! A command only proposes the next version of the directory and waits, because the nodes carry it out.
+//! A command only proposes the next version of the *directory*, which maps ledgers to groups, and waits
+//! while the nodes carry the change out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -42,7 +43,7 @@ Examples:
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The time for which a command waits unless it is given another.
+/// The default time for which a command waits.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Flags of `quorate cluster split`.
@@ -91,7 +92,8 @@ fn parse_ledgers(text: &str) -> Result<RangeInclusive<u32>, &'static str> {
     }
 }
 
-/// Lists the ledgers in these ranges, but only one more than the directory would accept.
+/// Lists the ledgers in these ranges. It stops at one more than the directory accepts, so a list that
+/// is too long is still refused.
 fn listed(ranges: &[RangeInclusive<u32>]) -> Vec<u32> {
     let (mut ledgers, mut ranges) = (Vec::<u32>::new(), ranges.to_vec());
     ranges.sort_by_key(|range| *range.start());
@@ -102,7 +104,7 @@ fn listed(ranges: &[RangeInclusive<u32>]) -> Vec<u32> {
     ledgers
 }
 
-/// Writes ascending ledgers as `--ledgers` takes them.
+/// Formats a sorted list of ledgers in the syntax of `--ledgers`.
 pub(super) fn ledgers_text(ledgers: &[u32]) -> String {
     let runs = ledgers.chunk_by(|one, next| one + 1 == *next);
     let text = |run: &[u32]| match run {
@@ -147,7 +149,8 @@ pub(super) fn check_cluster(survey: &Survey<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for a view of the bank in which a node has begun and completed a new lookup of the map's accounts.
+/// Waits until a node has begun and completed a new lookup of the settlement accounts in the map of
+/// regions, and returns that view of the bank.
 fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
     let (began, mut first) = (SystemClock.now(), BTreeMap::new());
     while Duration::from_nanos(SystemClock.now().since(began)) < REPORT_TIMEOUT {
@@ -156,7 +159,8 @@ fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
             .iter()
             .filter_map(|bank| bank.region(&bank.seen_from))
             .flat_map(|region| &region.nodes);
-        // The first report may be one lookup old, and another may have been under way.
+        // The count must rise by three: the first report may be one lookup behind, and a second lookup
+        // may already have been under way.
         if own.any(|one| {
             one.settlement_lookups > *first.entry(one.node).or_insert(one.settlement_lookups) + 2
         }) {
@@ -167,13 +171,14 @@ fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
     Ok(None)
 }
 
-/// Returns whether a founding group has posted a payment with another region. Only those groups can receive one.
+/// Returns whether one of the cluster's original groups has posted a payment with another region.
+/// Groups that were split off cannot receive one.
 fn has_paid_with_regions(nodes: &Nodes) -> Result<bool, Failure> {
     let mut client = nodes.client(TIMEOUT)?;
     for group in 0..client.layout().groups {
         match client.request(GroupId(group), GET_PARTNER_PAYMENTS, Vec::new()) {
             Ok(payments) if !payments.is_empty() => return Ok(true),
-            // The cluster's level may be too low for this read.
+            // The cluster's format level may be too low for this read.
             Ok(_) | Err(ClientError::Refused(_)) => {}
             Err(error) => return Err(unanswered(&error, nodes.addresses_text())),
         }
@@ -200,8 +205,8 @@ pub(super) fn settlement_ledgers(
         refused("the nodes have no recent reports of the regions; see `quorate status --bank`")
     })?;
     for region in &bank.regions {
-        // Earlier versions reject the payments that a group from a split begins. A payment to a region that is
-        // down would make the split wait.
+        // Every region must be up and run a recent version. Earlier versions reject payments from a
+        // group that was split off, and a payment to a region that is down would make the split wait.
         let reports = Option::<Vec<_>>::from_iter(
             region
                 .nodes
@@ -256,7 +261,7 @@ fn next_version(
         .map_err(|flaw| refused(flaw.to_string()))
 }
 
-/// Gives ascending ledgers to the group `to`, or to a new one, unless they are there already.
+/// Gives a sorted list of ledgers to the group `to`, or to a new one, unless they are there already.
 pub(super) fn reassign(
     nodes: &Nodes,
     ledgers: &[u32],

@@ -94,7 +94,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     )))
 }
 
-/// The present voters of all groups, unless every node has every group, and the changes that are proposed.
+/// The present voters of all groups (`None` if every node has every group), and the proposed splits and
+/// moves.
 type Proposal = (Option<Assignment>, Vec<Split>, Vec<Move>);
 
 fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, Failure> {
@@ -120,7 +121,8 @@ fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, F
     ))
 }
 
-/// Returns the ledgers into which other regions pay, and those that share an owner's total with others.
+/// Returns the ledgers that a split must not move: those into which other regions pay, and those for
+/// which a rule sums an owner's payments over several ledgers.
 fn staying_ledgers(
     nodes: &Nodes,
     survey: &Survey<'_>,
@@ -203,8 +205,9 @@ fn settled_assignment(
         return Ok(None);
     };
     let open = survey.open(&present).join("; ");
-    // Completing a change here keeps the groups that have not received it where they are. That is
-    // impossible after a removal or a new number of copies, for which the plan has a new target.
+    // This command completes an interrupted change by leaving the groups that have not received it on
+    // their present nodes. That is impossible if the change removes a node or alters the number of
+    // copies, in which case the plan's target differs from the present one.
     if *plan.target() != present || !open.is_empty() && !arguments.apply {
         return Err(refused(format!(
             "a change is under way, or a group has no leader ({open}); wait for it, or repeat its command if that was interrupted"

@@ -97,7 +97,7 @@ fn wrong(cause: String, flag: &str, fix: &str) -> Failure {
     Failure::new(&usage::CONFIGURATION, cause, flag).with_fix(vec![fix.to_owned()])
 }
 
-/// Checks that the flags name all regions of the map and no others.
+/// Checks that the flags name all regions in the file of `--map`, and no others.
 fn check_names(arguments: &Arguments, map: &Regions) -> Result<(), Failure> {
     for (flag, values) in [("--region", &arguments.region), ("--tls", &arguments.tls)] {
         if let Some((name, _)) = values.iter().find(|(name, _)| map.named(name).is_none()) {

@@ -225,7 +225,8 @@ fn time(arguments: &Arguments) -> Result<Option<u64>, Failure> {
     Ok(span.map(|span| span.last))
 }
 
-/// Returns the options. A take-over begins with those of the standby, and flags override them.
+/// Returns the options of the restore. When a standby takes over, its own options are the defaults, and
+/// flags override them.
 fn options(arguments: &Arguments) -> Result<RestoreOptions, Failure> {
     let dir = &arguments.data_dir;
     let mut options = match arguments.take_over {

@@ -1,5 +1,5 @@
-//! `quorate rules` prepares, approves and puts a region's file of rules, and shows what the rules
-//! have done.
+//! `quorate rules` prepares, approves and installs a region's file of compliance rules, and shows what
+//! the rules have done.
 
 mod amend;
 mod approve;
@@ -80,7 +80,8 @@ enum Action {
 
 pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
     match arguments.action {
-        // These may have consumed their standard input.
+        // These commands are not repeated after a group split, because they may have consumed their
+        // standard input.
         Action::Mark(_) | Action::Unmark(_) | Action::Count(_) => run_once(arguments, format),
         _ => crate::client::despite_splits(|| run_once(arguments, format)),
     }
@@ -158,7 +159,7 @@ pub(super) fn read_file(path: &Path) -> Result<File, Failure> {
     File::parse(&bytes).map_err(|error| mistake(path, error))
 }
 
-/// Reads the name of a mark or a rule from the command line.
+/// Reads the name of a rule, or of a mark (a label such as `frozen`), from the command line.
 fn parse_name(text: &str) -> Result<Name, &'static str> {
     let name = Name::new(text.trim()).filter(|_| rules::flaws::is_name(text.trim()));
     name.ok_or("expected a name from the file of rules, which has at most 64 bytes")

@@ -1,4 +1,5 @@
-//! `quorate payments trace` follows one payment through its groups, regions and decider.
+//! `quorate payments trace` follows one payment through its groups and regions, and the group that
+//! decides whether it commits.
 //!
 //! Every group keeps the times at which it has reserved and ended its part. The command finds the
 //! transaction's number in one group, and then queries all groups of all given clusters.

@@ -108,8 +108,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         .any(|open| open.decider_cluster != local_cluster)
     {
         let cluster = Cluster::new(arguments.nodes.discover(arguments.timeout)?);
-        // A client's certificate is not allowed to read the map. `waits_for` then keeps its generic
-        // text.
+        // A client's certificate is not allowed to read the map of regions. `waits_for` then keeps its
+        // generic text.
         for (successor, former) in cluster.lineage(arguments.timeout).unwrap_or_default() {
             for open in &mut report.transactions {
                 if former.iter().any(|old| *old as u32 == open.decider_cluster) {

@@ -1,5 +1,5 @@
-//! `quorate cluster upgrade` raises the level of all groups to the highest one that every node's version
-//! supports.
+//! `quorate cluster upgrade` raises the format level of all groups to the highest one that every node's
+//! version supports.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The names of the types of changes, and the records that a change contains.
+//! The names of the types in a ledger's stream of changes, and the records that a change contains.
 
 use ledger::account::Account;
 use ledger::change::{ChangeEvent, ChangeKind, ChangedAccount};
@@ -8,7 +8,7 @@ use ledger::transfer::Transfer;
 pub const CREDIT_LIMIT: &str = "credit_limit";
 /// The type of a change in which a refused transfer has used up its id.
 pub const ID_FAILED: &str = "id_failed";
-/// The names of all types. Those that move money are at the number of their [`ChangeKind`].
+/// The names of all types. Those that move money are indexed by the number of their [`ChangeKind`].
 pub const TYPES: [&str; 7] = [
     "single_phase",
     "two_phase_pending",

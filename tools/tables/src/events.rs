@@ -21,7 +21,7 @@ const TOTAL_WORDS: [&str; 4] = ["total", "sum", "somme", "gesamt"];
 pub struct Options {
     /// The way in which the amounts are written.
     pub notation: Notation,
-    /// The decimal places of those ledgers that do not have the notation's.
+    /// The decimal places of the ledgers that differ from `notation`.
     #[doc(hidden)]
     pub decimals_by_ledger: BTreeMap<u32, u8>,
     /// The ledger of each row that may omit it, such as a post, by the row's id. It only decides
@@ -49,7 +49,7 @@ pub struct Events<T> {
     /// The lines that have text but are neither a header nor part of an event, each with what it is.
     #[doc(hidden)]
     pub ignored: Vec<(usize, &'static str)>,
-    /// The doubt about the unit of the amounts, if there is one.
+    /// A warning that the amounts may be in the wrong unit.
     #[doc(hidden)]
     pub warning: Option<String>,
 }
@@ -87,7 +87,7 @@ impl<T: Event> Events<T> {
 #[derive(Clone)]
 enum Rounding {
     NoLongNumber,
-    /// All long numbers so far look rounded, and this is the fault of the first.
+    /// All long numbers so far look rounded. The value is the error for the first of them.
     Likely(Fault),
     Disproved,
 }

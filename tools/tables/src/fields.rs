@@ -35,7 +35,7 @@ macro_rules! fields {
     };
 }
 
-/// An account, a transfer, a count or a customer.
+/// The content of one row of a file: an account, a transfer, a `Count` or a `Customer`.
 pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     /// The fields that a file may give, beginning with the id.
     const FIELDS: &'static [Field];
@@ -108,7 +108,8 @@ impl Event for Account {
     }
 }
 
-/// An amount that counts in a customer's total although it was paid before the rule existed, or at another bank.
+/// An amount that counts towards a rule's limit on a customer's total payments, although it was paid
+/// before the rule existed, or at another bank.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 #[non_exhaustive]
@@ -145,7 +146,7 @@ impl Event for Count {
     }
 }
 
-/// An account or an owner in a list of those that must have a mark.
+/// An account or an owner in a list of those that must have a mark (a label such as `frozen`).
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 #[non_exhaustive]

@@ -46,7 +46,7 @@ fn cell(value: &Value, field: &str) -> Result<String, Fault> {
         Value::Number(number) if number.as_i64().is_some_and(|one| one < 0) => {
             Ok(number.to_string())
         }
-        // pandas writes whole numbers like this if their column has an empty cell.
+        // pandas writes a whole number as `5.0` if its column has an empty cell.
         Value::Number(number)
             if number
                 .as_f64()

@@ -1,6 +1,7 @@
 //! Reads accounts and transfers from CSV and JSON, as people and spreadsheets save them.
 //!
-//! - A file is read whole before anything is booked, and one fault refuses all of it.
+//! - A file is read whole before anything is booked. One *fault* (an error in its content) refuses all
+//!   of it.
 //! - Nothing is guessed. A value with two readings, or one that a spreadsheet may have rounded, is a
 //!   fault that names its line, its column and the fix.
 //! - No line vanishes. Each is part of a row, a header, empty, listed as ignored, or a fault.

@@ -111,8 +111,8 @@ fn reading(text: &str, decimal_separator: char) -> Option<NumberReading<'_>> {
 
 /// Expands a number such as `1e+05`, but only in the form in which R writes exact numbers.
 ///
-/// R uses an exponent only where that is shorter. A spreadsheet writes a capital `E`, and C's `%g` keeps six
-/// digits, and both may have rounded.
+/// R uses an exponent only where that is shorter. Other forms may be rounded, and are refused: a
+/// spreadsheet writes a capital `E`, and C's `%g` keeps six digits.
 fn without_exponent(text: &str) -> Option<NumberReading<'static>> {
     let (mantissa, exponent) = text.split_once('e')?;
     let (first, more) = mantissa
@@ -216,7 +216,8 @@ pub fn whole(cell: &str) -> Result<u128, Fault> {
     if let Some(value) = uuid(text) {
         return Ok(value);
     }
-    // A long number with decimals has passed through a floating-point number.
+    // A long number with decimals is refused, because it has passed through floating point and may be
+    // rounded.
     let mut all = readings(text, &DECIMAL_SEPARATORS);
     all.retain(|one| one.fraction.is_empty() || one.whole.len() <= SPREADSHEET_DIGITS);
     match Vec::from_iter(all.iter().filter_map(|one| one.scaled(0)))[..] {
@@ -257,7 +258,7 @@ impl Notation {
                 text,
                 "has decimals, but amounts count the ledger's smallest unit",
                 match one.scaled(0) {
-                    // pandas writes whole numbers like this if their column has an empty cell.
+                    // pandas writes a whole number as `5.0` if its column has an empty cell.
                     Some(_) => {
                         "give  --decimals 0  if it counts such units already, or for example  --decimals 2  if each has 100 cents"
                     }

@@ -10,10 +10,10 @@ use crate::fault::Fault;
 /// coarser unit is below it.
 pub const TIMESTAMP_MIN: u64 = 100_000_000_000_000_000;
 
-/// The numbers of seconds that are a point in time from 2001 to 2096, rather than a timeout.
+/// Timeouts in this range are probably Unix times, from 2001 to 2096, and not durations.
 const POINTS_IN_TIME: Range<u32> = 1_000_000_000..4_000_000_000;
 
-/// Returns the fault of a timestamp that is too early to count nanoseconds. 0 stands for no time.
+/// Returns an error for a timestamp that is too small to be in nanoseconds. 0 stands for no time.
 #[must_use]
 pub fn of_timestamp(timestamp: u64) -> Option<Fault> {
     (1..TIMESTAMP_MIN).contains(&timestamp).then(|| {

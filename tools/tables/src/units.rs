@@ -44,7 +44,7 @@ fn split_currency(cell: &str) -> (&str, &str) {
     }
 }
 
-/// Returns whether a code or a sign names another currency than this one for certain.
+/// Returns whether a currency code or sign certainly differs from `currency`.
 fn names_another(word: &str, currency: Currency) -> bool {
     let own = currency.symbol().symbol;
     match (Currency::from_code(word), sign_in(word)) {

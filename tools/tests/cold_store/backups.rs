@@ -1,5 +1,5 @@
-//! Tests that `quorate backup` says which times a real node's store can restore, proves it by a
-//! replay, and never passes a damaged backup or a store that is none.
+//! Tests that `quorate backup` says which times a real node's store can restore, proves it by a replay,
+//! and never passes a damaged backup or a store without a backup.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ fn back_up(base: &Path, cold: &str) -> u64 {
     until("the transfers can be restored", || {
         let report = json(&quorate(&format!("cold ls {cold} --output json")));
         let last = report["backup"]["periods"][0].get("last");
-        // The identity may reach the store after the first restore point.
+        // The object that identifies the store may be uploaded after the first restore point.
         last.is_some_and(|last| nanoseconds(last) > paid)
             && base.join("cold").join(IDENTITY).exists()
     });

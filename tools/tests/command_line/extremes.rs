@@ -21,8 +21,8 @@ const U32_MAX: &str = "4294967295";
 const U64_MAX: &str = "18446744073709551615";
 
 /// Each command's required arguments. The cluster, the addresses and the data folder come from the
-/// environment. Commands that would run for long lack a file, and end after they have checked their
-/// flags.
+/// environment. Commands that would run for long are given a missing file, so they end after checking
+/// their flags.
 const NEEDS: &str = "\
 backup fetch: --cold=STORE --group=0 --index=1 --out=fetched
 backup ls: --cold=STORE
@@ -122,7 +122,8 @@ fn no_value_of_any_flag_causes_a_panic_or_reaches_the_terminal_unescaped() {
     let mut all = arguments("");
     assert!(all.len() > 150, "{all:?}");
     all.retain(|[verb, flag, _]| verb != "start" && !WAITING.contains(&[verb, flag]));
-    // With a folder that it can create, the benchmark would run.
+    // `bench --data-dir` is skipped, because the benchmark would really run if it could create the
+    // folder.
     all.retain(|[verb, flag, _]| !verb.starts_with("bench") || flag != "--data-dir");
     let try_one = |[verb, flag, _]: &[String; 3], value: &str| {
         let dir = tempfile::tempdir_in(base.path()).expect("a folder");

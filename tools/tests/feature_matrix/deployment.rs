@@ -99,7 +99,7 @@ pub(super) struct Deployment {
     pub(super) nodes: Vec<Node>,
     pub(super) cluster: u64,
     pub(super) remote: Node,
-    /// The program that nodes start with, unless it is this version.
+    /// The older binary that the nodes run, or `None` for this version.
     pub(super) older: Option<PathBuf>,
     /// The release whose features the nodes are started with.
     pub(super) release: Release,
@@ -108,7 +108,7 @@ pub(super) struct Deployment {
     /// The address of a bucket with object lock, and its options.
     bucket: Option<(String, String)>,
     stores: u32,
-    /// The lines at the top of the map.
+    /// The lines at the top of the map of regions.
     pub(super) map_settings: String,
     base: Regions,
 }

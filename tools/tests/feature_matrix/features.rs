@@ -111,12 +111,14 @@ pub(super) struct Memory {
     transaction: Option<u128>,
     /// The number of the newest version of the rules, and the cluster that it was signed for.
     pub(super) rules: (u64, u64),
-    /// The month with which the year of the total begins.
+    /// The month in which the yearly spending limit resets.
     first_month: Option<i8>,
-    /// The checkpoint of the audit trail, and the first id that the total has refused.
+    /// The checkpoint of the audit trail, and the id of the first transfer that the spending limit has
+    /// refused.
     checkpoint: Option<String>,
     refusal: Option<u128>,
-    /// The number of extra rows that cross-group chains wrote below level 5. The model lacks them.
+    /// The number of extra rows that cross-group chains wrote below format level 5. The model lacks
+    /// them.
     pub(super) reservations: OnceCell<usize>,
     holds: Vec<Transfer>,
     secret: Option<[u8; 16]>,
@@ -300,8 +302,8 @@ pub(super) fn void_the_transaction(bank: &mut Bank) {
     }
 }
 
-/// Voids the open transaction, and opens another. The test is its coordinator, and names the other
-/// region as its decider, so no resolver ends it within the map's timeout.
+/// Voids the open transaction, and opens another. The test is its coordinator, and leaves the commit
+/// decision to the other region, so no node ends it within the timeout of the map of regions.
 fn renew_the_transaction(bank: &mut Bank) {
     void_the_transaction(bank);
     let transfer = bank.model.transfer(CASH, MERCHANT, 8);
@@ -320,7 +322,7 @@ fn renew_the_transaction(bank: &mut Bank) {
     bank.memory.transaction = Some(number);
 }
 
-/// Puts the next version of the rules, which lets the spender pay another hundred.
+/// Installs the next version of the rules, which lets the spender pay another hundred.
 pub(super) fn put_rules(bank: &mut Bank) {
     let (deployment, version) = (&bank.deployment, bank.memory.rules.0 + 1);
     let (most, stores) = (100 * u128::from(version), deployment.store_roots());
@@ -381,7 +383,7 @@ fn use_up_the_total(bank: &mut Bank) {
 }
 
 /// Pays from both suspect accounts, and then moves the mark `frozen` from one to the other. Each
-/// account's owner has the account's id, and from level 6 on the second is frozen through its
+/// account's owner has the account's id, and from format level 6 on the second is frozen through its
 /// owner.
 fn move_the_mark(bank: &mut Bank) {
     for suspect in SUSPECTS {
@@ -477,7 +479,7 @@ fn read_changes(bank: &mut Bank) {
     }
 }
 
-/// Starts the export unless it runs, and waits until its files are the model's.
+/// Starts the export unless it is running, and waits until its files match the model.
 fn follow_the_export(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let export = bank.memory.export.get_or_insert_with(|| {

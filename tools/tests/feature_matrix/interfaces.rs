@@ -61,7 +61,8 @@ pub(super) fn connect(deployment: &Deployment, random: &mut Dice) -> Vec<Box<dyn
         let tls = deployment.path(&deployment.certificates());
         let host = format!("node-{}.bank.example", node.id);
         let mut http = crate::http::roles::connect_to(&host, node.http, &tls, Some(SHOP));
-        // A connection has less time for its first request than for later ones.
+        // Send a request at once, because a connection times out sooner before its first request than
+        // later.
         http.accounts(&[super::features::CASH]);
         all.push(Box::new(http));
         all.push(Box::new(deployment.shell(SHOP)));

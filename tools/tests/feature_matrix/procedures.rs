@@ -96,7 +96,8 @@ fn change_cores(bank: &mut Bank) {
     }
 }
 
-/// Gives the ledger with all features to a new group. Fewer empty ledgers go with it each time, so that it can be split again.
+/// Splits the ledger that has all features off into a new group. Some empty ledgers go with it, fewer
+/// each time, so that the new group can be split again.
 fn split(bank: &mut Bank) {
     // A split waits for open transactions.
     void_the_transaction(bank);
@@ -234,7 +235,8 @@ fn grow_and_shrink(bank: &mut Bank) {
     deployment.write_map();
 }
 
-/// The node comes back at a forbidden site first, unless a restore has suspended the residency.
+/// Replaces a node's disk. The node first comes back at a forbidden site, unless a restore has
+/// suspended the data residency rules.
 fn replace_a_disk(bank: &mut Bank) {
     let (at, deployment) = (join(bank, |_, _| ()), &mut bank.deployment);
     if bank.memory.rules.1 == deployment.cluster {
@@ -266,7 +268,7 @@ fn replace_a_member(bank: &mut Bank) {
         .until(&line, |is_done, _| is_done);
 }
 
-/// Deletes a store. A locked bucket cannot be emptied, and is only never named again.
+/// Deletes a store. A locked bucket cannot be emptied, so the test just stops using it.
 fn delete_store(store: &str) {
     if let Some(folder) = store.strip_prefix("file://") {
         fs::remove_dir_all(folder).expect("it is ours");
@@ -295,9 +297,9 @@ fn move_to(bank: &mut Bank, may_be_bucket: bool) {
     delete_the_previous_store_when_healthy(&mut bank.deployment);
 }
 
-/// Deletes from the store the only copy of the oldest chapter, and a file of the oldest index
-/// volume. The chapter is put back from a replica of the store, and the cluster must rebuild the
-/// indexes.
+/// Deletes from the store the only copy of the oldest chapter (a file of transfers), and a file of the
+/// oldest index over chapters. The chapter is put back from a replica of the store, and the cluster
+/// must rebuild the indexes.
 fn lose_objects(bank: &mut Bank) {
     if !bank.deployment.store.starts_with("file://") {
         move_to(bank, false);
@@ -331,7 +333,8 @@ fn await_backup(bank: &mut Bank) -> u64 {
     time
 }
 
-/// Starts a restore for each node of the successor, in a new folder.
+/// Starts a restore for each node of the *successor*, the cluster that replaces the lost one, in a new
+/// folder.
 fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<KillOnDrop> {
     let (store, cluster, nodes) = (
         &deployment.store,
@@ -363,7 +366,8 @@ fn lose_all_disks(bank: &mut Bank) {
     }
 }
 
-/// Starts the restored folders with new certificates, a new map and a new store, and reconciles.
+/// Starts the restored folders with new certificates, a new map of regions and a new store, and
+/// reconciles the regions.
 fn start_successor(bank: &mut Bank, is_in_place: bool) {
     let (old, deployment) = (choose_a_new_store(bank, true), &mut bank.deployment);
     match is_in_place {

@@ -11,8 +11,8 @@ use zerocopy::IntoBytes;
 use crate::cluster::Cluster;
 use crate::processes::{create_accounts, create_transfers, credits, transfers, until};
 
-/// Starts nodes with two groups and two accounts, which make no restore point by themselves after
-/// the first.
+/// Starts a cluster with two groups and two accounts. After its first restore point, it makes no
+/// periodic one during the test.
 fn start(count: u32) -> Cluster {
     let flags = "--cold @store --cold-every 1h";
     let cluster = Cluster::of(count).groups(2).flags(flags).started();
@@ -23,7 +23,8 @@ fn start(count: u32) -> Cluster {
     cluster
 }
 
-/// Stops these nodes at once, and returns whether one of them has warned of the backup.
+/// Stops these nodes at once, and returns whether one of them has warned that the backup may be
+/// incomplete.
 fn stop(cluster: &mut Cluster, nodes: &[usize]) -> bool {
     cluster.stop(nodes);
     nodes

@@ -1,4 +1,5 @@
-//! Deletes the only copy of an old chapter, and checks the commands, a restore and the node itself.
+//! Deletes the only copy of an old chapter (a file of transfers), and checks the commands, a restore
+//! and the node itself.
 
 use std::fs;
 
@@ -19,7 +20,7 @@ const BATCH: u128 = 8_000;
 /// The store's address, followed by the flag for the keys.
 const STORE: &str = "@store --keys file:key";
 
-/// Returns a stopped node that has evicted one index volume's chapters, and a store with a later
+/// Returns a stopped node whose oldest eight chapters are only in the store, which also has a later
 /// snapshot.
 fn with_evicted_history() -> Cluster {
     let limits = "--cold-disk 1 --snapshot-after 2MiB --log-keep 1MiB";

@@ -17,7 +17,8 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
     create_accounts(&mut first);
     let mut pay =
         |nth: u128| create_transfers(&mut first, &large_transfers(1 + nth * 8_000, 8_000));
-    // At most two chapters' worth of transfers wait in memory, so these force a chapter to disk.
+    // At most two chapter files' worth of transfers wait in memory, so these batches force such a file
+    // to disk.
     let mut batches = 0..;
     for nth in batches.by_ref().take(18) {
         pay(nth);

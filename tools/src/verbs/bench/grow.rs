@@ -38,7 +38,7 @@ impl Benchmark for Grow {
 
 pub(super) fn run(grow: &Grow, output: Output) -> Result<Answer, Failure> {
     let (mut options, stopped) = (grow.shared.options()?, stopped_by_signals()?);
-    // That gives twenty requests a second, as far as they can be that large.
+    // This batch size gives twenty requests a second, unless the limits on a batch prevent that.
     options.batch = ((options.rate.unwrap_or(bench::grow::RATE) / 20.0) as u32).clamp(2, 8_000);
     let page = grow
         .html

@@ -1,4 +1,5 @@
-//! `quorate bench reads` measures payments with and without the worst reads beside them.
+//! `quorate bench reads` measures payments with and without the most expensive reads running at the
+//! same time.
 
 use clap::Args;
 

@@ -27,7 +27,7 @@ Examples:
 Each report needs at least four runs, from --repeats or from a merge. Equal programs still differ \
 in a figure in one comparison of twenty.";
 
-/// The size limit of a report. One of a whole day has 1 MiB.
+/// The size limit of a report. The report of a day-long run has 1 MiB.
 const BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -67,7 +67,7 @@ pub(super) struct Arguments {
 #[derive(Default)]
 struct Totals {
     rows: u64,
-    /// The sum of the stated amounts, unless there is none. It stops at the largest number.
+    /// The saturating sum of the amounts that the rows state, or `None` if no row states one.
     amount: Option<u128>,
     created: u64,
     existed: u64,
@@ -132,8 +132,8 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
     Ok(Answer { text, exit })
 }
 
-/// Reads the file, and fails if the ledger is certain to refuse a row. Returns the rows and the cluster, which
-/// only a dry run may lack.
+/// Reads the file, and fails if the ledger is certain to refuse a row. Returns the rows and the
+/// connection to the cluster, which only a dry run may lack.
 fn read_and_check<T: Booked>(
     arguments: &Arguments,
 ) -> Result<(Events<T>, Option<Ledger<'_>>), Failure> {
@@ -201,7 +201,7 @@ fn parse<T: Event>(bytes: &[u8], options: &Options, name: &str) -> Result<Events
     tables::read(bytes, options).map_err(|faults| refusal(&faults, name))
 }
 
-/// Warns of the lines that were ignored, and of a doubtful unit.
+/// Warns of the lines that were ignored, and of amounts that may be in the wrong unit.
 fn warn_of_doubts<T>(events: &Events<T>, name: &str) {
     let (named, others) = events
         .ignored

@@ -57,7 +57,7 @@ enum By {
     Code,
 }
 
-/// The sums of the debit balances and of the credit balances. They stop at the largest number.
+/// The saturating sums of the debit balances and of the credit balances.
 #[derive(Clone, Copy, Default)]
 struct Sums(u128, u128);
 
@@ -98,7 +98,8 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
     Ok(Answer::looked(table.format(format, "lines"), agrees))
 }
 
-/// Warns of each account whose id also exists in a lower group, which hides it from lookups.
+/// Warns of each account whose id also exists in a lower-numbered group, because lookups then return
+/// the other account.
 fn report_duplicates(ledger: &Ledger, page: &[Account]) -> Result<(), Failure> {
     let groups = ledger.directory()?.groups();
     for part in page.chunks(page.len().div_ceil(2)).filter(|_| groups > 1) {

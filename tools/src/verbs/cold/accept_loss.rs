@@ -167,7 +167,8 @@ impl Arguments {
         })
     }
 
-    /// Returns true unless the leader has failed to rebuild the first lost chapter from the log.
+    /// Returns true unless the leader has failed to rebuild the first lost chapter (a file of old rows)
+    /// from the log.
     fn is_rebuilding(&self, client: &mut Client, group: u64) -> Result<bool, Failure> {
         let Some((backup, Some(file))) = client.losses_at_leader(group) else {
             return Ok(true);

@@ -32,7 +32,8 @@ const LOG_RATE: u64 = 10 << 20;
 /// The remedy for a restore point, a stored snapshot or a block that cannot be read.
 const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later restore point or an older snapshot, and only the listed times can be restored";
 
-/// The remedies for an unreadable chapter, and for an unreadable file of an index volume.
+/// The remedies for an unreadable chapter (a file of old transfers), and for an unreadable file of the
+/// index over such chapters.
 const BRING_CHAPTER_BACK: &str = "a running cluster stores it again from a node's disk or from the log, and a restore uses that log too; otherwise bring the object back from another copy of the store";
 const MADE_AGAIN: &str =
     "no transfer is lost: a running cluster and a restore make this file again from the chapters";
@@ -75,7 +76,8 @@ pub(super) struct Backup {
     is_broken: bool,
     #[serde(skip)]
     defects: Vec<ObjectError>,
-    /// The stored snapshots that need chapters whose loss was accepted only later.
+    /// The stored snapshots that need chapter files whose loss was accepted after the snapshot was
+    /// made.
     #[serde(skip)]
     outdated: Vec<StateName>,
 }
@@ -215,7 +217,7 @@ impl Backup {
                 backup.restorable = (!matches!(error, RouteError::Keys { .. })).then_some(false);
                 backup.is_broken = match error {
                     RouteError::Lost { .. } | RouteError::Incomplete => true,
-                    // A cluster below level 5 stores only its log, and makes no backup.
+                    // A cluster below format level 5 stores only its log, and makes no backup.
                     RouteError::Empty | RouteError::NoMoments => {
                         !backup.states.is_empty() || has_identity(store).await?
                     }

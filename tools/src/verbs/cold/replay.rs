@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::instants::{TypedTime, display_instant};
 use crate::verbs::restore;
 
-/// A replay in which every group had the cluster's digest.
+/// A replay in which every group reached the same digest (state hash) as in the cluster.
 #[derive(Serialize)]
 pub(super) struct Replayed {
     time: String,

@@ -1,8 +1,8 @@
 //! `quorate debug bundle` collects what support needs to understand a cluster, in one JSON file.
 //!
 //! The bundle is made only from the nodes' reports about themselves, which an operator's certificate
-//! may read. It never reads the ledger, the map's file, log lines or the values of settings, so it has no
-//! account, no amount and no secret.
+//! may read. It never reads the ledger, the map of regions, log lines or the values of settings, so it
+//! has no account, no amount and no secret.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -45,8 +45,8 @@ pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<()
     Err(failure.with_fix(fix))
 }
 
-/// Returns the closed accounts of open transfers, except those that an open transfer itself has
-/// closed.
+/// Returns the closed accounts that open pending transfers name, except those that such a transfer has
+/// itself closed.
 fn closed_accounts(import: &mut Import, history: &History) -> Result<BTreeSet<u128>, Failure> {
     let (mut ids, mut closing) = (BTreeSet::new(), BTreeSet::new());
     for change in history.open.values() {

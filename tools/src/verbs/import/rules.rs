@@ -1,4 +1,5 @@
-//! Tests the new cluster's rules on the source's history, so that an import does not stop halfway.
+//! Tests the new cluster's compliance rules on the source's history, so that an import does not stop
+//! halfway.
 
 use engine::clock::SystemClock;
 use ledger::change::ChangeEvent;
@@ -20,7 +21,8 @@ pub(super) struct RulesTrial {
     trying: Option<Trying>,
     /// The timestamp up to which an earlier run may have imported transfers.
     known: u64,
-    /// The first transfer that the rules would refuse, and the number of all.
+    /// The first transfer that the rules would refuse, and the number of transfers that they would
+    /// refuse.
     refused: Option<(Refused, u64)>,
 }
 

@@ -33,8 +33,8 @@ pub(super) struct Replay {
     pub(super) count: u64,
     /// The number of linked chains that were copied as separate transfers.
     pub(super) unlinked: u64,
-    /// The transfers that an interrupted run skipped because they were open, and that have expired
-    /// since.
+    /// The pending transfers that an interrupted run skipped because they were still open, and that
+    /// have expired since.
     pub(super) late: Vec<ChangeEvent>,
     chain: Vec<Transfer>,
     /// True if a transfer of the current chain was skipped.

@@ -53,7 +53,8 @@ struct IntegrityReport {
     schema_version: u32,
     folder: String,
     intact: bool,
-    /// True if a node's core has no file of its log, or if another folder has no sealed segment.
+    /// True if a core has no log file in a node's folder, or if any other kind of folder has no sealed
+    /// segment.
     empty: bool,
     /// The number of sealed segments. `bytes` is their total size.
     files: u64,

@@ -119,8 +119,8 @@ pub(super) fn of_core(
         .collect())
 }
 
-/// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters up
-/// to the last one that is there.
+/// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters (files
+/// of history) up to the last one that exists.
 fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut ManifestLine) {
     let of = |kind, number| Name {
         kind,
@@ -128,7 +128,7 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Mani
         ..manifest
     };
     let mut files = vec![manifest, of(FileKind::Snapshot, manifest.number)];
-    // The chapters of old history are not in this folder, so the first number is unknown.
+    // The oldest chapters may have moved out of this folder, so the numbers need not begin at 0.
     let has_retired = retired::folders(archive).is_ok_and(|folders| !folders.is_empty());
     let mut next = None;
     for name in all
@@ -161,8 +161,8 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Mani
     }
 }
 
-/// Reads one manifest and verifies its files. For an encrypted folder, `encrypted` lists all files
-/// of the archive.
+/// Reads one manifest and verifies its files. If the data folder is encrypted, `encrypted` lists all
+/// files in the folder `archive`.
 fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> ManifestLine {
     let path = archive.join(name.to_string());
     let mut line = ManifestLine {

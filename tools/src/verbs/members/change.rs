@@ -233,7 +233,7 @@ fn is_listed(cluster: &Progress, node: u32) -> bool {
     cluster.nodes.nodes.iter().any(|known| known.id == node)
 }
 
-/// Checks the cluster's target, and explains why it is invalid.
+/// Checks the cluster's target configuration, and explains why it is invalid.
 fn check(target: &Target, copies: Option<u8>) -> Result<(), String> {
     let nodes = target.voters.len();
     let voters = copies.map_or(nodes, usize::from);

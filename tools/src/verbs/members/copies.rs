@@ -24,7 +24,7 @@ struct GroupLine {
 }
 
 impl GroupLines {
-    /// Lists the groups with their targets, or with what `proposed` would make of them.
+    /// Lists the groups with their intended voters, which come from `proposed` if it is given.
     pub(super) fn of(survey: &Survey<'_>, proposed: Option<&Assignment>) -> Self {
         let lines = survey
             .group_voters
@@ -66,7 +66,8 @@ pub(super) fn cost(survey: &Survey<'_>, assignment: &Assignment) -> Result<Strin
     let quorum = first.quorum(false).map_err(|error| error.to_string())?;
     let needs = quorum.election().max(quorum.commit());
     let members = survey.target().voters;
-    // The nodes that are not members yet have answered while the change was planned.
+    // Nodes that are not members yet count as answering, because they answered while the change was
+    // planned.
     let answers = |node: &&u32| survey.answers.contains_key(node);
     let will_answer = |node: &&u32| answers(node) || members.iter().all(|one| one.0 != **node);
     let (mut made, mut during, mut after) = (0, usize::MAX, usize::MAX);

@@ -1,5 +1,5 @@
-//! Gathers what a plan is made from: a table of sites, a map, files of rules, and a running bank's own
-//! measurements. Later sources in that order replace what earlier ones say.
+//! Gathers what a plan is made from: a table of sites, a map of regions, files of rules, and a running
+//! bank's own measurements. Later sources in that order replace what earlier ones say.
 
 use std::collections::BTreeMap;
 
@@ -211,7 +211,8 @@ fn running(world: &mut World, region: &RegionView) -> Cluster {
 
 /// Adds the round trips between the nodes that answer for their regions.
 fn add_links(world: &mut World, bank: &Bank) {
-    // Other regions may reach the queried region through a node other than the queried one.
+    // Links to the queried region are skipped, because they may lead to another node than the queried
+    // one.
     for to in bank.regions.iter().filter(|to| to.name != bank.seen_from) {
         for from in &bank.regions {
             if let Some(trip_ns) = from.links.get(&to.name).and_then(|link| link.round_trip_ns) {

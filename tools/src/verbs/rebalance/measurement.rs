@@ -25,7 +25,7 @@ const ATTEMPTS: usize = 5;
 /// The measured load of a cluster.
 #[derive(Default)]
 pub(super) struct Measurement {
-    /// The nodes in the order of the pool.
+    /// The nodes, in the order in which the cluster's configuration lists them.
     pub(super) nodes: Vec<MeasuredNode>,
     /// The groups that were not idle.
     pub(super) groups: BTreeMap<u64, MeasuredGroup>,
@@ -59,7 +59,7 @@ impl Measurement {
         Ok(measurement)
     }
 
-    /// Adds the nodes from one of the `polls` results of a period.
+    /// Adds the nodes' load from one poll. `polls` is the number of polls in the period.
     fn add_nodes(&mut self, load: &ClusterLoad, survey: &Survey<'_>, period: usize, polls: f64) {
         let target = survey.target();
         for (position, &id) in target.voters.iter().enumerate() {
@@ -85,7 +85,7 @@ impl Measurement {
         }
     }
 
-    /// Adds the groups from that result.
+    /// Adds the groups' load from one poll. `polls` is the number of polls in the period.
     fn add_groups(
         &mut self,
         load: &ClusterLoad,
@@ -116,14 +116,16 @@ impl Measurement {
                 .iter()
                 .position(|node| Some(node.0) == measured.leader);
             group.follows_preference = leader == preferred;
-            // Requests count for the preferred leader, because a moved leadership may not have arrived yet.
+            // The load of requests is attributed to the preferred leader, because a leadership transfer
+            // to it may not be complete yet.
             group.voters.swap(0, preferred.unwrap_or(0));
         }
     }
 }
 
-/// Waits for the nodes' next interval, and returns the cluster's status. Fails unless the cluster is healthy
-/// apart from its store and other regions, and every member reports a load.
+/// Waits for the nodes' next measuring interval, and returns the cluster's status. Fails unless every
+/// member reports a load and the cluster is healthy. Problems of the object store and of other regions
+/// are ignored.
 pub(super) fn poll(given: &Nodes, survey: &Survey<'_>) -> Result<Cluster, Failure> {
     let (members, mut cause) = (survey.target().voters, String::new());
     for _ in 0..ATTEMPTS {

@@ -2,8 +2,8 @@
 //! greedily reduces the sum of the squares of their loads.
 //!
 //! - A move must help in every period of the measurement, so a short burst causes none.
-//! - A move carries at most three quarters of the difference between its two cores. The opposite move
-//!   therefore never qualifies under the same load.
+//! - A move shifts at most three quarters of the difference in load between its two cores. The opposite
+//!   move therefore never qualifies under the same load.
 //! - A move never concentrates a group's copies at one site more than before.
 //! - A plan moves each copy and each leadership at most once.
 
@@ -115,7 +115,7 @@ impl MeasuredGroup {
 /// A possible move. Its group and its destination are positions in the planner's lists.
 struct Candidate {
     group: usize,
-    /// The rank of the voter that is relieved.
+    /// The position among the group's voters of the one that gives up load.
     rank: usize,
     to: usize,
     kind: MoveKind,

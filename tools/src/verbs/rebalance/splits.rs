@@ -73,7 +73,7 @@ impl MeasuredLedgers {
         self.rates.values().flat_map(BTreeMap::keys).copied()
     }
 
-    /// Adds one of the `polls` results of a period.
+    /// Adds the ledgers' load from one poll. `polls` is the number of polls in the period.
     pub(super) fn add(&mut self, load: &ClusterLoad, period: usize, polls: f64) {
         for one in &load.ledgers {
             self.rates

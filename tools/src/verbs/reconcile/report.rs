@@ -52,7 +52,7 @@ struct Booking {
     debit_account_id: String,
     credit_account_id: String,
     amount: String,
-    /// For a counter-entry, whether no earlier run has booked it.
+    /// For a correcting transfer, true if no earlier run has booked it.
     #[serde(skip_serializing_if = "Option::is_none")]
     new: Option<bool>,
 }

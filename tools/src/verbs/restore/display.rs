@@ -17,7 +17,7 @@ pub(super) const TARGET: &str = "quorate";
 /// The time between two lines of the same kind, in nanoseconds.
 const LOG_AGAIN_NS: u64 = 10 * SECOND;
 
-/// Consecutive chapters of a group's old history that are lost.
+/// Consecutive chapters (files) of a group's old history that are lost.
 #[derive(Serialize)]
 pub(super) struct Lost {
     group: u64,

@@ -1,4 +1,6 @@
-//! `quorate rules mark`, `unmark` and `count` change accounts and owners at once, without a new version.
+//! `quorate rules mark`, `unmark` and `count` take effect at once, without a new version of the rules.
+//! A *mark* is a label on an account or an owner, such as `frozen`. `count` adds to a *total*, a sum of
+//! payments that a rule limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -215,7 +217,7 @@ fn read_list<T: Event>(list: &Path, options: &Options) -> Result<BTreeSet<u128>,
         .collect())
 }
 
-/// Sends the difference between a list and the customers that have the mark.
+/// Sets and removes the mark so that exactly the customers in the list have it.
 fn mark_list(arguments: &MarkArguments, list: &Path, output: Output) -> Result<Answer, Failure> {
     let (customers, mut options) = (&arguments.customers, Options::default());
     (options.ignored, options.is_exact) = (arguments.ignore.clone(), arguments.exact);

@@ -53,7 +53,8 @@ struct Signed {
     cluster: u64,
     version: u64,
     hash: String,
-    /// The key's name in this file. An approver of the version before need not have one.
+    /// The key's name in this file of rules. It is `None` if the file does not list the key, as for an
+    /// approver of only the previous version.
     approver: Option<String>,
     signatures: usize,
     /// The number of signatures that were removed, because the file has changed since they were made.

@@ -1,4 +1,5 @@
-//! `quorate rules marked` and `quorate rules totals` look up what the rules know of customers.
+//! `quorate rules marked` and `quorate rules totals` look up customers' marks (labels such as `frozen`)
+//! and the sums of their payments that rules limit.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ pub(super) struct TotalsArguments {
     connection: Connection,
 }
 
-/// Fails if no version has named a mark, and warns if it has no effect.
+/// Fails if no version of the rules has named this mark, and warns if no rule in force names it.
 pub(super) fn check_mark(mark: Name, page: &MarkedPage) -> Result<(), Failure> {
     let mark = mark.as_str();
     if page.is_known == 0 {

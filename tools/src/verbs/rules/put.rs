@@ -124,7 +124,8 @@ fn fewest_sites(survey: &Survey<'_>) -> usize {
         .fold(sites(&all), usize::min)
 }
 
-/// Refuses a policy that the present members or their stores break, and returns warnings.
+/// Refuses a policy whose data residency the present members or their stores violate, and returns
+/// warnings.
 fn check_residency(
     survey: &Survey<'_>,
     policy: &Policy,

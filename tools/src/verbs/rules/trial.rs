@@ -1,4 +1,5 @@
-//! `quorate rules try` says what a file would have refused, or what customers have used of a new total.
+//! `quorate rules try` says which transfers a file of rules would have refused, or how much of a new
+//! limit customers have already used.
 
 use std::path::PathBuf;
 

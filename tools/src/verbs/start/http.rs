@@ -36,9 +36,8 @@ pub(super) fn address(
     }
 }
 
-/// Makes sure that the API of a node in a region has a gateway, through which it pays other
-/// regions. Without `--tigerbeetle`, it gets one on the loopback that only the node's own user may
-/// use.
+/// Makes sure that a node in a region has a gateway, through which the API pays other regions. Without
+/// `--tigerbeetle`, the gateway listens on the loopback, and only the node's own user may use it.
 pub(super) fn with_gateway(
     arguments: &Arguments,
     options: &mut Options,

@@ -121,7 +121,8 @@ pub(super) fn addresses(arguments: &Arguments) -> Addresses {
     }
 }
 
-/// Returns the options of the archive, or `None` unless `--log-archive-max` or `--cold` enables it.
+/// Returns the options of the archived log, or `None` unless `--log-archive-max` or `--cold` enables
+/// it.
 pub(super) fn archive_options(arguments: &Arguments) -> Option<ArchiveOptions> {
     if arguments.log_archive_max.is_none() && arguments.cold.is_none() {
         return None;

@@ -44,15 +44,16 @@ pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Fail
     ))
 }
 
-/// Returns the failure of a command that needs a bank, but has found a cluster without a map.
+/// Returns the failure of a command that needs a bank, but has found a cluster without a map of
+/// regions.
 pub(crate) fn in_no_region(location: &str) -> Failure {
     let cause = "the nodes have no view of a bank: they were started without --map, or run an older version";
     let fix = "name the nodes of a region, which `quorate start --map` has started";
     Failure::new(&usage::CONFIGURATION, cause, location).with_fix(vec![fix.to_owned()])
 }
 
-/// Returns the view of the node at the given addresses that receives reports from the most regions,
-/// or `None` if the nodes are in no region.
+/// Returns the bank as seen by whichever of the given nodes hears from the most regions, or `None` if
+/// the nodes are in no region.
 pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Failure> {
     let contact = nodes.contact()?;
     let query = |address| {
@@ -89,7 +90,7 @@ pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Fa
         .min_by_key(silent))
 }
 
-/// Describes who decides the payments from the node's own region to this one.
+/// Describes which cluster decides whether payments from the node's own region to `region` commit.
 fn route(bank: &Bank, region: &RegionView) -> Option<String> {
     let own = bank
         .region(&bank.seen_from)

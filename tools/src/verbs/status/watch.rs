@@ -15,8 +15,8 @@ use crate::polling;
 
 /// The polling interval of `--until` without `--watch`.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time that a node needs to notice a changed map file. Until then, agreement between the nodes
-/// may still be about the old map.
+/// The time that a node needs to notice that the file with the map of regions has changed. Until then,
+/// the nodes may still agree on the old map.
 const FILE_NOTICED_NS: u64 = 3_000_000_000;
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {

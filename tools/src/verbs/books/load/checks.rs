@@ -45,8 +45,8 @@ pub(super) fn in_file<T: Booked>(events: &[T]) -> Vec<Found> {
     }
 }
 
-/// Finds the imported rows that are not later than a row above in the same group. A row whose group is not known
-/// is left out.
+/// Finds the imported rows whose timestamp is not later than that of a preceding row of the same group.
+/// A row whose group is not known is left out.
 fn out_of_order<T: Booked>(events: &[T], group_of: impl Fn(&T) -> Option<u64>) -> Vec<Found> {
     let (mut latest, mut found) = (BTreeMap::new(), Vec::new());
     for (at, event) in events.iter().enumerate() {
@@ -304,7 +304,8 @@ fn misplaced_imports<T: Booked>(
     Ok(found)
 }
 
-/// Returns a ledger of each group that shares a past with this one, and the last timestamp of that past.
+/// For each group that shares history with this one from before a split, returns one of its ledgers and
+/// the last timestamp of the shared history.
 fn relatives(directory: &Directory, group: u64) -> Vec<(u32, u64)> {
     let founding = directory.founding_groups();
     let relative = |other: u64| {

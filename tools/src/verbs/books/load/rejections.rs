@@ -20,7 +20,7 @@ pub(super) enum Rejection {
     NotAfterRow(usize),
     /// An imported row is not later than the newest one of its group, which has this timestamp.
     NotAfterNewest(u64),
-    /// A stored account or transfer has the timestamp of an imported row of the other kind.
+    /// An imported transfer has the timestamp of a stored account, or the other way round.
     TimestampTaken,
     NotAfterAccount(u128),
     NoAccount(u128),

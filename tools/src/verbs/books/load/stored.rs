@@ -34,7 +34,8 @@ pub(super) fn used_ids<T: Booked>(
     Ok(used)
 }
 
-/// The transfers that a file's posts and voids name, as far as they are stored or stand in the file.
+/// The pending transfers that a file's posts and voids name, if they are stored or are in the file
+/// itself.
 pub(super) struct Pendings {
     pub(super) stored: ById<Transfer>,
     in_file: BTreeMap<u128, Transfer>,
