@@ -1,4 +1,4 @@
-//! Tests of certificates from other people's authorities: chains, key usage, and the end of open
+//! Tests of certificates from third-party authorities: chains, key usage, and the closing of open
 //! connections. Both ends run in memory.
 
 use net::tls::certificate::Link;
@@ -66,7 +66,8 @@ fn refusal(files: &Files) -> (String, rustls::Error, Vec<String>) {
     }
 }
 
-/// Returns the position of a defect in `chained`, the defect, its description and its alert.
+/// Returns a list of defects. Each has the index of the affected certificate in `chained`, the change
+/// that causes the defect, its description and its alert.
 fn defects() -> Vec<(usize, Change, &'static str, AlertDescription)> {
     use AlertDescription::{BadCertificate, CertificateExpired, UnsupportedCertificate};
     let (authority, issuer) = ("is that of an authority", "may not sign certificates");
@@ -250,7 +251,8 @@ fn a_serial_number_with_its_top_bit_set_is_revoked_as_openssl_prints_it() {
     let high: Change = |params| params.serial_number = Some(vec![0x8a, 0x3f, 0x07].into());
     let [mut node, client] = acquainted([AS_USUAL, AS_USUAL, high]);
     let mut ends = connected(&node, &client);
-    // Older nodes compare the text, so the lists that Quorate writes keep the zero byte.
+    // Older nodes compare serial numbers as text, so the revocation lists that Quorate writes keep the
+    // leading zero byte.
     assert_eq!(ends[1].1.certificate().serial, "00:8A:3F:07");
     node.revoked = Some(b"client/a 8a:3f:07".to_vec());
     ends[0].1.exchange(&node, 0).expect("a good list");

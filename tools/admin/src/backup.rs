@@ -1,4 +1,4 @@
-//! The age of the backup, as the nodes report it and as `quorate status` and the console word it.
+//! The age of the backup, as the nodes report it and as `quorate status` and the console describe it.
 
 use std::fmt;
 
@@ -13,12 +13,12 @@ use crate::words::{display_nanos, lasting, timestamp};
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Backup {
-    /// How far back the changes reach that a restore could lose. If no restore point exists yet, it
-    /// is the time spent waiting for the first.
+    /// The age of the oldest changes that a restore could lose. If no restore point exists yet, it is
+    /// the time spent waiting for the first.
     pub(crate) age_ns: u64,
     /// The time of the newest restore point, in nanoseconds since the Unix epoch.
     newest_ns: Option<u64>,
-    /// The kind and the description of the reason why the next restore point is awaited.
+    /// The reason why the next restore point is not complete yet, as a kind and as a description.
     waits_for: Option<String>,
     cause: Option<String>,
     #[serde(skip_serializing)]
@@ -33,9 +33,9 @@ impl Backup {
         Self::deserialize(beside.get("backup")?).ok()
     }
 
-    /// Returns the most up-to-date report. The newest restore point wins, because a former maker of
-    /// the backup may be cut off. On a tie the node that makes the backup wins, because the others
-    /// only have copies of its state.
+    /// Returns the most up-to-date report. The one with the newest restore point wins, because a node
+    /// that used to make the backup may be cut off. On a tie the node that makes the backup wins,
+    /// because the others only have copies of its state.
     pub(crate) fn best(reports: impl Iterator<Item = Self>) -> Option<Self> {
         reports.max_by_key(|one| (one.newest_ns, one.is_maker, std::cmp::Reverse(one.age_ns)))
     }

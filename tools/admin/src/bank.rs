@@ -1,4 +1,5 @@
-//! Describes a node's view of the whole bank in words, for `quorate status --bank` and the console.
+//! Describes a node's view of the whole bank (all regions) in words, for `quorate status --bank` and
+//! the console.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use engine::region::bank::{Bank, Health, RegionView};
 use crate::SECOND;
 use crate::words::{count, lasting};
 
-/// Returns whether every cluster of the map is healthy, and no node has reported another map.
+/// Returns whether every cluster in the map of regions is healthy, and no node has reported a different
+/// map.
 #[must_use]
 pub fn is_healthy(bank: &Bank) -> bool {
     let mut regions = bank.regions.iter();

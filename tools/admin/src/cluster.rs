@@ -44,7 +44,7 @@ impl Silence {
 #[serde(transparent)]
 pub struct Page {
     document: Document,
-    /// The node's summary, which `parse` extracts from `beside`.
+    /// The node's health summary, which `parse` extracts from the status field `beside`.
     #[serde(skip)]
     summary: Option<Summary>,
     /// The load of the node's cores, which comes with the summary.
@@ -177,9 +177,9 @@ struct Node {
     /// The node's counters for the object store since its start, or `None` if it has no store.
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<serde_json::Map<String, serde_json::Value>>,
-    /// The totals of the sealed segments of all its cores.
+    /// The totals of the node's sealed log segments, summed over its cores.
     sealed: SealedTotals,
-    /// The storage locations of the history of all its groups.
+    /// Where the past transfers of the node's groups are stored.
     history: Places,
     /// The node's location, load and round-trip times. Older versions report none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,7 +200,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
             .flatten()
     };
     let total = pages().map(|page| page.groups_total).max().unwrap_or(0);
-    // A core without groups does not learn who the members are.
+    // Skip the cores without groups, which do not learn who the members are.
     let members = pages()
         .filter(|page| u64::from(page.core) < page.groups_total || page.storage == "starting")
         .map(|page| page.peers.len() as u32 + 1)

@@ -1,8 +1,8 @@
 //! Serves the admin port with hyper, on one thread. It answers one request per connection, and
 //! limits every resource that a client can use.
 //!
-//! - At the limit of connections, a new one replaces the oldest. A probe needs its slot only
-//!   briefly, so no number of silent connections keeps it waiting.
+//! - At the limit of connections, a new one replaces the oldest. A health probe needs its slot only
+//!   briefly, so silent connections cannot keep it waiting, however many there are.
 //! - One file descriptor is kept in reserve, so that the port still answers, and can report the
 //!   cause, when the process has run out of them.
 //! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live`

@@ -1,4 +1,4 @@
-//! Places the labels of a map so that none covers another, or a marked point.
+//! Places the labels on a geographic map so that none covers another label or a marked point.
 
 use std::f64::consts::TAU;
 

@@ -25,7 +25,8 @@ pub struct ClusterLoad {
     pub nodes: Vec<NodeLoad>,
     pub groups: Vec<GroupLoad>,
     pub ledgers: Vec<LedgerLoad>,
-    /// The pairs of ledgers that share chains within a group, each with its chains per second.
+    /// The pairs of ledgers within a group that occur in the same linked chains, each with the number
+    /// of such chains per second.
     #[serde(skip)]
     pub chains: Vec<([u32; 2], f64)>,
 }
@@ -42,7 +43,8 @@ pub struct NodeLoad {
 #[derive(Debug, Serialize)]
 pub struct CoreTotals {
     pub busy_ratio: f64,
-    /// The fraction of the time that was spent on groups beyond the core's list of its busiest ones.
+    /// The fraction of the core's time that was spent on groups that are not in its list of busiest
+    /// groups.
     #[serde(skip)]
     pub unlisted_ratio: f64,
     pub transfers_per_second: f64,
@@ -82,7 +84,8 @@ impl ClusterLoad {
                     .or_default()
                     .push((summary.node, *replica));
             }
-            // After a change of leader, two nodes have each sampled a part of the interval.
+            // Add up the rates, because after a change of leader two nodes have each sampled a part of
+            // the interval.
             for part in cores.iter().flat_map(|core| &core.ledgers) {
                 ledgers
                     .entry((part.ledger, part.group))

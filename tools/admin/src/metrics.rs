@@ -1,7 +1,7 @@
 //! Renders the node's metrics in the Prometheus text format, version 0.0.4, from one table.
 //!
-//! No label names a group, an account or a client. A node therefore has at most 1,500 series, even
-//! with 256 cores in a cluster of 128 nodes, and three more for each other cluster in its map.
+//! No label names a group, an account or a client. A node therefore has at most 1,500 series, even with
+//! 256 cores in a cluster of 128 nodes, and three more for each other cluster in its map of regions.
 
 use std::fmt::{Display, Write};
 use std::fs;

@@ -57,8 +57,8 @@ pub fn take(time: Duration) -> io::Result<String> {
     profile
 }
 
-/// The one thread that takes all profiles. glibc may keep freed memory at the end of a thread's arena, so
-/// profiles on changing threads would leave a copy of the symbols in every arena.
+/// The one thread that takes all profiles. glibc may keep freed memory at the end of a thread's arena,
+/// so taking profiles on different threads would leave a copy of the symbols in every arena.
 struct ProfilerThread {
     times: Sender<Duration>,
     profiles: Receiver<io::Result<String>>,
@@ -82,7 +82,8 @@ impl ProfilerThread {
 fn sample(time: Duration) -> io::Result<String> {
     let threads = threads()?;
     let sampling = Sampling::start(threads.iter().map(|(id, _)| *id))?;
-    // Nothing is ever sent. Unlike a park, this wait does not end early.
+    // Sleep by waiting on a channel to which nothing is sent. Unlike parking the thread, this wait does
+    // not end early.
     let (_sender, nothing) = channel::<()>();
     let _ = nothing.recv_timeout(time);
     let folded = fold(sampling, &threads);

@@ -24,7 +24,7 @@ pub(crate) struct NodeReading {
     #[serde(skip)]
     pub(crate) identity: Identity,
     pub(crate) cores: Vec<Core>,
-    /// The load of the cores that have measured one.
+    /// The load of each core that has already measured its load.
     #[serde(skip)]
     pub(crate) measured: Vec<CoreLoad>,
     pub(crate) peers: BTreeMap<u32, Peer>,
@@ -65,9 +65,10 @@ pub(crate) struct Core {
     pub(crate) heartbeat_ns: u64,
     pub(crate) reporting_ns: u64,
     pub(crate) busy_ns: u64,
-    /// The time for which the core has sent no new report. The watch fills in this field.
+    /// The time for which the core has sent no new report. The health monitor (`Watch`) fills in this
+    /// field.
     pub(crate) silent_ns: u64,
-    /// The fraction of the last minute in which the core was busy. The watch fills in this field.
+    /// The fraction of the last minute in which the core was busy. `Watch` fills in this field.
     pub(crate) busy_ratio: f64,
 }
 
@@ -236,7 +237,7 @@ impl NodeReading {
                 size_bytes,
             };
         }
-        // A core without groups does not learn who the members are.
+        // Skip a core without groups, which does not learn who the members are.
         for seen in core.peers.iter().filter(|_| core.groups_total > 0) {
             let peer = self.peers.entry(seen.node).or_default();
             let (round_trip, ahead) = seen.distance.filter(|_| seen.is_up).unzip();

@@ -100,8 +100,8 @@ pub(crate) fn shows_peers(request: &Request<'_>) -> bool {
     console::PAGES.iter().any(|page| page.0 == request.path)
 }
 
-/// Exports the slowest requests. With a `traceparent`, it exports the HTTP requests of that trace and the
-/// cores' slow requests at the same time.
+/// Exports the slowest requests. With a `traceparent`, it exports the HTTP requests of that trace, and
+/// the cores' slow requests that overlap them in time.
 fn trace(request: &Request<'_>, monitor: &Monitor) -> Response {
     let Ok(trace) = (request.parameter("traceparent"))
         .map(|header| trace_id(header).ok_or(()))

@@ -114,7 +114,8 @@ impl Admin {
         }
     }
 
-    /// Changes the profile while the node runs, as after a reload of the settings.
+    /// Changes the monitoring settings (`Profile`) while the node runs, as after a reload of the
+    /// settings file.
     pub fn change(&self, change: impl FnOnce(&mut Profile)) {
         change(&mut lock(&self.0.watch).profile);
     }

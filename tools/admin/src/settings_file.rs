@@ -11,10 +11,11 @@ use engine::config::text;
 use toml::de::{DeTable, DeValue};
 
 const BYTES_MAX: u64 = 1 << 20;
-/// The maximum size of a settings file without its comment lines. Parsing them takes up to a
-/// thousand times as much memory.
+/// The maximum size of a settings file without its comment lines. Parsing the remaining lines takes up
+/// to a thousand times their size in memory.
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
-/// The maximum length of a key with the names of its tables, which each entry repeats.
+/// The maximum length of a key, including the names of its enclosing TOML tables, which each entry
+/// repeats.
 const KEY_BYTES_MAX: usize = 100;
 
 /// One setting in the file.

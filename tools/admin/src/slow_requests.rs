@@ -1,8 +1,9 @@
 //! Names a node's slowest requests, and exports them in Chrome's Trace Event Format, which Perfetto and
 //! `chrome://tracing` read.
 //!
-//! Each request appears as a process. One of a front end has a track with its stages, and one of a core
-//! has a second track with what that core did meanwhile. All begin at the time 0, so that they can be compared.
+//! Each request appears as a process with a track for its stages. A request to a core, unlike one to
+//! the gateway or the HTTP API, has a second track with what that core did meanwhile. All requests
+//! begin at the time 0, so that they can be compared.
 
 use engine::access::{NAMED, core_operations};
 use engine::clock::SystemClock;
@@ -49,7 +50,7 @@ pub(crate) fn ago(nanos: u64) -> String {
     timestamp(SystemClock.wall().saturating_sub(nanos))
 }
 
-/// Returns the nanoseconds for which the core did each thing during a request, the longest first.
+/// Returns the nanoseconds that the core spent on each activity during a request, the longest first.
 pub(crate) fn meanwhile(request: &SlowRequest) -> Vec<(&'static str, u64)> {
     let known = request.activity_ns.iter().sum::<u64>() + request.unrecorded_ns;
     let waited = request.ended.since(request.began).saturating_sub(known);
@@ -74,7 +75,8 @@ fn micros(nanos: u64) -> f64 {
 }
 
 impl Process {
-    /// Begins a request with the track 1, in which one span with these arguments covers all of it.
+    /// Begins the events of a request. Track 1 gets one span with these arguments, which covers the
+    /// whole request.
     fn new(number: usize, what: &str, location: &str, times: [u64; 2], arguments: Value) -> Self {
         let [began, ended] = times;
         let mut process = Self {

@@ -1,5 +1,5 @@
-//! Detects the troubles of one node. The engine reports some itself. This module adds those that
-//! show only over time or outside the cores, such as a disk that is filling up.
+//! Detects the troubles (lasting health problems) of one node. The engine reports some itself. This
+//! module adds those that show only over time or outside the cores, such as a disk that is filling up.
 //!
 //! Every threshold is defined once, here or in the engine. The Prometheus alerts have none of their
 //! own, and only read `quorate_troubles`.

@@ -258,7 +258,8 @@ impl Watch {
 
     /// Returns the number of further nodes that may fail. It is negative if too many have failed.
     pub(crate) fn failures_tolerated(&self) -> Option<i32> {
-        // The last report of a stuck core still counts this node as a working voter.
+        // Subtract one if a core is stuck, because its last report still counts this node as a working
+        // voter.
         Some(self.reading.groups.spare_voters? - i32::from(self.silent_core(STUCK_NS).is_some()))
     }
 
@@ -266,8 +267,8 @@ impl Watch {
         self.verdict_if(self.troubles.iter().any(|trouble| trouble.is_failure))
     }
 
-    /// Returns the verdict without regard to other regions, which would otherwise all be degraded
-    /// because one of them is down.
+    /// Returns the verdict without the troubles that concern other regions. Otherwise one region that
+    /// is down would make all regions count as degraded.
     pub(crate) fn own_verdict(&self) -> Verdict {
         self.verdict_if(self.own_troubles().any(|trouble| trouble.is_failure))
     }

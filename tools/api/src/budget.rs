@@ -24,7 +24,7 @@ enum Party {
     Others,
 }
 
-/// Something for which a write may have to wait.
+/// A destination for whose answer a write may have to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Destination {
     Group(u64),

@@ -1,7 +1,7 @@
 //! The ledger clients through which the API reaches its cluster.
 //!
-//! A client joins the calls that wait into one batch, and sends its batches in order. Reads that
-//! may be slow therefore have clients of their own, and hold up no others.
+//! A client combines its waiting calls into one batch, and sends its batches in order. Reads that may
+//! be slow therefore have clients of their own, so that they delay no other calls.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -64,7 +64,7 @@ pub(crate) struct Clients {
     /// The map of regions, and the address of the gateway that reaches the other regions.
     region: Option<(Region, SocketAddr)>,
     remote: OnceCell<LedgerClient>,
-    /// The clients of single groups that no request is using.
+    /// The idle clients in the pool for requests that address a single group.
     idle: Mutex<Vec<Client>>,
 }
 
@@ -89,13 +89,13 @@ pub(crate) fn unread(error: ClientError) -> Problem {
     }
 }
 
-/// Returns the name under which the rules know the holder of a certificate.
+/// Returns the name by which the region's rules refer to the holder of a certificate.
 pub(crate) fn caller_of(holder: Option<Holder>) -> Option<Caller> {
     holder
         .map(|holder| Caller::new(&holder.to_string()).expect("a certificate's name is a caller's"))
 }
 
-/// Runs a function that blocks on another thread.
+/// Runs a blocking function on another thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
@@ -146,7 +146,7 @@ impl Clients {
         clients[self.turn.fetch_add(1, Ordering::Relaxed) % clients.len()].clone()
     }
 
-    /// Returns a client whose reads miss at most the writes of this many milliseconds.
+    /// Returns a client whose reads are stale by at most this many milliseconds.
     pub(crate) fn fresh(&self, class: Class, ms: u32) -> Result<LedgerClient, Problem> {
         let step = STALENESS_STEPS.into_iter().rfind(|step| *step <= ms);
         let freshness = step.map_or(Freshness::Quorum, Freshness::WithinMs);
@@ -165,7 +165,7 @@ impl Clients {
         if let Ok(client) = from(self.plain(Class::Write)) {
             return Ok(client);
         }
-        // Nodes may have joined since this one has started.
+        // Query the current members, because nodes may have joined since this one started.
         let _alone = self.discovery.lock().await;
         let endpoints =
             Vec::from_iter((self.layout.nodes.iter()).map(|node| Place::from(node.address)));
@@ -195,10 +195,10 @@ impl Clients {
         Ok(client)
     }
 
-    /// Returns the groups and the other regions that keep these ledgers, and whether the events
-    /// must go through the gateway, which alone knows the rules of the region map. That is so for a
-    /// foreign ledger. It is also so for a chain with both a local and an unmapped ledger, because
-    /// the map may be outdated.
+    /// Returns the groups and the other regions that keep these ledgers, and whether the events must go
+    /// through the gateway, which alone routes by the map of regions. They must if a ledger is in
+    /// another region. They also must if a chain has both a local ledger and one that the map lacks,
+    /// because the map may be outdated.
     pub(crate) fn destinations(
         &self,
         ledgers: impl Iterator<Item = u32>,

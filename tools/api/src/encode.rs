@@ -15,7 +15,7 @@ use crate::routes::Statuses;
 /// The type of a change that creates an account.
 pub(crate) const ACCOUNT_CREATED: &str = "account";
 
-/// The member of a row that lists the rows of other groups with the same id.
+/// The JSON member in which a row lists the rows of other groups that have the same id.
 pub(crate) const DUPLICATES: &str = "duplicates";
 
 /// Appends elements between two brackets, with commas between them.

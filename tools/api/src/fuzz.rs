@@ -9,7 +9,7 @@ use crate::{decode, encode};
 /// Gives the bytes to every parser of requests.
 ///
 /// # Panics
-/// Panics if something was accepted, but is read differently after it has been written again.
+/// Panics if an accepted input parses to a different value after it has been encoded again.
 pub fn check(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     for route in ROUTES {

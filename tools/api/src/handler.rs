@@ -545,7 +545,8 @@ fn unsent(error: LedgerClientError) -> Problem {
 }
 
 fn check_rights(holder: Option<Holder>, route: &Route) -> Result<(), Problem> {
-    // Only the cores know whether a node is still a member, so a node's certificate has no rights.
+    // A node's certificate has no rights in this API, because only the cores know whether that node is
+    // still a member.
     let is_allowed =
         |holder: &Holder| !holder.is_node() && engine::access::allows(holder, route.operation);
     match holder.filter(|holder| !is_allowed(holder)) {

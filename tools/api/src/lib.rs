@@ -56,7 +56,8 @@ use crate::handler::Handler;
 use crate::limits::CONNECTIONS_MAX;
 use crate::stopping::Stopper;
 
-/// Returns the HTTP status of a write that was sent and has ended with this error, for the simulator's judge.
+/// Returns the HTTP status of a write that was sent and has ended with this error, for the simulator's
+/// checks.
 #[doc(hidden)]
 #[must_use]
 pub fn status_of_failed_write(error: engine::LedgerClientError) -> u16 {

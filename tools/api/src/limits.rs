@@ -13,7 +13,8 @@ pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
 /// The most events or ids in a request, and the most rows in a reply.
 pub(crate) const ROWS_MAX: usize = 8189;
-/// The most rows that a connection's own thread writes as JSON. A longer reply would delay payments.
+/// The most rows that a connection's own thread writes as JSON. Encoding a longer reply on that thread
+/// would delay payments.
 pub(crate) const INLINE_ROWS_MAX: usize = 256;
 
 /// The memory limit for all reads, and also for all writes to one set of groups or regions.

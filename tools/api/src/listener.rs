@@ -60,7 +60,7 @@ impl Caller {
     }
 }
 
-/// Accepts connections until the stop, and hands them to the threads in turn.
+/// Accepts connections until the API stops, and hands them to the threads in turn.
 pub(crate) async fn accept(
     listener: TcpListener,
     threads: Vec<mpsc::Sender<std::net::TcpStream>>,
@@ -71,7 +71,8 @@ pub(crate) async fn accept(
     // after a second, and is then refused.
     let mut stopped = pin!(async {
         stop.after(Duration::ZERO).await;
-        // Without the filter, only a connection that arrives at the last moment is reset.
+        // An error is ignored, because without the filter only a connection that arrives at the last
+        // moment is reset.
         let _ = SockRef::from(&listener).attach_filter(&WITHOUT_SYN);
         tokio::time::sleep(HANDSHAKE_GRACE).await;
     });

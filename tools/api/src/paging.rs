@@ -4,8 +4,9 @@
 //! the timestamp of the page's last row, and the number of rows with that timestamp which were sent. The next
 //! page begins at that timestamp, and leaves those rows out.
 //!
-//! The gateway shortens a reply so that it does not end between two such rows. More rows may
-//! therefore follow a short reply, if it is short by fewer rows than there are groups.
+//! The gateway shortens a reply so that it does not end between two rows with the same timestamp. A
+//! short reply is thus not always the last: more rows may follow if the shortfall is less than the
+//! number of groups.
 
 use crate::limits::ROWS_MAX;
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
@@ -14,7 +15,8 @@ use crate::records::Record;
 /// The header of a reply that has the cursor of the next page.
 pub(crate) const NEXT_CURSOR: &str = "next-cursor";
 
-/// The most already sent rows that a cursor may skip. Each group has at most one row per timestamp.
+/// The maximum number of rows that a cursor may skip as already sent. Each group has at most one row
+/// per timestamp.
 const SENT_MAX: usize = ROWS_MAX / 2;
 
 /// One page of a list.
@@ -41,7 +43,8 @@ impl Page {
             of.field("timestamp_min"),
             of.field("limit").expect("a list has a limit"),
         );
-        // The only list without an earliest time is that of credit limits, which begins with the newest.
+        // The only list whose filter has no earliest time is that of credit limits, which is sorted
+        // newest first.
         let is_reversed = earliest.is_none() || of.value("reversed", filter) > Some(0);
         let rows = limit.get(filter) as usize;
         let mut page = Self {

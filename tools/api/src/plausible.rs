@@ -1,5 +1,5 @@
-//! Refuses the values that the ledger would take, but that cannot be meant: a time in another unit, a filter
-//! that the ledger would ignore, or one that can select nothing.
+//! Refuses the values that the ledger would accept, but that the caller cannot have intended: a time in
+//! the wrong unit, a filter that the ledger would ignore, or one that can select nothing.
 
 use ledger::limits::TIMESTAMP_MAX;
 use ledger::transfer::Transfer;

@@ -113,7 +113,7 @@ impl Field {
 /// A record of fixed size.
 #[derive(Debug)]
 pub(crate) struct Record {
-    /// The name of its schema in the description.
+    /// The name of its schema in the OpenAPI description.
     pub(crate) name: &'static str,
     pub(crate) bytes: usize,
     pub(crate) fields: &'static [Field],
@@ -134,7 +134,8 @@ impl Record {
         (records.chunks_exact(self.bytes)).filter_map(move |record| Some(field?.get(record)))
     }
 
-    /// Returns the value of a field in one record. That of a switch is its bit, or 0.
+    /// Returns the value of a field in one record. For a `Switch` field, that is its bit if the bit is
+    /// set, and otherwise 0.
     pub(crate) fn value(&self, name: &str, record: &[u8]) -> Option<u128> {
         self.field(name).map(|field| match field.kind {
             FieldKind::Switch(bit) => field.get(record) & u128::from(bit),

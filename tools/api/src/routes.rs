@@ -42,11 +42,13 @@ pub(crate) enum Form {
     Query(&'static Record, &'static Record),
     /// The path names a group, and the reply is one record about it.
     Group(&'static Record),
-    /// The path gives an id, and the reply explains its refusals.
+    /// The path gives an event's id, and the reply explains why the region's rules refused that event.
     Refusals(&'static Record),
-    /// The path names a mark, and the reply is a page of the owners and accounts that have it.
+    /// The path names a mark (a label such as `frozen`), and the reply is a page of the owners and
+    /// accounts that have it.
     Marked,
-    /// The path gives an account or an owner, and the reply lists its totals.
+    /// The path gives an account or an owner, and the reply lists its totals, the running sums that the
+    /// rules limit.
     Totals {
         is_of_owner: bool,
     },

@@ -1,4 +1,4 @@
-//! Serves the routes that concern a region's rules. They block, so they run beside the API's thread.
+//! Serves the routes that concern a region's rules. They block, so they run on a separate thread.
 
 use engine::clock::SystemClock;
 use engine::{Client, ClientError};
@@ -51,9 +51,9 @@ fn unanswered(error: ReadError) -> Problem {
     }
 }
 
-/// Returns a page of the owners and accounts that have a mark. The lower half of a cursor is a
-/// position in a table. Its upper half is 0 for the owners, and otherwise the number of a group
-/// plus 1.
+/// Returns a page of the owners and accounts that have a mark, such as `frozen`. The upper half of a
+/// cursor selects a table: 0 for the owners, or a group's number plus 1 for that group's accounts. The
+/// lower half is a position in that table.
 fn marked(client: &mut Client, groups: u64, name: &str, mut cursor: u64) -> Result<Value, Problem> {
     let mark = Name::new(name).expect("its field has that size");
     let (mut all, mut is_partial) = (Vec::new(), false);
@@ -106,7 +106,7 @@ fn totals(client: &mut Client, groups: u64, id: u128, is_of_owner: bool) -> Resu
     Ok(found.iter().map(one).collect())
 }
 
-/// Returns the JSON list of the explanations for an id.
+/// Returns a JSON list that explains each refusal of the event with this id.
 fn explain(client: &mut Client, groups: u64, id: u128) -> Result<Vec<u8>, Problem> {
     let found = explanation::why(client, groups, id).map_err(unanswered)?;
     if found.is_empty() {

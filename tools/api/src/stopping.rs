@@ -1,4 +1,5 @@
-//! Stops the API without cutting a request, which a proxy would turn into its own error.
+//! Stops the API without cutting off a request in progress, for which a proxy would report an error of
+//! its own.
 
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::Duration;

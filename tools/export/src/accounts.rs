@@ -67,7 +67,7 @@ pub(crate) fn update(
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
-    // The file of a group that has given all of its accounts away is emptied.
+    // If all of a group's accounts have moved to other groups, its file is emptied.
     let newest = newest
         .first()
         .map(|newest| newest.timestamp)

@@ -98,7 +98,7 @@ pub(crate) fn newest_first(
     Ok(paths)
 }
 
-/// Reads the footer of a file. A file that is no Parquet has an empty one.
+/// Reads the footer of a file. For a file that is not Parquet, it returns an empty footer.
 pub(crate) fn footer(path: &Path) -> Result<Footer, ExportError> {
     let file = match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Footer::default()),

@@ -6,9 +6,10 @@
 //! ```
 //!
 //! - A file appears whole or not at all, and is durable before the next one is begun.
-//! - Each file's footer says where it ends. An export therefore continues after an interruption,
-//!   and notices if a restore has removed something that it has exported.
-//! - After a split, a transfer stays with the group that has made it, and an account moves with its ledger.
+//! - Each file's footer records how far the export had got. An export therefore continues after an
+//!   interruption, and notices if a restore has removed rows that were already exported.
+//! - After a group is split, a transfer stays with the group that executed it, and an account moves
+//!   with its ledger.
 //! - The balances are those after the group's last exported transfer, even while payments go on.
 
 mod accounts;
@@ -53,7 +54,8 @@ impl Export {
         Folder::open(dir).map(Self)
     }
 
-    /// Removes the accounts of the groups from this number on, whose splits a restore has undone.
+    /// Removes the exported accounts of the groups from this number on, because a restore has undone
+    /// the splits that created those groups.
     ///
     /// # Errors
     /// Fails if transfers of such a group were exported, or if a file cannot be used.

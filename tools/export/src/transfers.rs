@@ -26,7 +26,8 @@ const FILE_ROWS_MAX: u64 = 1_000_000;
 const PAGE: usize = CHANGES_MAX - 1;
 const DAY_NS: u64 = 86_400_000_000_000;
 
-/// The keys in the footer: the cursors before the first row and of the last, and the last row's time.
+/// The footer's keys for the cursor before the first row, the cursor of the last row, and the last
+/// row's time.
 const AFTER: &str = "quorate.after";
 const LAST: &str = "quorate.last";
 const TIME: &str = "quorate.time";
@@ -165,7 +166,8 @@ pub(crate) fn update(
         source,
         group,
         progress,
-        // The query leaves out the ledgers that the group has given away.
+        // Read at least up to the split, because the query for the newest transfer omits the ledgers
+        // that have moved to other groups.
         newest: newest
             .first()
             .map_or(0, |newest| newest.timestamp.get())

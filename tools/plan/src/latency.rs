@@ -81,13 +81,12 @@ impl Distances {
 
     /// Returns the time until a payment to another region is answered.
     ///
-    /// The payer's region reserves, and then the payee's does. Without a decision cluster, the
-    /// payer's region then posts. A decision cluster is handed the payment by one more local
-    /// commit. On the ordinary route it reserves at the same time as the payee's region, and
-    /// decides in a second visit. On the shortcut, the payee's region sends its vote straight to
-    /// the decision cluster, which decides and answers the payer's region. The payer's region also
-    /// waits for the payee's own answer, which is later if the direct link is slower than the
-    /// detour.
+    /// The payer's region reserves, and then the payee's does. Without a decision cluster, the payer's
+    /// region then posts. With one, handing the payment over costs one more local commit. On the
+    /// ordinary route the decision cluster reserves at the same time as the payee's region, and decides
+    /// in a second round trip. On the shortcut, the payee's region sends its vote straight to the
+    /// decision cluster, which decides and answers the payer's region. The payer's region also waits
+    /// for the payee's own answer, which is later if the direct link is slower than the detour.
     pub(crate) fn payment(&self, payer: Leader, payee: Leader, decider: Option<Leader>) -> u64 {
         let visit = |other: Leader| self.round_trip(payer.site, other.site) + other.commit_us;
         match decider {

@@ -38,7 +38,8 @@ pub struct Cluster {
     pub now: Option<Placement>,
     /// Its planned placement. That is the present one unless another is faster by a tenth.
     pub planned: Placement,
-    /// The reason why no placement survives the loss. The planned one is then only the fastest.
+    /// The reason why no placement survives the failure in `survive`. The planned placement is then
+    /// simply the fastest.
     pub obstacle: Option<String>,
     /// The commands that lead from the present placement to the planned one.
     pub commands: Vec<String>,
@@ -53,7 +54,8 @@ pub struct Placement {
     pub sites: Vec<String>,
     /// The time of a commit.
     pub commit_ms: f64,
-    /// The time of a commit after the worst loss, or `None` if that loss stops the cluster.
+    /// The time of a commit after the worst loss of one failure domain, or `None` if that loss stops
+    /// the cluster.
     pub commit_after_loss_ms: Option<f64>,
 }
 

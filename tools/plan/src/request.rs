@@ -31,7 +31,7 @@ pub struct Cluster {
 pub struct Request {
     /// The regions.
     pub regions: Vec<Cluster>,
-    /// The loss that each region must survive.
+    /// The kind of failure, such as the loss of a site, that each region must survive.
     pub survive: Loss,
     /// The weight of the payments from each region to each other one, up to [`WEIGHT_MAX`]. A missing
     /// weight is 1.
@@ -44,7 +44,7 @@ pub struct Request {
     pub decider_replicas: usize,
     /// The sites that decision clusters may use.
     pub decider_sites: Vec<usize>,
-    /// The loss that each decision cluster must survive.
+    /// The kind of failure that each decision cluster must survive.
     pub deciders_survive: Loss,
 }
 
@@ -55,7 +55,7 @@ pub enum PlanError {
     /// A region may use fewer sites than it is to have replicas.
     #[error("region {0} may use {1} sites, and is to have {2} replicas at different ones")]
     TooFewSites(String, usize, usize),
-    /// No decision cluster survives the loss.
+    /// No placement of a decision cluster survives the required kind of failure.
     #[error("no {} of the known sites keep a majority after the loss of a {}", .0, .1.name())]
     NoDecider(usize, Loss),
     /// The plan depends on a round trip that is neither measured nor follows from coordinates.

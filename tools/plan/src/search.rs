@@ -1,4 +1,5 @@
-//! The two exact searches: for the sites around one leader, and for the best few of many deciders.
+//! The two exact searches: for the replica sites around one leader, and for the best subset of the
+//! candidate decision clusters.
 
 use crate::latency::Distances;
 

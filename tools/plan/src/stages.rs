@@ -64,7 +64,8 @@ fn present(cluster: &Cluster) -> Vec<usize> {
     cluster.nodes.iter().map(|(_, site)| *site).collect()
 }
 
-/// Returns whether the present cost is less than a tenth above the best, which is not worth a move.
+/// Returns whether the best placement saves less than a tenth of the present cost, which is not worth a
+/// move.
 const fn is_close(present: u64, best: u64) -> bool {
     best > present - present / 10
 }
@@ -253,8 +254,9 @@ impl Planner<'_> {
         placements.into_iter().map(name).collect()
     }
 
-    /// Returns the latency of every pair, and the summary of those between regions. Each pair takes
-    /// the best of its payer's `deciders`, and a payer without any decides itself.
+    /// Returns the latency of every pair of payer and payee, and a summary of the pairs in different
+    /// regions. Each pair uses the best of its payer's `deciders`, and a payer without any decides
+    /// itself.
     fn predict(&self, leaders: &[Leader], deciders: &[Vec<Leader>]) -> (Vec<Pair>, Option<Abroad>) {
         let (mut pairs, mut sum, mut weights, regions) = (Vec::new(), 0, 0, &self.request.regions);
         for (payer, payee) in self::pairs(leaders.len()) {
@@ -368,7 +370,7 @@ impl Planner<'_> {
     }
 }
 
-/// Says why no placement of a region survives its loss.
+/// Says why no placement of a region survives the required kind of failure.
 fn obstacle(region: &Cluster, domains: &[usize], loss: Loss) -> String {
     let parts = BTreeSet::from_iter(region.permitted.iter().map(|site| domains[*site])).len();
     let (replicas, sites) = (region.replicas, region.permitted.len());

@@ -59,8 +59,8 @@ pub struct World {
 }
 
 impl World {
-    /// Returns the index of the site with this name in any case, which it adds if it is new. Facts that
-    /// are given replace earlier ones.
+    /// Returns the index of the site with this name, ignoring case, and adds the site if it is new.
+    /// Facts that are given replace earlier ones.
     pub fn add(
         &mut self,
         name: &str,
@@ -88,7 +88,7 @@ impl World {
         at
     }
 
-    /// Returns the index of the site with this name in any case.
+    /// Returns the index of the site with this name, ignoring case.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<usize> {
         self.sites

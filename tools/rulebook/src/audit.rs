@@ -2,7 +2,7 @@
 //!
 //! A *checkpoint* is a time and one hash over the newest record of each group up to that time. Whoever
 //! keeps it outside of the cluster can later prove that no record before that time has changed, even
-//! against somebody who has rewritten a whole chain.
+//! against somebody who has rewritten a group's whole hash chain.
 
 use std::fmt;
 use std::str::FromStr;
@@ -62,7 +62,7 @@ impl Checkpoint {
     }
 }
 
-/// One record in words.
+/// One audit record, described for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Line {
@@ -73,9 +73,10 @@ pub struct Line {
     /// One of `version`, `switch`, `mark`, `unmark`, `mark_owner`, `unmark_owner`, `count`,
     /// `credit_limit`, `refusal`, `release`, `outgoing` and `restore`.
     pub kind: &'static str,
-    /// The caller that has caused the event, which is empty for a switch and for a restore.
+    /// The caller that has caused the event. It is empty for a switch to another version of the rules,
+    /// and for a restore.
     pub client: String,
-    /// The number of the version that has judged the event, or that the record is about.
+    /// The version of the rules under which the event was checked, or that the record is about.
     pub version: u64,
     /// A description of the recorded event.
     pub text: String,

@@ -1,4 +1,5 @@
-//! Looks up which accounts and owners have a mark, and what a customer has used of its totals.
+//! Looks up which accounts and owners have a mark (a label such as `frozen`), and how much a customer
+//! has used of each total (a running sum that a rule limits).
 
 use engine::GroupId;
 use engine::changes::Source;
@@ -46,8 +47,8 @@ pub fn marked(
     }
 }
 
-/// Returns the use of each total in force that can apply to an account or an owner, in a cluster with this
-/// many groups. Returns `None` if there is no such account.
+/// Returns how much an account or an owner has used of each total that is in force and can apply to it,
+/// in a cluster with this many groups. Returns `None` if there is no such account.
 ///
 /// # Errors
 /// Fails if a group does not answer.

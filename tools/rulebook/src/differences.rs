@@ -102,7 +102,8 @@ pub fn warnings(old: Option<&Policy>, new: &Policy, has_tls: Option<bool>) -> Ve
     warnings
 }
 
-/// Warns of the totals that begin at zero, that lose their sums, or whose sums were made under other conditions.
+/// Warns of the totals (running sums per customer) that begin at zero, that lose their sums, or whose
+/// sums were counted under different conditions.
 fn of_totals(old: &Policy, new: &Policy) -> Vec<String> {
     let has_total = |rule: &&Rule| rule.total.is_some();
     let begun = new.rules.iter().filter(has_total).filter_map(|rule| {
@@ -128,7 +129,8 @@ fn of_totals(old: &Policy, new: &Policy) -> Vec<String> {
     begun.chain(dropped).collect()
 }
 
-/// Warns of the marks that cease to have an effect, and of those that no account can have yet.
+/// Warns of the marks (labels such as `frozen`) that cease to have an effect, and of those that no
+/// account can have yet.
 fn of_marks(old: Option<&Policy>, new: &Policy) -> Vec<String> {
     let [before, after] = [old, Some(new)].map(|policy| {
         let mut marks = Vec::new();
@@ -169,7 +171,7 @@ fn of_list_in_a_name(kind: &str, name: &str) -> Option<String> {
         .then(|| format!("{name:?} is the name of one {kind}. For several, write {parts:?}."))
 }
 
-/// Warns of the rules whose held transfers may no longer need a release.
+/// Warns of the rules that hold transfers for review, if those transfers may no longer need a release.
 fn of_holds(old: &Policy, new: &Policy) -> impl Iterator<Item = String> {
     let holds = |rule: &&Rule| !rule.released_by.is_empty();
     let is_ended = move |earlier: &&Rule| {

@@ -2,7 +2,8 @@
 
 /// Reports of cash and of structured deposits, rolling limits, the travel rule and blocked funds.
 pub const UNITED_STATES: &str = include_str!("../files/united-states.toml");
-/// Data of the payer, a list of sanctions, payments that are held for review, and the fields that may leave.
+/// Data of the payer, a list of sanctions, payments that are held for review, and the fields that may
+/// leave the region.
 pub const EUROPEAN_UNION: &str = include_str!("../files/european-union.toml");
 /// Residency, yearly remittances, frozen accounts and copies at three sites.
 pub const INDIA: &str = include_str!("../files/india.toml");

@@ -1,4 +1,5 @@
-//! Explains a refusal: by which rule or missing right, under which version, and with which figures.
+//! Explains why an event was refused: by which rule or missing right, under which version of the rules,
+//! and with which figures.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ pub struct Explanation {
     pub credit_account_id: String,
     /// The amount that it would have moved.
     pub amount: String,
-    /// The number of the version that has judged it.
+    /// The version of the rules under which the event was checked.
     pub version: String,
     /// The approvers of that version.
     pub approved_by: Vec<String>,
@@ -51,7 +52,7 @@ pub struct Explanation {
     /// A description of the rule as that version defined it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_text: Option<String>,
-    /// The demand that the event has failed, with its figures.
+    /// The requirement that the event did not meet, with its figures.
     pub cause: String,
     /// The figures, if a total was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,7 +61,7 @@ pub struct Explanation {
     time: u64,
 }
 
-/// The figures of a total that a transfer would have exceeded.
+/// The figures of a total (a limited running sum per customer) that a transfer would have exceeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Figures {
@@ -120,7 +121,8 @@ impl Explanation {
     }
 }
 
-/// Says which demand a transfer has failed at this time. `rule` is `None` if a right was missing.
+/// Says which requirement a transfer did not meet at this time. `rule` is `None` if a right was
+/// missing.
 pub(crate) fn cause(cause: Cause, rule: Option<&Rule>, facts: &Facts, time: u64) -> String {
     match (cause, rule.and_then(|rule| rule.total)) {
         (Cause::Total { used }, Some(total)) => format!(
@@ -178,7 +180,7 @@ fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
     }
 }
 
-/// The versions that explanations have needed so far.
+/// A cache of the versions of the rules that explanations have needed so far.
 #[derive(Default)]
 pub(crate) struct Versions(BTreeMap<u64, Accepted>);
 
@@ -241,7 +243,8 @@ impl Versions {
 }
 
 /// Explains every refusal of an event with this id by a rule or for a missing right, in a cluster with
-/// this many groups. An event that may be sent again, such as an account, has its first refusal explained.
+/// this many groups. For an event that may be sent again, such as the creation of an account, it
+/// explains the first refusal.
 ///
 /// A refusal that left the transfer's id usable is not indexed by that id. If the lookup finds
 /// nothing, the newest 10,000 audit records of each group are therefore scanned.
@@ -250,7 +253,7 @@ impl Versions {
 /// Fails if a group does not answer.
 pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explanation>, ReadError> {
     let (mut versions, mut found) = (Versions::default(), Vec::new());
-    // After a split, both groups have the earlier records.
+    // Skip duplicates, because after a split both groups have the earlier records.
     let (groups, mut seen) = (stored::directory(source, groups)?.groups(), BTreeSet::new());
     for group in 0..groups {
         let reply = source.query(GroupId(group), GET_REFUSALS, &id.to_le_bytes())?;

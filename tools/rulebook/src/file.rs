@@ -108,7 +108,8 @@ impl File {
         self.version.policy()
     }
 
-    /// Checks that each total of an owner lies in one of a cluster's groups.
+    /// Checks that each rule with a running sum per owner covers only ledgers of a single group, in a
+    /// cluster with this many groups.
     ///
     /// # Errors
     /// Returns the first rule for which that is not so.

@@ -1,4 +1,4 @@
-//! The text forms of approvers' keys and of the signatures that lie beside a file.
+//! The text forms of approvers' keys, and of the signatures that are stored next to a file of rules.
 //!
 //! A private key is PKCS #8 in PEM, as `openssl genpkey -algorithm ed25519` writes it too. A file of
 //! signatures has one line for each: the public key and the signature together in base64.
@@ -65,7 +65,7 @@ pub fn signatures_text(signatures: &[Signature]) -> String {
         .collect()
 }
 
-/// Reads a file of signatures. Approvers who sign apart may join their files in any order.
+/// Reads a file of signatures. Approvers who sign separately may concatenate their files in any order.
 ///
 /// # Errors
 /// Returns the number of the first line that is no signature, or that is one too many.

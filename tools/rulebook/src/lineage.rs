@@ -32,21 +32,23 @@ struct Count {
     current: [u64; 2],
 }
 
-/// The versions of one group, and their relation to the policy that is tried.
+/// The versions of the rules that one group has accepted, and their relation to the policy that is
+/// being tried on past transfers.
 #[derive(Default)]
 pub(crate) struct Lineage {
     editions: BTreeMap<u64, Edition>,
     /// The numbers of the version in force and of the newest.
     current: [u64; 2],
     tables_made: usize,
-    /// The number of the table that each rule of the policy has or would get.
+    /// The number of the table of sums that each rule of the policy has or would get.
     tables: Vec<usize>,
-    /// The counts by their ids.
+    /// The manual additions to totals, by their ids.
     counts: BTreeMap<u128, Count>,
 }
 
 impl Lineage {
-    /// Reads a group's trail, and adds the marks of its versions to `marks`.
+    /// Reads a group's audit trail, and adds to `marks` the account labels that its versions of the
+    /// rules name.
     pub(crate) fn read(
         source: &mut impl Source,
         group: u64,
@@ -78,7 +80,8 @@ impl Lineage {
             };
             let (tables, mut all) = (lineage.tables_for(version.policy()), marks.clone());
             version.policy().add_marks(&mut all);
-            // With more marks, the cluster would not take the policy at all.
+            // Skip a version that exceeds the limit on marks, because the cluster would then not accept
+            // the policy at all.
             if all.len() <= MARKS_MAX {
                 *marks = all;
                 let (judge, hash) = (Judge::new(version.policy().clone(), marks), version.hash());
@@ -159,7 +162,7 @@ impl Lineage {
         let earlier = numbered
             .clone()
             .take_while(|id| self.counts.contains_key(id));
-        // At level 5 these ids were derived from the version's hash, and not from a counter.
+        // At format level 5 these ids are derived from the version's hash, and not from a counter.
         let of_versions = (self.editions.values()).map(|one| count_id(&one.hash, customer, name));
         let is_in_sum = |count: &&Count| {
             let mut editions = count

@@ -1,4 +1,5 @@
-//! Reads what has happened in a group as the rules saw it, by joining its changes with its audit trail.
+//! Reconstructs a group's past transfers as the rules saw them, by joining the group's stream of
+//! changes with its audit trail.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -25,7 +26,7 @@ pub(crate) enum TransferStep {
     Ended(u128),
 }
 
-/// A transfer of the past, with its accounts' marks as they were then.
+/// A past transfer, with the marks (labels such as `frozen`) that its accounts had then.
 pub(crate) struct Happening {
     pub(crate) time: u64,
     /// The number of the version that was in force, or 0.
@@ -34,7 +35,7 @@ pub(crate) struct Happening {
     pub(crate) facts: Facts,
 }
 
-/// The marks and the version in force, as far as the trail has been followed.
+/// The marks and the version of the rules in force, at the current position in the audit trail.
 struct Follower<'a> {
     records: VecDeque<Recorded>,
     names: &'a [String],
@@ -91,8 +92,8 @@ impl Follower<'_> {
 }
 
 impl Happening {
-    /// Returns what a change means to the rules, unless it is no step of a transfer. `marks_of` returns the
-    /// marks of an account and its owner.
+    /// Converts a change to the form in which the rules see it, or returns `None` if it is not a step
+    /// of a transfer. `marks_of` returns the marks of an account and its owner.
     pub(crate) fn of(
         event: &ChangeEvent,
         version: u64,
@@ -149,7 +150,8 @@ pub(crate) fn replay(
     marks: &[String],
     mut each: impl FnMut(&Happening),
 ) -> Result<(), ReadError> {
-    // A total goes on over a split, so the group that has a ledger now replays all of its past.
+    // A rule's running sum continues across a split of the group, so a ledger's whole past is replayed
+    // for the group that has the ledger now.
     let directory = source.reassignments(GroupId(group))?;
     let mut each = |one: &Happening| {
         if directory

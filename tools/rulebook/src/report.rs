@@ -1,4 +1,4 @@
-//! Lists what the rules with `report` say must be reported for one day.
+//! Lists the transfers and sums of one day that must be reported under rules with the key `report`.
 //!
 //! Only money that has moved counts: single-phase transfers, posts, and outgoing transfers that were
 //! posted. Each is judged by the version that was in force at its time.
@@ -45,7 +45,7 @@ impl Day {
         ends.fold(self.times.end, u64::max)
     }
 
-    /// Returns the times of the transfers that the day's sums can have.
+    /// Returns the time range of the transfers that can count towards the day's sums.
     fn summed(&self, total: &Total) -> Range<u64> {
         let calendar = &total.sum.calendar;
         if let Some(length) = rolling_length(total) {

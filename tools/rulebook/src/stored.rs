@@ -1,4 +1,4 @@
-//! Reads the versions and the audit trail that a cluster has stored.
+//! Reads the versions of the rules and the audit trail that a cluster has stored.
 
 use engine::changes::Source;
 use engine::{ClientError, GroupId};
@@ -24,7 +24,7 @@ pub enum ReadError {
     /// The audit trail is a valid hash chain, but does not match the checkpoint.
     #[error("the records up to {0} are not those of the checkpoint")]
     NotTheCheckpoint(String),
-    /// A group has given an answer that this version cannot read.
+    /// A group has given an answer that this release of the program cannot read.
     #[error("the answer of group {0} is malformed; use the version that the nodes run")]
     Malformed(u64),
 }
@@ -134,7 +134,7 @@ pub struct Recorded {
     pub position: u64,
     /// The time of the record, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// The number of the version that has judged the event, or that the record is about.
+    /// The version of the rules under which the event was checked, or that the record is about.
     pub version: u64,
     /// The record's hash.
     pub hash: Hash,
@@ -155,11 +155,11 @@ impl Recorded {
     }
 }
 
-/// Passes each record of a group's trail to `each`, from the newest to the oldest, and verifies that
-/// each is the one that its successor names.
+/// Passes each record of a group's audit trail to `each`, from the newest to the oldest, and verifies
+/// that each has the hash that its successor stores.
 ///
 /// # Errors
-/// Returns `Tampered` at the first record that is not.
+/// Returns `Tampered` at the first record whose hash differs.
 pub fn trail(
     source: &mut impl Source,
     group: u64,
@@ -198,7 +198,8 @@ pub(crate) fn newest_records(
     Ok(())
 }
 
-/// Returns the directory of a cluster that has this many groups unless some were split.
+/// Returns the cluster's directory, which assigns ledgers to groups. `groups` is the number of groups
+/// to assume if none was split.
 pub(crate) fn directory(source: &mut impl Source, groups: u64) -> Result<Directory, ReadError> {
     Ok(source
         .reassignments(GroupId(0))?

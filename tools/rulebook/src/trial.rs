@@ -20,7 +20,7 @@ use crate::lineage::Lineage;
 use crate::past::{self, Happening, TransferStep};
 use crate::stored::ReadError;
 
-/// A caller that no file can name.
+/// A caller that no file of rules can name.
 const UNKNOWN: Caller = Caller::new("unknown").expect("it is a name");
 
 /// A transfer that the policy would have refused.
@@ -33,11 +33,12 @@ pub struct Refused {
     pub time_ns: u64,
     /// The name of the rule.
     pub rule: String,
-    /// The demand that it fails, with its figures.
+    /// The requirement that the transfer does not meet, with its figures.
     pub cause: String,
 }
 
-/// The part of a customer's present sum that the nodes have not counted in a total.
+/// The part of a customer's present sum that the nodes have not counted in a rule's total (its running
+/// sum).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Used {

@@ -1,4 +1,5 @@
-//! Tests the reader of files, and the readers of a cluster against real ledgers in memory.
+//! Tests the parser of rule files, and tests the code that reads a cluster against real ledgers in
+//! memory.
 
 mod bank;
 mod files;

@@ -62,7 +62,7 @@ fn a_trial_refuses_exactly_what_the_rules_would_have() {
         Bank::open(356),
     );
     ruled.put(&file);
-    // This version knows the mark, and its rule matches nothing.
+    // This version of the rules names the mark `frozen`, but its rule matches no transfer.
     let harmless =
         "[[rule]]\nname = 'x'\nwhen = { codes = [9], debit_marks = ['frozen'] }\nrefuse = true\n";
     plain.put(&signed(
@@ -334,7 +334,8 @@ impl Source for Tampered<'_> {
     }
 }
 
-/// Returns a bank whose trail has a version, its switch, 49 marks and 49 refusals.
+/// Returns a bank whose audit trail records a version of the rules, the switch to that version, 49
+/// marks and 49 refusals.
 fn with_trail(first_account: u128) -> Bank {
     let mut bank = Bank::open(356);
     bank.put(&signed(INDIA));

@@ -1,4 +1,5 @@
-//! The actions of an operator on single nodes, drawn among the other faults.
+//! The actions of an operator on single nodes, which the simulator draws at random along with the
+//! faults.
 //!
 //! - Actions are drawn from seed [`FIRST_SEED`] on, so that lower seeds keep their faults.
 //! - [`Kind`] is a released enum that cannot grow. An action is therefore allowed in the runs that
@@ -24,7 +25,8 @@ use crate::node::Ending;
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// The lowest seed whose runs have operator actions and the checks of health and levels.
+/// The lowest seed whose runs have operator actions, and check the reported health and the format
+/// levels.
 pub const FIRST_SEED: u64 = 9_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -35,7 +37,7 @@ pub(crate) const STEP_NS: u64 = 50 * MILLISECOND;
 const ODDS: u64 = 300;
 /// The time for which disks hang. It exceeds the time within which a stall must be reported.
 const HANG_NS: u64 = 12 * SECOND;
-/// The time for which clients are idle after a founder has started late.
+/// The time for which clients are idle after a founding node has started late.
 const IDLE_NS: u64 = 6 * SECOND;
 
 /// Something that an operator does, or a failure that needs more than one node.
@@ -48,9 +50,10 @@ pub enum Action {
     AcceptLoss,
     /// A copy of a node's folder is started on another machine, and runs for a while.
     StartTwice,
-    /// A node is started once with too few descriptors, mappings or rights.
+    /// A node is started once with too few file descriptors, memory mappings or permissions.
     StartShort,
-    /// All nodes of a cluster die, and each finds a different chapter of one group damaged.
+    /// All nodes of a cluster die, and each finds a different chapter (an immutable state file) of one
+    /// group damaged.
     BadChapters,
     /// The disks of all nodes of a cluster are replaced in turn, and formatted by the newest
     /// version.
@@ -106,7 +109,7 @@ impl Action {
 pub(crate) struct Flags {
     pub(crate) is_disk_lost: bool,
     accepts_loss: bool,
-    /// The level of the version that formatted the node's folder.
+    /// The format level of the release that formatted the node's folder.
     pub(crate) level: u8,
     /// The resource that runs out, and the number of files that can be opened before it does.
     shortage: Option<(Shortage, u64)>,
@@ -162,9 +165,10 @@ impl World {
         self.has_actions() && self.plan.asked.faults.contains(&action.comes_with())
     }
 
-    /// Returns the feature level with which the clusters of this run were formatted. Half of the
-    /// runs that replace disks use the previous level, unless they have membership changes, which
-    /// set a level. Runs with reservations use level 4.
+    /// Returns the format level with which the clusters of this run were formatted. Half of the runs
+    /// that replace disks use the previous level, unless they have membership changes, which set a
+    /// level. Runs whose cross-group transactions use the older protocol with reservations have
+    /// level 4.
     pub(crate) fn founding_level(&self) -> u8 {
         let plan = &self.plan;
         if plan.has_reservations() {
@@ -177,7 +181,7 @@ impl World {
         LEVEL - u8::from(is_older)
     }
 
-    /// Starts the nodes of a new world. In some runs the last founder starts after the first
+    /// Starts the nodes of a new world. In some runs the last founding node starts after the first
     /// election, while the clients are idle.
     pub(crate) fn start_founders(&mut self) -> Result<(), Broken> {
         let mut chance = Chance::named(self.plan.seed, "late founder");

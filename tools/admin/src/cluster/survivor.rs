@@ -54,8 +54,8 @@ pub(super) fn advice<'a>(
     survivors.into_iter().map(describe).collect()
 }
 
-/// Returns the replica with the most up-to-date log, if enough voters answer to form a quorum but
-/// damage keeps them from it.
+/// Returns the replica with the most up-to-date log, if a quorum of voters answers but too many of them
+/// have lost data for the group to go on.
 fn survivor<'a>(
     replicas: &BTreeMap<u32, &'a ReplicaStatus>,
     members: u32,
@@ -64,8 +64,9 @@ fn survivor<'a>(
     let (node, best) = all.max_by_key(|(_, one)| (one.last_term.unwrap_or(one.term), one.last))?;
     let is_voter = |node: &u32| best.voters.as_ref().is_none_or(|all| all.contains(node));
     let voters = || replicas.iter().filter(|(node, _)| is_voter(node));
-    // A replica that lost log entries counts if there is a leader, which can repair it alone. One
-    // that lost its votes does not count, because repairing it needs a quorum.
+    // A replica that lost log entries counts towards the quorum if there is a leader, which can repair
+    // it alone. One that lost the record of its votes does not count, because repairing it needs a
+    // quorum.
     let is_led = voters().any(|(_, one)| one.role == "leader");
     let counts = |one: &ReplicaStatus| match one.damage.as_deref() {
         Some("votes") => false,

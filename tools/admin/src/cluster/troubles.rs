@@ -1,4 +1,4 @@
-//! Collects the troubles of a cluster for `quorate status`.
+//! Collects the troubles (lasting health problems) of a cluster for `quorate status`.
 //!
 //! The nodes report some troubles themselves. Others appear only when their answers are compared.
 
@@ -210,8 +210,8 @@ fn of_sites(answers: &[Answered]) -> Option<Finding> {
     ))
 }
 
-/// Reports a node whose object store is not that of another node. The backup would be split between
-/// the stores whenever the leaders change.
+/// Reports a node that uses a different object store than another node. The backup would be split
+/// between the stores whenever the leaders change.
 fn of_stores(answers: &[Answered]) -> Option<Finding> {
     let pages = answers
         .iter()
@@ -239,7 +239,8 @@ fn of_stores(answers: &[Answered]) -> Option<Finding> {
     ))
 }
 
-/// Reports a node whose store has the right identity, but does not get the leader's restore points.
+/// Reports a node whose object store is only a copy of the leader's: it has the same identity, but does
+/// not get the new restore points.
 fn of_copied_store(answers: &[Answered]) -> Option<Finding> {
     let mut pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
     let page = pages.find(|page| {

@@ -1,7 +1,7 @@
 //! The console's page of the whole bank: a world map with each region's health and links, and a table.
 //!
-//! The map shows the links of one region, which is the own one unless the query selects another,
-//! because the 190 links of twenty regions would cover it.
+//! The map shows the links of only one region, because the 190 links of twenty regions would cover it.
+//! That region is this node's, unless the query selects another.
 
 use engine::region::bank::{Bank, Health, RegionView};
 use maud::{Markup, html};

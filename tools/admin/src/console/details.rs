@@ -110,7 +110,8 @@ pub(super) fn node(view: &View<'_>) -> Markup {
     }
 }
 
-/// Returns the cards that say where the history is, and what reading and storing it has cost.
+/// Returns the cards that say where past transfers are stored, and what reading and storing them has
+/// cost.
 fn history(counters: &Counters) -> Markup {
     let row = |name: &str, value: String| html! { tr { th scope="row" { (name) } td { (value) } } };
     let locations = html! {

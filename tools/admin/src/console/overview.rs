@@ -73,7 +73,7 @@ fn tiles(view: &View<'_>) -> Markup {
     }
 }
 
-/// Returns the used fraction and the name of the disk or table that is nearest to its limit.
+/// Returns the used fraction and the name of the disk or ledger table that is nearest to its limit.
 fn fullest(view: &View<'_>) -> (f64, String) {
     let disks = view.nodes.iter().filter_map(|node| {
         Some((

@@ -42,7 +42,8 @@ pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
         .chunk_by(|one, other| one.0.what == other.0.what)
         .collect();
     let verdict = match view.watch.verdict() {
-        // Only a group's leader reports that its writes stall.
+        // Consider the troubles of all nodes, because only a group's leader reports that its writes
+        // stall.
         _ if found.iter().any(|found| kinds::halts(&found.0.what)) => Verdict::Unavailable,
         Verdict::Healthy if found.iter().any(|found| found.0.is_failure) => Verdict::Degraded,
         verdict => verdict,

@@ -135,7 +135,8 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     if info.si_code != libc::SI_TIMER || !IS_ON.load(Acquire) {
         return;
     }
-    // SAFETY: The signal is a timer's, so it has a value, and its overrun lies where `si_uid` reads.
+    // SAFETY: The signal comes from a timer, so it has a value, and its overrun count is at the offset
+    // that `si_uid` reads.
     let (thread, overrun) = unsafe { (info.si_value().sival_ptr.addr(), info.si_uid()) };
     let mut record = [0; HEAD_WORDS + FRAMES_MAX];
     let length = HEAD_WORDS + walk(&mut record[HEAD_WORDS..]);

@@ -18,7 +18,7 @@ const PROGRAM: &str = "/proc/self/exe";
 /// The offset of the entry point's address in the header of a 64-bit ELF file.
 const ENTRY_OFFSET: u64 = 24;
 
-/// The names of the running program, which take memory in proportion to its debug information.
+/// The function names of the running program, which take memory in proportion to its debug information.
 pub(super) struct Symbols {
     /// The program's debug information, and the distance by which the system has moved its addresses.
     program: Option<(Loader, usize)>,

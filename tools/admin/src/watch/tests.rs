@@ -134,8 +134,8 @@ fn a_core_with_rare_heartbeats_does_not_stand_still() {
 
 #[test]
 fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
-    /// A kind of trouble and a function that provokes it. The function receives the second, and 0
-    /// to stay just within the threshold or 1 to cross it.
+    /// A kind of trouble and a function that provokes it. The function receives the number of the
+    /// current second, and either 0 to stay just within the threshold or 1 to cross it.
     type Sample = (&'static str, fn(&mut NodeReading, u64, u64));
     const fn space(used_bytes: u64) -> Space {
         Space {

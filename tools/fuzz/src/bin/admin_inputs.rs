@@ -22,7 +22,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = quantity::parse_cluster(&text);
     let zone = instants::parse_zone(&text).unwrap_or(jiff::tz::TimeZone::UTC);
     if let Ok(moment) = instants::parse_instant(&text).and_then(|it| it.resolve(&zone, 1 << 60)) {
-        // A day that a zone has skipped is empty.
+        // The range is empty for a day that the time zone has skipped.
         assert!(moment.first <= moment.last + 1);
     }
 });

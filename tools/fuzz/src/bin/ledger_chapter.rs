@@ -1,5 +1,5 @@
-//! Fuzzes chapters that are corrupt but have valid checksums: a restore must fail or yield a
-//! working ledger, and never panic.
+//! Fuzzes chapters (immutable files of ledger state) that are corrupt but have valid checksums: a
+//! restore must fail or yield a working ledger, and never panic.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Fuzzes the heads of index volumes and the record of progress, with valid checksums: reads must
-//! not panic.
+//! Fuzzes the heads of volumes (index files for old transfers) and the saved progress of their
+//! maintenance, with valid checksums: reads must not panic.
 
 #![no_main]
 

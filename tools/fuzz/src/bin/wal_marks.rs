@@ -1,4 +1,5 @@
-//! Fuzzes the opening of a log whose watermarks were changed and given valid checksums.
+//! Fuzzes the opening of a log whose watermarks, which record how far it was durable, were changed and
+//! given valid checksums.
 //!
 //! It also fuzzes the parsers of the list of unchanged chapters and of archive file names.
 

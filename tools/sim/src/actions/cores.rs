@@ -13,10 +13,11 @@ use crate::plan::log_keys;
 use crate::verdict::Broken;
 use crate::world::{self, World};
 
-/// The lowest seed with changes of cores.
+/// The lowest seed whose runs change a node's number of cores.
 pub(crate) const FIRST_SEED: u64 = super::FIRST_SEED + 700_000;
 pub(crate) const CORES_MAX: u16 = 4;
-/// The share of the drawn faults that are replaced by a change, in permille.
+/// The share of the drawn faults that are replaced by a change of a node's number of cores, in
+/// permille.
 const ODDS: u64 = 250;
 
 /// Returns whether a seed has changes of cores, which the seeds from 700,000 to 799,999 of each million do.
@@ -57,7 +58,7 @@ impl World {
         };
         let disks =
             Vec::from_iter((0..to).map(|core| world::disk(plan, &mut self.chance, number, core)));
-        // The copy takes no simulated time.
+        // Copying the logs takes no simulated time.
         disks.iter().for_each(|disk| disk.set_latency_ns(0, 0));
         let open = |disks: &[MemoryDisk], core: u16| {
             // No process has this incarnation, so the new logs' keys get a salt of their own.

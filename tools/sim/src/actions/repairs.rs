@@ -1,4 +1,5 @@
-//! Actions after which a cluster must repair itself: moved folders, lost disks and bad chapters.
+//! Actions after which a cluster must repair itself: moved folders, lost disks and damaged chapters
+//! (immutable files of a group's state).
 //!
 //! Each begins only in a cluster without other damage and keeps a good copy of every committed
 //! entry, so nothing may be lost. Faults of processes, networks and clocks continue meanwhile.
@@ -35,7 +36,7 @@ pub(super) enum Repair {
     Accepting { node: usize, at: u64 },
     /// These nodes get new disks next, each when the one before has recovered.
     Replacing(Vec<usize>),
-    /// A copy runs instead of this node's folder.
+    /// The node runs on a copy of its folder, and this is the original.
     StandingIn(Original),
 }
 

@@ -1,4 +1,4 @@
-//! A copy of a stopped node's folder that runs instead of it, until the original is started again.
+//! Runs a node on a copy of its folder for a while, and then starts it on the original folder again.
 //!
 //! The original then lacks entries that were acknowledged under its node's number, although its disk
 //! shows no sign of a loss. The leader must send it those entries again.
@@ -24,7 +24,8 @@ pub(super) struct Original {
     node: usize,
     disks: Vec<MemoryDisk>,
     stores: Vec<MemoryStore>,
-    /// The earliest time at which it is put back while faults go on.
+    /// The earliest time at which the node returns to this folder, as long as faults are being
+    /// injected.
     returns_at: u64,
 }
 

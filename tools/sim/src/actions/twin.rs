@@ -14,7 +14,8 @@ use crate::world::World;
 /// The first incarnation number of copies. No regular process of a node reaches it.
 const INCARNATIONS: u64 = 1 << 40;
 
-/// The second process of a node. It runs on the machine of a client, and takes a turn at each step.
+/// The second process of a node. It runs on the machine of a client, and its event loop runs once in
+/// each step.
 pub(super) struct Twin {
     node: Node,
     original: usize,
@@ -65,7 +66,8 @@ impl World {
         true
     }
 
-    /// Lets the copy take a turn, and checks that it has no peer and would serve no client.
+    /// Runs the second process's event loop once, and checks that the process has no peer and would
+    /// serve no client.
     pub(super) fn step_twin(&mut self) -> Result<(), Broken> {
         let now = self.now;
         self.actions.twin.take_if(|twin| twin.ends_at <= now);
