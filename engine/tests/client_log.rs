@@ -23,7 +23,7 @@ impl log::Log for Lines {
 
     fn log(&self, record: &log::Record<'_>) {
         let line = record.args().to_string();
-        // The differential test sends such chains too, from its own thread.
+        // Ignore the lines from the differential test's thread, which sends such chains too.
         let thread = std::thread::current();
         let is_ours = !thread
             .name()

@@ -169,7 +169,8 @@ impl Pair {
         self.same("change", &rows[0], &rows[1]);
     }
 
-    /// Lets some timeouts pass. An idle group has no write that would process its expiries.
+    /// Advances the clock beyond some timeouts, and sends an invalid transfer to every ledger, because
+    /// an idle group would not process its expiries.
     fn let_time_pass(&mut self) {
         for cluster in [&mut self.one, &mut self.several] {
             cluster.wall += 1_400_000_000_000;

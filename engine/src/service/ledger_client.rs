@@ -132,7 +132,8 @@ impl LedgerClient {
         self.reader.directory_version() as usize
     }
 
-    /// Returns the directory by which recent writes were routed, if any ledger was reassigned.
+    /// Returns the directory (the assignment of ledgers to groups) by which recent writes were routed,
+    /// if any ledger was reassigned.
     #[doc(hidden)]
     #[must_use]
     pub fn known_directory(&self) -> Option<Arc<ledger::directory::Directory>> {
@@ -204,9 +205,10 @@ impl LedgerClient {
         Self { caller, ..self }
     }
 
-    /// Returns a client with the same connections whose lookups return a row for each group that has an id,
-    /// in the order of the groups. Other lookups return only the first. Duplicates are left out if the reply
-    /// has no room for them, which needs thousands of ids in one call, or if a gateway runs an earlier release.
+    /// Returns a client with the same connections whose lookups return one row from each group that has
+    /// the requested id, in the order of the groups. Ordinary lookups return only the first row. The
+    /// further rows are left out if a gateway runs an earlier release, or if the reply has no room for
+    /// them, which happens only with thousands of ids in one call.
     #[must_use]
     pub fn with_duplicates(self) -> Self {
         Self {

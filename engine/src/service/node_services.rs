@@ -10,8 +10,8 @@
 //! region::survey     region-survey   is a region
 //! ```
 //!
-//! The first four are procedures, which the simulator runs too. None of the threads is awaited at a stop,
-//! because they have no durable state.
+//! The first four services are `async` procedures, which the simulator runs too. A stopping node waits
+//! for none of the threads, because they have no durable state.
 
 mod reassignments;
 mod rules;
@@ -67,7 +67,7 @@ pub(crate) fn start(
                 }
             },
         )?);
-        // A new map of regions must not leave an open payment without its decision cluster, so the
+        // A new map of regions must not remove the cluster that decides an open payment, so the map's
         // file is read directly after each count of the open payments.
         let mut file = MapFile::new(region, layout, node);
         threads.push(ServiceThread::start(

@@ -36,11 +36,12 @@ const TOUCHED_BYTES: usize = 2 << 20;
 /// After each step the thread sleeps for this many times its duration.
 const RESTS: u32 = 3;
 
-/// Transfers that have not been written to a chapter yet may use `1 / MEMORY_SHARE` of the memory.
+/// Transfers that have not been written to a chapter (an immutable file of transfers) yet may use
+/// `1 / MEMORY_SHARE` of the memory.
 const MEMORY_SHARE: u64 = 8;
-/// The default cap per core on memory for transfers that are not in a chapter yet. At full load it
-/// covers several times the longest pause between two chapters. A follower may need half as much
-/// again, and still stays below a gigabyte.
+/// The default cap per core on memory for transfers that are not in a chapter file yet. At full load it
+/// lasts several times as long as the longest pause between writing two chapters. A follower may need
+/// 50 % more, which is still below a gigabyte.
 const CORE_BYTES: u64 = 512 << 20;
 /// Memory of a transfer that is not yet in a chapter file: its row, its balances and its index
 /// entries.
@@ -191,7 +192,8 @@ fn fill(ready: &Sender<MmapMut>, requested: &Receiver<ChunkRequest>, plan: Plan)
         let Ok(chunk) = MmapMut::map_anon(CHUNK_BYTES) else {
             return;
         };
-        // Only hints: without them pages are small, or are touched when they are written.
+        // These calls are only hints. If they fail, the pages are small, or are faulted in when they
+        // are first written.
         let _ = chunk.advise(Advice::HugePage);
         for start in (0..CHUNK_BYTES).step_by(TOUCHED_BYTES) {
             let before = SystemClock.now();

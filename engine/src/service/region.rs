@@ -60,12 +60,13 @@ pub struct Region {
 
 #[derive(Debug)]
 struct RegionState {
-    /// The number of changes to the map, the order of the deciders and the routes so far.
+    /// The number of changes so far to the map of regions, the order of the decision clusters and the
+    /// routes.
     changes: AtomicU64,
     findings: Mutex<Findings>,
 }
 
-/// The knowledge about the bank that the threads of one node share.
+/// The knowledge about all regions that the threads of one node share.
 #[derive(Debug)]
 pub(crate) struct Findings {
     map: Arc<Regions>,
@@ -98,7 +99,7 @@ impl Region {
     /// Reads the map; `tls` are the region's certificates, not the node's.
     ///
     /// # Errors
-    /// `Region`, with the error in the map and its line.
+    /// Returns `Region` with the map's error and its line number.
     pub fn open(path: &Path, tls: Tls) -> Result<Self, EngineError> {
         let map = Arc::new(read_map(path)?);
         let findings = Findings {
@@ -145,7 +146,7 @@ impl Region {
         region
     }
 
-    /// Changes the map, the order of the deciders or the routes for all threads.
+    /// Changes the map of regions, the order of the decision clusters or the routes for all threads.
     fn change(&self, change: impl FnOnce(&mut Findings)) {
         change(&mut self.findings());
         self.shared.changes.fetch_add(1, Ordering::Release);
@@ -285,7 +286,7 @@ impl Region {
 /// Reads a map of regions from a file.
 ///
 /// # Errors
-/// `Region`, with the error in the map and its line.
+/// Returns `Region` with the map's error and its line number.
 pub fn read_map(path: &Path) -> Result<Regions, EngineError> {
     let error_of = |source| EngineError::Region {
         path: path.to_owned(),

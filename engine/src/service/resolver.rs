@@ -2,8 +2,9 @@
 //! [`Server`](crate::Server) does that by itself.
 //!
 //! The resolver completes cross-group transactions whose coordinator has disappeared. The node's other
-//! background services run with it: they carry new versions of the rules to all groups, and in a region
-//! they check the payments with other regions, follow the map's file and survey the bank.
+//! background services run with it, and carry new versions of the rules to all groups. In a region they
+//! also check the payments with other regions, watch the file with the map of regions, and collect all
+//! regions' reports.
 
 use std::io;
 

@@ -62,8 +62,8 @@ const BARRIERS: Ask = Ask {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Periods {
     pub(crate) usual: u64,
-    /// The period under a sustained light load, where requests make up all of the store's cost. It
-    /// is 0 if the usual period holds for every load.
+    /// The period under a sustained light load, at which the fees for requests make up all of the
+    /// object store's cost. It is 0 if the usual period holds for every load.
     pub(crate) light: u64,
 }
 
@@ -80,13 +80,15 @@ pub(crate) type NodeStore = Enforced<Guard<Remote>>;
 #[derive(Clone)]
 pub(crate) struct RestorePoints {
     pub(crate) layout: Layout,
-    /// The number of cores that restore points name. It is the same on every node.
+    /// The number of cores with which the cluster was founded, which restore points record. It is the
+    /// same on every node.
     pub(crate) founding_cores: u16,
     pub(crate) node: NodeId,
     pub(crate) tls: Option<Tls>,
     pub(crate) cold: ColdOptions,
     pub(crate) expectation: Expectation,
-    /// The keys of the store. Without them, the keys of the folder encrypt it, if there are any.
+    /// The keys of the object store. Without them, the store is encrypted with the data folder's keys,
+    /// if there are any.
     pub(crate) cold_keys: Option<FileKeeper>,
     pub(crate) folder_keys: Option<FolderKeys>,
     pub(crate) periods: Periods,
@@ -157,7 +159,8 @@ impl RestorePoints {
 
     /// Fails unless this node may write into its store.
     pub(crate) fn check_store(&self, client: &mut Client) -> Result<(), Obstacle> {
-        // After a linearizable read, a new leader has applied every version of the rules.
+        // Do a linearizable read first, so that a new leader has applied every version of the rules
+        // that may forbid this store.
         let is_current = client.request_all(&[BARRIERS]).pop().flatten().is_some();
         match client.placement_of(self.node).filter(|_| is_current) {
             Some(placement) if placement.withholds_uploads => Err(Obstacle::Store(

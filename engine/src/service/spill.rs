@@ -54,8 +54,8 @@ pub fn source(folder: &Path) -> io::Result<ChunkSource> {
                 logged.call_once(|| {
                     let folder = folder.display();
                     let line = format!("accounts stay in memory, because no file can be made for them in {folder}: {error}");
-                    // Log from another thread, because this runs in a core's turn and a logger may
-                    // block.
+                    // Log from another thread, because this runs in a core's event loop and a logger
+                    // may block.
                     let _ = std::thread::Builder::new().spawn(move || log::warn!("{line}"));
                 });
             })

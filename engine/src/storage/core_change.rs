@@ -42,7 +42,8 @@ fn new_folder(dir: &Path, cores: u16) -> PathBuf {
 }
 
 impl Folder {
-    /// Removes the logs of changes that were interrupted before they took effect.
+    /// Removes the copied logs that remain if a change of the number of cores was interrupted before it
+    /// took effect.
     pub(crate) fn without_abandoned_cores(self) -> Result<Self, EngineError> {
         let abandoned = (1..=CORES_MAX).map(|cores| new_folder(self.dir(), cores));
         for path in abandoned.filter(|path| path.exists()) {
@@ -67,7 +68,7 @@ pub(crate) fn change(
     let new = new_folder(dir, cores);
     let copied = check_renaming(&folder, &new).and_then(|()| copy_logs(&folder, &new, cores, keys));
     if let Err(error) = copied {
-        // The next start removes whatever stays.
+        // If this removal fails, the next start removes the rest.
         let _ = fs::remove_dir_all(&new);
         return Err(EngineError::file(CHANGE_CORES, dir)(error));
     }
@@ -102,7 +103,8 @@ fn not_renameable(path: &Path) -> io::Error {
     )
 }
 
-/// Fails if a link prevents a change of this many cores. It writes nothing.
+/// Fails if a symbolic link prevents moving the files of the node's `cores` current cores. It writes
+/// nothing.
 pub(crate) fn check_links(dir: &Path, cores: u16) -> Result<(), EngineError> {
     match source_folders(dir, cores).find(|path| path.is_symlink()) {
         Some(link) => Err(EngineError::file(CHANGE_CORES, dir)(not_renameable(&link))),
@@ -151,7 +153,8 @@ fn copy_logs(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>)
     });
     (change.copy_logs(old, created, SystemClock.wall())).map_err(io::Error::other)?;
     for core in (0..cores).map(|core| core_dir(new, core)) {
-        // This includes the watermarks, which the log itself never waits for.
+        // Sync every file, including the watermarks (the record of how far the log was durable), for
+        // which the log itself never waits.
         entries(&core)?.iter().try_for_each(|path| sync(path))?;
         sync(&core)?;
     }

@@ -52,7 +52,8 @@ const FORMAT_ENCRYPTED: u64 = 2;
 const FORMAT_RESTORED: u64 = 3;
 /// The format of a restored and encrypted folder.
 const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
-/// The amount by which any of these formats is higher if the node has other cores than the layout.
+/// This amount is added to any of these format versions if the node's number of cores differs from that
+/// in the layout.
 const FORMAT_STEP_OF_CORES: u64 = 4;
 /// The newest format that `Folder::open` reads.
 const FORMAT_MAX: u64 = FORMAT_RESTORED_ENCRYPTED + FORMAT_STEP_OF_CORES;
@@ -67,7 +68,8 @@ const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
-/// The empty file that marks a folder as formatted for a cluster whose groups live on some of the nodes.
+/// The empty file that marks a folder as formatted for a cluster that keeps each group on only some of
+/// its nodes.
 pub(crate) const POOL_FILE: &str = "pool";
 const CORES_LINE: &str = "# cores ";
 const CHECKSUM_LINE: &str = "# crc32 ";
@@ -382,8 +384,9 @@ impl Folder {
         self.origin.map_or(digest, |origin| origin.mix(digest))
     }
 
-    /// Returns true if this node founded a restored cluster, and a core has no snapshot at all. Its disk has
-    /// then been replaced. Such nodes must not elect one another and begin an empty ledger.
+    /// Returns true if this node founded a restored cluster, and a core has no snapshot at all. The
+    /// node's disk has then been replaced. Such nodes must not elect one another and begin an empty
+    /// ledger.
     pub(crate) fn lacks_restored_state(&self, core: u16) -> bool {
         let is_manifest = |file: fs::DirEntry| {
             let name = file.file_name().to_str().and_then(Name::parse);
@@ -395,7 +398,8 @@ impl Folder {
             Err(error) => error.kind() != io::ErrorKind::NotFound,
         };
         let is_founder = self.founding().address_of(self.node, 0).is_some();
-        // A core may have had no group to restore, and get its first one by a split.
+        // A core without a founding group may have had nothing to restore, and gets its first group by
+        // a split. It does not count as lacking its state.
         self.origin.is_some() && is_founder && u64::from(core) < self.layout.groups && !has_state()
     }
 
@@ -522,8 +526,8 @@ pub(crate) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing is not enough while a child process that is being started has a copy of the
-        // descriptor.
+        // Unlock explicitly, because closing the file keeps the lock while a starting child process has
+        // a copy of the descriptor.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }

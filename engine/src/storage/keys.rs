@@ -154,9 +154,9 @@ impl FolderKeys {
     }
 }
 
-/// Starts the thread that reinstalls our SIGBUS handler if the host program has replaced it, because a core
-/// that faults under the other handler is stuck. Such a core cannot reach its next turn, before which it would
-/// install our handler again itself.
+/// Starts the thread that reinstalls our SIGBUS handler if the host program has replaced it. A core
+/// reinstalls the handler itself before each turn of its event loop, but a core that faults under the
+/// other handler is stuck and never gets that far.
 fn keep_handler() -> Result<Sender<()>, EngineError> {
     let (alive, end) = channel();
     let keep = move || {
@@ -208,12 +208,12 @@ pub fn check(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
     open_keyring(dir, provider).map(drop)
 }
 
-/// Puts all keys of a folder under the provider's newest key, and adds a data key that is used from
-/// the next start on. The node may run; no data is rewritten.
+/// Wraps all keys of a folder with the provider's newest key, and adds a data key that is used from the
+/// next start on. The node may be running, and no data is rewritten.
 ///
 /// # Errors
-/// When the keyring cannot be opened or written. The folder still opens with the provider's keys
-/// then.
+/// Fails if the keyring cannot be opened or written. The folder then still opens with the provider's
+/// keys.
 pub fn rotate(dir: &Path, provider: &mut Provider) -> Result<(), KeysError> {
     provider.check_apart(dir)?;
     let (files, mut keyring) = open_keyring(dir, provider)?;

@@ -1,7 +1,8 @@
 //! The record in the data folder of what a node has found at its store's address.
 //!
-//! It keeps a node that starts while its network file system is unmounted from creating a store in
-//! the mount point. A record that is missing, damaged or of another address counts as none.
+//! If a node starts while its network file system is unmounted, the record keeps it from creating a new
+//! store in the empty mount point. A record that is damaged or is for another address counts as
+//! missing.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -354,7 +354,8 @@ impl StoreClient for OffloadClient {
 struct Work<'a> {
     uploader: Uploader<Remote>,
     remembered: PathBuf,
-    /// The node's record of its store and the source of that record, in the thread of core 0.
+    /// The data folder's record of what the node has found at its store's address, and the
+    /// `Expectation` from which the record is updated. Only the thread of core 0 has them.
     known_store: Option<(KnownStore, Expectation)>,
     statistics: &'a Statistics,
     notices: Notices,

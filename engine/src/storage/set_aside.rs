@@ -1,4 +1,5 @@
-//! Keeps a copy of a core's folder before an accepted loss discards something in it.
+//! Saves a copy of a core's folder before data in it is discarded because an operator has accepted a
+//! loss.
 //!
 //! ```text
 //! DIR/set-aside/1798164334-core-000/
@@ -82,7 +83,8 @@ fn copy_files(
             continue;
         };
         match transfer(&path, &to.join(name)) {
-            // The archive's threads still rename and remove the files of other groups.
+            // Skip a file that has vanished, because the archive's threads still rename and remove the
+            // files of other groups.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             result => result?,
         }

@@ -1,7 +1,8 @@
 //! The age of the backup, as one node knows it, and the trouble that it reports if the age is high.
 //!
-//! The node that makes the restore points measures the age. The others copy it from that node's status, and let
-//! it grow while they cannot. So every node has the figure, and a new leader continues from it.
+//! The node that creates the restore points measures the age. The other nodes copy the age from that
+//! node's status, and let it grow with time while that node is unreachable. So every node knows the
+//! age, and a new leader continues from it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +22,8 @@ const OLD_NS_MIN: u64 = 10 * SECOND;
 /// The backup's age is a failure at this multiple of the warning threshold for the usual interval.
 const FAILURE_FACTOR: u64 = 6;
 
-/// The name of the cause that is reported when a cluster has no backup although nothing has failed.
+/// The name of the cause that is reported when nothing has failed, but the cluster's format level is
+/// too low for a backup.
 const LEVEL: &str = "level";
 /// The cause that is reported for a late backup when no other is known.
 const SLOW: &str = "the store is slow";
@@ -36,8 +38,8 @@ struct Known {
     /// The ages from which the backup is a warning and a failure.
     old_ns: u64,
     failure_ns: u64,
-    /// The monotonic time before which the newest restore point has every change. Without a restore
-    /// point, it is the time since which one is awaited.
+    /// The newest restore point contains every change before this monotonic time. Without a restore
+    /// point, this is the time since which one is awaited.
     complete_at: i128,
     newest: Option<u64>,
     is_maker: bool,
@@ -46,7 +48,8 @@ struct Known {
     stop: Stop,
     /// True if this node's store lacks a restore point that the leader has stored in its own.
     lacks_restore_point: bool,
-    /// For each group, the last chapter that this node has failed to rebuild from the log.
+    /// For each group, the last chapter (a file of past transfers) that this node has failed to rebuild
+    /// from the log.
     unrebuilt: BTreeMap<u64, Value>,
 }
 
@@ -90,8 +93,8 @@ impl BackupAge {
                 (None, false) => complete_at,
                 (None, true) => known.complete_at.min(complete_at),
                 (Some(_), false) => known.complete_at.max(complete_at),
-                // A new leader knows only the restore point's time, and not for how long after that
-                // the backup stayed complete.
+                // Keep the known value, because a new leader knows only the restore point's time, and
+                // not for how long after that the backup stayed complete.
                 (Some(_), true) => known.complete_at,
             };
             known.newest = report.newest;
@@ -140,7 +143,8 @@ impl BackupAge {
         self.known().newest
     }
 
-    /// Returns the time of the newest restore point if the backup is up to date, so that it surely exists.
+    /// Returns the time of the newest restore point, but only if the backup is up to date, so that this
+    /// restore point surely exists.
     pub(crate) fn current(&self, now: Time) -> Option<u64> {
         let known = self.known();
         let age = i128::from(now.0) - known.complete_at;
@@ -153,7 +157,8 @@ impl BackupAge {
         self.known().lacks_restore_point = lacks_restore_point;
     }
 
-    /// Records why a chapter was not rebuilt. `has_looked` is false if a store was not there.
+    /// Records why a chapter was not rebuilt. `has_looked` is false if the previous object store was
+    /// empty, and so could not be searched.
     pub(crate) fn not_rebuilt(&self, group: u64, chapter: u64, cause: &str, has_looked: bool) {
         let failure =
             json!({ "group": group, "chapter": chapter, "cause": cause, "has_looked": has_looked });

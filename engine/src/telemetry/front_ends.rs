@@ -14,7 +14,7 @@ use shard::stopwatch::{Buckets, Durations};
 
 /// The number of slow requests of each kind that are kept for each one that is listed.
 const KEPT_PER_LISTED: usize = 32;
-/// The most stages of one request. Any further ones count for the last.
+/// The maximum number of stages of one request. The time of any further stage is added to the last one.
 const STAGES_MAX: usize = 6;
 /// The interval at which old requests make room for new ones, in nanoseconds.
 const PURGE_NS: u64 = 1_000_000_000;
@@ -143,7 +143,8 @@ pub fn trace_id(traceparent: &str) -> Option<u128> {
     (is_complete && version != 0xff && trace != 0 && parent != 0).then_some(trace)
 }
 
-/// The times of a node's front ends, and what its cores tell them. Clones share both.
+/// The request latencies of a node's front ends, and the number of copies of each group as the cores
+/// report it. Clones share both.
 #[derive(Clone, Debug, Default)]
 pub struct FrontEnds {
     recorded: Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>,
@@ -151,7 +152,7 @@ pub struct FrontEnds {
     copies: Arc<AtomicU8>,
 }
 
-/// The times of one kind of request.
+/// The latencies of one kind of request.
 #[derive(Debug, Default)]
 struct Recorded {
     durations: Durations,

@@ -60,7 +60,8 @@ enum Message {
 }
 
 impl Notices {
-    /// Passes on an event of a core's shard. Safe in a core's turn: neither waits nor allocates.
+    /// Passes on an event of a core's shard. It neither waits nor allocates, so a core's event loop may
+    /// call it.
     pub(crate) fn core(&self, core: u16, notice: Notice) {
         self.enqueue(Message::Core(core, notice));
     }

@@ -26,7 +26,7 @@ pub const SET_CREDIT_LIMITS_TOLD: u8 = once(SET_CREDIT_LIMITS).expect("it has a 
 /// The exactly-once operations with which a ledger's sessions are configured.
 pub const LEDGER_ONCE: &[Once] = COLLECTED.0.split_at(COLLECTED.1).0;
 
-/// An array that begins with the exactly-once operations, and their number. Building it checks at
+/// An array that begins with the exactly-once operations, and their count. Building it checks at
 /// compile time that no operation number has two meanings.
 const COLLECTED: ([Once; OPERATIONS.len()], usize) = {
     const fn reserve_number(taken: &mut [bool; 256], number: u8) {

@@ -12,7 +12,7 @@ use raft::ids::Time;
 
 use crate::service::gateway::origins::{Allowances, Origin};
 
-/// The threads are woken after every so many registrations.
+/// The number of registrations after which all threads are woken.
 const WAKE_EVERY: u64 = 8;
 
 /// The registrations at one gateway.

@@ -1,10 +1,12 @@
 //! Splits a request by group, and joins the groups' answers.
 //!
-//! - An event goes to the group that the directory names, unless its ledger belongs to a remote region.
+//! - An event goes to the group to which the directory assigns its ledger, unless that ledger belongs
+//!   to a remote region.
 //! - Each group gets its events in the order of the request, and the joined results are in that
 //!   order too.
-//! - Chains that span groups are set aside as transactions by [`crossing`], which run after the
-//!   parts. From level 5 on, all later events of their groups are set aside too, to keep the order.
+//! - Chains that span groups run as transactions (see [`crossing`]), after each group has executed its
+//!   ordinary part of the request. From format level 5 on, all later events of those groups run as
+//!   transactions too, to keep the order.
 //! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
 
 pub mod crossing;
@@ -35,15 +37,17 @@ pub use crate::service::gateway::route::join::{
 pub(crate) use crate::service::gateway::route::join::{join_duplicates, trim_filter};
 pub(crate) use crate::service::gateway::route::ledgers::{Chains, Ledgers};
 
-/// The status of the event at which a chain illegally leaves its group: `linked_event_chain_open`,
-/// since no group can close the chain. The chain's other events get `linked_event_failed`. It has
-/// to be one of TigerBeetle's statuses, because its clients abort on unknown ones.
+/// If a chain spans groups and may not, its first event in another group gets this status:
+/// `linked_event_chain_open`, since no group can close the chain. The chain's other events get
+/// `linked_event_failed`. The status has to be one of TigerBeetle's, because its clients abort on
+/// unknown ones.
 pub const CHAIN_ACROSS_GROUPS: u32 = 2;
 /// Statuses from here on are Quorate's own, unknown to clients of the protocol.
 const OURS: u32 = 1000;
 const RESULT_BYTES: usize = size_of::<CreateResult>();
 
-/// Returns the group that stores a ledger, unless it was assigned to another one or split off.
+/// Returns the group that stores a ledger by default, which holds until an assignment or a split moves
+/// the ledger.
 #[must_use]
 pub fn group_of(ledger: u32, groups: u64) -> u64 {
     u64::from(ledger) % groups
@@ -141,7 +145,8 @@ pub struct Spread {
     /// The request's body, and the group of each of its events.
     body: Bytes,
     pub(crate) groups: Vec<u64>,
-    /// The groups of the events in each later version of the directory in which they differ.
+    /// The group of each event, for every later version of the directory that changes any of these
+    /// groups.
     pub(crate) later_groups: Vec<Vec<u64>>,
 }
 
@@ -178,8 +183,8 @@ pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
     ids
 }
 
-/// Returns the events, with their indexes, whose ledger is in no region of the map. Only chains
-/// that also have a local event are considered, because they could be payments to another region.
+/// Returns the events, with their indexes, whose ledger is not in the map of regions. Only chains that
+/// also have a local event are considered, because they could be payments to another region.
 pub(crate) fn unmapped_events(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
@@ -220,7 +225,8 @@ pub(crate) fn may_cross(body: &[u8], ledgers: Ledgers<'_>) -> bool {
                 || has_groups && (this == 0 || next == 0)
                 || has_regions && this != next)
     };
-    // Accounts have their ledger and the flag `linked` in the same offsets.
+    // Accounts can be read as transfers here, because both have their ledger and the flag `linked` at
+    // the same offsets.
     Batches::parse(body, size_of::<Transfer>())
         .is_ok_and(|batches| batches.iter().any(|one| view(one).windows(2).any(spans)))
 }
@@ -272,8 +278,8 @@ macro_rules! split_write {
 
 ledger::operation_table!(split_write);
 
-/// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up;
-/// the group of ledger 0 answers for those that were not found.
+/// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up. An
+/// event whose pending transfer was not found goes to the group of ledger 0.
 #[must_use]
 pub fn transfers(
     body: &Bytes,
@@ -351,8 +357,9 @@ fn spread<T: Event>(
             spreading.crossed.clear();
         }
         let imports = count > 0 && events[start].seen().imported;
-        // A group checks the flag `imported` against the first event of its own part, which may not
-        // be the first event of the batch.
+        // Detect a batch that mixes imported and other events. A group alone could not, because it
+        // compares the flag `imported` with the first event of its own part, which may not be the first
+        // event of the batch.
         let is_mixed = (events[start..end].iter()).any(|event| event.seen().imported != imports);
         for chain in chains(&events[start..end]) {
             let chain = start + chain.start..start + chain.end;

@@ -140,9 +140,9 @@ impl EventLoop {
         Ok(())
     }
 
-    /// The node is stopping: its cores have ended, and other nodes lead. Requests in progress are
-    /// sent there, and their answers awaited for a short time; otherwise clients would wait for
-    /// their own timers.
+    /// Finishes the requests in progress while the node stops. The node's cores have ended, so the
+    /// requests are sent to the new leaders, and their answers are awaited for a short time. Otherwise
+    /// clients would wait for their own retry timers.
     fn drain(&mut self, events: &mut Events) {
         let mut now = SystemClock.now();
         let deadline = now.plus(limits::DRAIN_NS);

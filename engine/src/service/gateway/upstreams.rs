@@ -183,8 +183,8 @@ impl Upstreams {
         }
     }
 
-    /// Adds an upstream for each new peering port. Returns the open upstreams to ports that have left
-    /// the map, which the caller must [lose](Self::lose).
+    /// Adds an upstream for each new peering port. Returns the open upstreams to ports that are no
+    /// longer in the map of regions, which the caller must [close](Self::lose).
     pub(crate) fn reach(&mut self, remote_regions: &RemoteRegions) -> Vec<usize> {
         self.peering_tls = remote_regions.reception();
         let mut left = Vec::new();
@@ -219,9 +219,9 @@ impl Upstreams {
         upstream.region.map(|(_, region)| (region, fault))
     }
 
-    /// Returns the upstreams that have not answered for too long, and lead to a remote region or to
-    /// an address that their node has left. The kernel may take minutes to detect such a dead
-    /// connection. A connection is also useless if another node has taken over the address.
+    /// Returns the upstreams that have not answered for too long, and that lead to a remote region or
+    /// to a node's former address. The kernel may take minutes to detect such a dead connection. A
+    /// connection is also useless if another node has taken over the address.
     pub(crate) fn dead(&self, now: Time) -> Vec<usize> {
         let is_dead = |upstream: &Upstream| {
             let silent = upstream.silent_since;
@@ -486,7 +486,8 @@ impl Upstreams {
             let owes = upstream.in_flight + upstream.waiting.len() > 0;
             upstream.silent_since = owes.then_some(now);
         }
-        // Another node may listen on a port that this one has given up.
+        // Check which core has answered, because another node may listen on a port that the wanted node
+        // has given up.
         let welcome = upstream.welcome().copied();
         lives &= welcome.is_none_or(|welcome| upstream.core == 0 || welcome.core == upstream.core);
         lives = lives && upstream.write(now);

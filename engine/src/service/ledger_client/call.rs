@@ -49,7 +49,7 @@ pub(super) struct QueuedCall {
     pub(super) slot: Arc<Slot>,
     /// The call's bytes in the queue, or `None` while the call is in a session's request.
     pub(super) charge: Option<Charge>,
-    /// The most calls that a request with this call may have.
+    /// The maximum number of calls in a request that contains this call.
     pub(super) calls_max: usize,
     /// The time before which the call is not sent again, if it is known to wait.
     pub(super) held_until: Option<Time>,

@@ -35,11 +35,12 @@ pub(super) struct Demands {
     nodes: BTreeMap<usize, Node>,
     /// The node index of each read in flight, by sub-request id.
     reads_in_flight: BTreeMap<u64, usize>,
-    /// The clients whose current request has obtained a closed timestamp from the groups. Its reads go
-    /// to the leaders, because they must see everything up to that timestamp.
+    /// The clients whose current request has obtained a closed timestamp, which is the groups' promise
+    /// to assign only later ones. The request's reads go to the leaders, because they must see
+    /// everything up to that timestamp.
     closing: BTreeSet<u128>,
-    /// The time at which a node last sent a read of a group to the leader, by group and node index. Such a
-    /// node usually has no copy of the group.
+    /// The time at which a node last redirected a read of a group to the leader, by group and node
+    /// index. Such a node usually has no copy of the group.
     redirected_at: BTreeMap<(u64, usize), Time>,
     /// The id of each group's last redirected read, whose next try goes to the leader.
     redirected: BTreeMap<u64, u64>,
@@ -129,9 +130,11 @@ impl Demands {
                 let way = now.since(Time(head.sent_at)).saturating_sub(inside);
                 node.round_trip = Some(node.round_trip.map_or(way, |least| least.min(way)));
             }
-            // A node that names the leader knows the group, which has another version of the directory.
+            // The node has not failed. It names the leader, so it knows the group, and the group merely
+            // has another version of the directory of ledgers.
             Status::UnknownGroup if head.leader != 0 => {}
-            // The node has not added this group yet, which says nothing about its version.
+            // The node has not added this split-off group yet, so the refusal does not show that it
+            // runs an older version.
             Status::UnknownGroup if head.group >= self.founding_groups => {
                 _ = self.redirected.insert(head.group, head.id)
             }

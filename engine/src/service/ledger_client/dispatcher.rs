@@ -10,10 +10,10 @@
 //! - A session has one request in flight, so there are several sessions. Consecutive
 //!   calls of the same operation and caller share a request.
 //! - No write waits in a session, because the coordinator *withdraws* events that would wait: it
-//!   returns them unexecuted. Their calls are sent again, half as many per request, until the call
-//!   that waits is alone. That one is *held*, and is tried again from time to time.
-//! - A slow read leaves its session as soon as it holds up another call. Each of its calls begins again in a
-//!   request without a session.
+//!   returns them unexecuted. Their calls are sent again, half as many per request, until the call that
+//!   has to wait is alone in its request. That call is then *held*, and is retried from time to time.
+//! - A slow read request is cancelled as soon as it holds up another call. Each of its calls is then
+//!   sent again in a request without a session.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
 
@@ -99,7 +99,8 @@ pub struct Dispatcher {
     identity: u128,
     /// The number of calls that have got their results since [`Self::take_answered`].
     answered: usize,
-    /// The newest version of the directory that a reply has named.
+    /// The newest version of the directory (the assignment of ledgers to groups) that a reply has
+    /// named.
     pub(super) version: Arc<AtomicU32>,
 }
 
@@ -330,7 +331,8 @@ impl Dispatcher {
                 reply.client
             }
             Message::Eviction(eviction) => {
-                // The cluster may have been put back to a time before that version.
+                // Forget the directory's version, because the cluster may have been reset to a time
+                // before that version.
                 self.version.store(0, Ordering::Relaxed);
                 eviction.client
             }

@@ -128,7 +128,7 @@ impl Gateways {
     /// Reads and writes what it can, and returns the answers.
     ///
     /// # Errors
-    /// The last failure, if every gateway was tried and none has ever answered.
+    /// Returns the last error if every gateway was tried and none has ever answered.
     pub(super) fn turn(&mut self, registry: &Registry, now: Time) -> io::Result<Vec<GatewayReply>> {
         let mut replies = Vec::new();
         if let Err(error) = self.exchange(registry, now, &mut replies) {
@@ -241,7 +241,8 @@ impl Gateways {
                 Message::Reply(reply) => (reply.client, Some((reply.number, reply.operation))),
                 Message::Eviction(eviction) => (eviction.client, None),
                 Message::Pong(pong) if pong.sent_at == READING => {
-                    // The read is still running, and another gateway would only restart it.
+                    // Restart the timeouts, because the read is still running, and another gateway
+                    // would have to begin it again.
                     self.open.values_mut().for_each(|open| open.sent_at = now);
                     continue;
                 }

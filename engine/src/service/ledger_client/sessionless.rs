@@ -19,7 +19,7 @@ use crate::service::ledger_client::dispatcher::{Outgoing, SESSIONS, body_of};
 const YOUNG_NS: u64 = 250_000_000;
 const WINDOW_BYTES: usize = SESSIONS * MESSAGE_BYTES_MAX;
 
-/// The bytes that a request counts beyond its events.
+/// The bytes that each request counts against the window in addition to its events.
 const OVERHEAD_BYTES: usize = 1_024;
 
 const fn weight(call: &QueuedCall) -> usize {

@@ -38,12 +38,12 @@ const EVENTS: usize = 256;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// The most calls that share a signal, and the most bytes of each. Every reply wakes all of them, so they
-/// should fit into one request.
+/// The maximum number of calls that share a wake-up signal, and the maximum size of each such call.
+/// Every reply wakes all their callers, so the calls should fit into one request.
 const SHARING_CALLS_MAX: usize = 64;
 const SHARING_BYTES_MAX: usize = 4 << 10;
 
-/// The number of answered calls from which the worker yields to their callers.
+/// The worker yields the CPU to the callers once it has answered at least this many calls.
 const YIELD_CALLS_MIN: usize = 8;
 
 /// How a worker's requests reach their groups.
@@ -81,7 +81,8 @@ struct WorkerState {
     queued: Arc<AtomicUsize>,
     stop: AtomicBool,
     directory_version: Arc<AtomicU32>,
-    /// The newest directory that a request has needed, once ledgers were reassigned.
+    /// The newest directory (the assignment of ledgers to groups) that a request has needed, once
+    /// ledgers were reassigned.
     directory: Mutex<Option<Arc<Directory>>>,
 }
 
@@ -294,8 +295,9 @@ impl Work {
         close(&self.shared);
     }
 
-    /// Lets the callers that have just got their results run first, for as long as they make new calls.
-    /// These then share one request. A processor without other work returns at once.
+    /// Yields the CPU to the callers that have just got their results, for as long as they make new
+    /// calls. Those calls then share one request. If the CPU has no other work, the yield returns at
+    /// once.
     fn yield_to_callers(&mut self) {
         let answered = self.dispatcher.take_answered();
         let mut queued = self.shared.queue().calls.len();

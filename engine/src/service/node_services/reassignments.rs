@@ -1,4 +1,5 @@
-//! The procedure that follows the directory, and carries out the reassignment that group 0 has accepted.
+//! The procedure that watches the directory (the assignment of ledgers to groups), and carries out each
+//! reassignment of ledgers that group 0 has accepted.
 //!
 //! Every node runs it, and all steps are idempotent. So a split is completed whichever process fails.
 
@@ -32,7 +33,8 @@ pub(super) async fn carry_out(calls: Calls) {
             if let Some(proposed) = proposed {
                 reassign(&calls, &proposed).await;
             } else {
-                // Group 0 may have forgotten the group after its last one.
+                // Check one group in each round. The range includes the group after the last known one,
+                // because group 0 may have forgotten that group.
                 repair(&calls, &published, 1 + round % published.groups()).await;
             }
         }
@@ -40,7 +42,8 @@ pub(super) async fn carry_out(calls: Calls) {
     }
 }
 
-/// Repeats a step that group 0 or this group has forgotten, because an operator has accepted a loss.
+/// Repeats a step of a reassignment that group 0 or `group` has forgotten because an operator has
+/// accepted a loss of data.
 async fn repair(calls: &Calls, published: &Directory, group: u64) -> Option<()> {
     let version = |listing: &Listing| listing.published.version();
     let local = calls
@@ -48,7 +51,8 @@ async fn repair(calls: &Calls, published: &Directory, group: u64) -> Option<()> 
         .await
         .ok()?;
     (version(&Listing::decode(&local)?) != published.version_of(group)).then_some(())?;
-    // Most likely a local replica only lags.
+    // The versions most likely differ only because a local replica lags, so read both again from the
+    // leaders.
     let read =
         async |group| Listing::decode(&calls.request(group, GET_DIRECTORY, Vec::new()).await.ok()?);
     let (all, own) = (read(0).await?, read(group).await?);

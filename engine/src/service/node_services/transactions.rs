@@ -58,7 +58,8 @@ async fn resolve_group(calls: &Calls, group: u64, time: u64, from: u128) -> Opti
         cluster: layout.cluster as u32,
         patience_ns: map.patience_ns,
     });
-    // With a pool, the nodes that come first in the layout may have no copy of the group.
+    // If each group lives on only some of the nodes, no node gets a head start, because the preferred
+    // nodes may have no copy of the group.
     let head_start = if calls.has_pool() {
         0
     } else {

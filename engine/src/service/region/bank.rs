@@ -2,13 +2,14 @@
 //!
 //! - A report has no account, amount or transfer, so it may leave its region.
 //! - Unknown fields are ignored and missing ones get their defaults, so versions can read each other.
-//! - The texts of another region are whatever it has sent.
+//! - The texts in another region's report are untrusted, because that region can send anything.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The state of a region, or of a decision cluster. Later states are worse.
+/// The state of a region, or of a decision cluster (which records whether payments between regions
+/// commit). Later variants are worse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -68,7 +69,7 @@ pub struct NodeReport {
     pub leads: u64,
     /// The round trip to each node of its cluster, by id.
     pub round_trips_ns: BTreeMap<u32, u64>,
-    /// The digest of its map without the peering addresses.
+    /// The digest of its map of regions, without the peering addresses.
     pub map: String,
     /// True if its file has a different map of regions, which it has refused or not applied yet.
     pub has_other_file: bool,
@@ -76,8 +77,9 @@ pub struct NodeReport {
     pub open_payments: u64,
     /// The age of the oldest open payment.
     pub oldest_open_ns: u64,
-    /// The ledgers of its region's `accounts_of`, which must stay in their groups. It is `None`
-    /// until the node has looked them up, and in earlier versions.
+    /// The ledgers of the accounts that other regions may debit (`accounts_of` in the map of regions).
+    /// These ledgers must not move to other groups. The field is `None` until the node has looked them
+    /// up, and in reports of earlier versions.
     #[doc(hidden)]
     pub settlement_ledgers: Option<Vec<u32>>,
     /// The number of times that it has looked those accounts up.
@@ -114,7 +116,7 @@ pub(crate) struct RegionReport {
 #[serde(default)]
 #[non_exhaustive]
 pub struct RegionView {
-    /// Its name in the map.
+    /// Its name in the map of regions.
     pub name: String,
     /// The number of its cluster.
     pub cluster: u64,
@@ -154,7 +156,7 @@ impl RegionView {
 pub struct Bank {
     /// The name of the node's own region.
     pub seen_from: String,
-    /// The digest of the node's map without the peering addresses.
+    /// The digest of the node's map of regions, without the peering addresses.
     pub map: String,
     /// All regions and decision clusters, in the order of the map.
     pub regions: Vec<RegionView>,
@@ -170,7 +172,7 @@ pub struct Bank {
 pub struct RouteView {
     /// The name of the decision cluster.
     pub decider: String,
-    /// True if the payee's region reports straight to that cluster.
+    /// True if the payee's region sends its vote directly to the decision cluster.
     pub is_shortcut: bool,
 }
 

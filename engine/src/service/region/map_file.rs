@@ -1,8 +1,10 @@
-//! Follows the file with the map of regions, and puts a changed map into force unless it would do harm.
+//! Watches the file with the map of regions, and applies a changed map if it passes the check for
+//! harmful changes.
 //!
-//! - A file counts only when two consecutive reads find the same bytes, because the first half of a
-//!   map is often a valid map.
-//! - A refused map is checked again at every read, because the payments that it would strand may end.
+//! - The file is used only when two consecutive reads find the same bytes, because a half-written map
+//!   is often valid too.
+//! - A refused map is checked again at every read, because the open payments that it would leave
+//!   undecided may have ended.
 
 use std::sync::Arc;
 

@@ -8,8 +8,9 @@
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
 //!   reached here.
 //! - A `resolve` without transactions requests the region's [report](super::bank).
-//! - A payee's port may also send [votes](transaction::votes) straight to the decision cluster (the
-//!   *shortcut*), whose port holds requests until the votes have arrived.
+//! - The port of a payee's region may also send [votes](transaction::votes) directly to the decision
+//!   cluster, which is called the *shortcut*. The decision cluster's port then holds the payment's
+//!   requests until the votes have arrived.
 //! - Waiting requests, their rate and open reservations are limited for each region: one that has
 //!   too many gets "busy", and others are not affected.
 
@@ -239,7 +240,7 @@ impl Port {
         }
     }
 
-    /// Returns the position of the local region in the map.
+    /// Returns the position of the local region in the map of regions.
     fn own(&self) -> usize {
         let mut all = self.region.map().all.iter();
         let own = all.position(|region| region.cluster == self.cluster);
@@ -268,7 +269,8 @@ impl Port {
             },
             token: 0,
         };
-        // A client that has disconnected, or does not read, repeats its request.
+        // Ignore a failed send, because a client that has disconnected, or does not read, repeats its
+        // request.
         let _ = self.transport.send(connection, reply);
     }
 }

@@ -1,4 +1,5 @@
-//! Runs a reconciliation ([`transaction::reconcile`]) against the running clusters of a map.
+//! Runs a reconciliation ([`transaction::reconcile`]) against the running clusters that a map of
+//! regions lists.
 //!
 //! It first checks that every node knows the map's clusters, and which ones they replace. A node
 //! with an older map would still accept payments and decisions from a surviving node of a replaced
@@ -139,7 +140,8 @@ pub enum ReconcileError {
         "region {0} is not among the given clusters, or has another number of groups than the map says"
     )]
     NotGiven(String),
-    /// The whole history was to be checked, although it has payments with a region that is gone.
+    /// The caller asked to check the whole history, but the map lists a lost cluster, whose old
+    /// payments would look incomplete.
     #[error("the map lists a lost cluster, whose old payments would look partial")]
     PeriodNeeded,
     /// A node did not say which map it has.
@@ -254,7 +256,8 @@ pub fn reconcile(
             client.set_patience(timeout);
             client
         });
-        // With the directory, a split interrupts the run, which would otherwise miss the new group's parts.
+        // Once the client has read the directory of ledgers, a split makes the run fail. The run would
+        // otherwise miss the parts of payments that are in the new group.
         let silent = |error| ReconcileError::GroupSilent {
             region: region.name.clone(),
             group: 0,

@@ -39,12 +39,13 @@ pub(crate) struct RemoteRegions {
     map: Arc<Regions>,
     /// The source of certificates and of new maps; `None` if the caller makes the connections.
     region: Option<Region>,
-    /// The position of the local region in the map.
+    /// The position of the local region in the map of regions.
     own: usize,
     local_cluster: u32,
     /// The number of nodes in the local cluster. The indexes of remote peering ports follow theirs.
     nodes: usize,
-    /// The ports of this map and of all earlier ones, because an index must keep its meaning.
+    /// The peering ports of the current map of regions and of all earlier ones, because a port's index
+    /// must keep its meaning.
     ways: Vec<RemotePort>,
     /// The time at which each of `ways` last failed to answer, if it has.
     failures: BTreeMap<usize, Time>,

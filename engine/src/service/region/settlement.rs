@@ -1,4 +1,4 @@
-//! Finds the ledgers of the accounts that the map lets other regions debit.
+//! Finds the ledgers of the accounts that other regions may debit according to the map of regions.
 //!
 //! Other regions find a ledger's group by the map alone, so no split or assignment may move these ledgers.
 
@@ -47,7 +47,8 @@ impl SettlementLedgers {
         )))
     }
 
-    /// Reports an account that was named or created after its ledger had moved.
+    /// Reports an account whose ledger had already moved to another group when the account was created
+    /// or added to the map.
     pub(super) fn trouble(&self, calls: &Calls) -> Option<Trouble> {
         let directory = calls.directory();
         let (account, ledger) = self

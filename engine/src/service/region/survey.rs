@@ -1,6 +1,7 @@
 //! Makes a node's view of the whole bank from the reports of all regions, and acts on it.
 //!
-//! - It reports the regions and decision clusters that are down, and maps that differ.
+//! - It reports the regions and decision clusters that are down, and nodes whose maps of regions
+//!   differ.
 //! - It orders the decision clusters for the gateway: the nearest first, unless the map gives an order,
 //!   and those that are down last. It also finds the fastest route to each region.
 //! - A node queries one port of each other region, and every port of its own. A region's report can
@@ -40,7 +41,7 @@ pub(crate) struct Survey {
     cluster: u64,
     node: NodeId,
     probes: Vec<Probe>,
-    /// The port's counts of payments in the last rounds, oldest first.
+    /// The peering port's counts of received payments in the last rounds, oldest first.
     counts: VecDeque<(Time, BTreeMap<u64, u64>)>,
     /// The decision clusters by their distance, whether they are down or not.
     by_distance: Vec<u64>,
@@ -61,8 +62,8 @@ impl Survey {
         }
     }
 
-    /// Publishes the region's report, the view of the bank, its troubles, the order of the deciders and
-    /// the routes.
+    /// Publishes the region's report, the view of the bank, the problems found, the order of the
+    /// decision clusters and the routes.
     pub(crate) fn round(&mut self) {
         self.region.refresh();
         let (map, now) = (Arc::clone(self.region.map()), SystemClock.now());

@@ -1,4 +1,5 @@
-//! Watches a region's payments with other regions. It is a procedure beside the resolver.
+//! Watches a region's payments with other regions. It runs on the same thread as the transaction
+//! resolver.
 //!
 //! - It checks that each group's partners (the remote groups in its payments) still have what was
 //!   posted here ([`transaction::history_check`]), and reports `region_went_back` if one does not.
@@ -28,7 +29,8 @@ use crate::telemetry::trouble::Trouble;
 /// The pause between two rounds.
 const EVERY_NS: u64 = 1_000_000_000;
 
-/// A reservation is stuck when its age exceeds this multiple of the map's timeout, `patience`.
+/// A reservation is stuck when its age exceeds this multiple of `patience`, the timeout in the map of
+/// regions.
 const STUCK_AFTER_TIMEOUTS: u64 = 3;
 
 /// The most open payments that are listed for one group.
@@ -133,7 +135,8 @@ async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
 async fn stuck_deciders(calls: &Calls, map: &Regions) -> BTreeSet<u32> {
     let stuck = open_payments(calls, map.patience_ns.saturating_mul(STUCK_AFTER_TIMEOUTS)).await;
     let mut deciders = BTreeSet::from_iter(stuck.into_iter().map(|(decider, _)| decider));
-    // A group of this cluster that cannot decide has no leader, which is reported separately.
+    // Leave out the local cluster. If one of its groups cannot decide, that group has no leader, which
+    // is reported separately.
     deciders.remove(&(calls.layout().cluster as u32));
     deciders
 }

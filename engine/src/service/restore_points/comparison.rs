@@ -1,6 +1,7 @@
 //! A follower's check that its store is the one into which the leader writes.
 //!
-//! A copy of a store has the same identity, but does not get the new restore points.
+//! Comparing the stores' identities is not enough, because a copy of a store has the same identity. A
+//! copy does not get the new restore points, so the check looks for those.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -45,7 +46,8 @@ impl Comparison {
         let Some(newest) = node.age.current(now).filter(|_| now >= self.due) else {
             return;
         };
-        // Retention may have removed a restore point that was missed long ago.
+        // After repeated misses, look for the newest restore point again, because retention may have
+        // removed the one that was missed.
         let (time, misses) = match self.missed {
             Some((time, misses)) if misses < MISSES_MIN => (time, misses),
             missed => (newest, missed.map_or(0, |(_, misses)| misses)),

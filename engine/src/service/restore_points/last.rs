@@ -91,8 +91,8 @@ struct Need {
 }
 
 impl Need {
-    /// Returns how far the backup must cover a group. `closed` is the timestamp that the group has
-    /// just closed, if any.
+    /// Returns how far the backup must cover a group. `closed` is the timestamp that the group has just
+    /// closed, if any, by promising to assign only later ones.
     fn of(barriers: Marks, closed: Option<u64>) -> Option<Self> {
         let (changed_at, marked_at) = (barriers.changed_at.get(), barriers.marked_at.get());
         let time = match closed {
@@ -100,7 +100,8 @@ impl Need {
             _ if changed_at < marked_at => barriers.marked_time.get(),
             closed => closed?,
         };
-        // A replica that knows no backup barrier does not know its last change either.
+        // A replica that knows no backup barrier does not know the index of its last change either, so
+        // assume the highest index.
         let index = if marked_at > 0 { changed_at } else { u64::MAX };
         Some(Self { time, index })
     }
@@ -136,8 +137,8 @@ impl RestorePoints {
             if self.is_met(&needs, restore_point.as_ref()) {
                 return self.age.end_stop();
             }
-            // Request another restore point if the last request has been served, because that
-            // restore point may be too early for a group whose time is ahead.
+            // If the previous request has been served, its restore point may have been too early for a
+            // group whose time is ahead, so request another one.
             if queried_at <= self.age.newest().unwrap_or(0)
                 && let [Some(reply)] = &client.request_all(&[plain_request(0, MARK_MOMENT)])[..]
                 && let Ok(marked) = Marked::read_from_bytes(reply)
@@ -175,7 +176,9 @@ impl RestorePoints {
         for (group, time) in closed {
             let reply = match time {
                 Some(_) => of_leaders.next().flatten(),
-                // Its nodes may have stopped already. They have its last changes, and wait for their backup.
+                // Do not wait for a group that lives on other nodes and does not answer. Those nodes
+                // may have stopped already, and they wait for the backup of its last changes
+                // themselves.
                 None if client.lacks_copy(self.node, &plain_request(group, GET_MARKS)) => {
                     needs[group] = Some(Need { time: 0, index: 0 });
                     continue;

@@ -80,8 +80,9 @@ impl NodeEncryption {
 
 struct Comparer {
     key_provider: Box<dyn KeyKeeper>,
-    /// True if the keys are in a file. A file is used in every round, so that its changes show. A
-    /// key service is called only once for each sample, because its calls are slow and cost money.
+    /// True if the keys are in a file. The samples are then unwrapped again in every round, so that
+    /// changes of the file are noticed. A key service is called only once for each sample, because its
+    /// calls are slow and cost money.
     is_file: bool,
     round: u64,
     own: Vec<u8>,
@@ -134,7 +135,8 @@ impl Comparer {
             };
             self.tried.insert(node, (sample, error));
         }
-        // A key service that does not answer says nothing about the keys.
+        // An unavailable key service does not show that the keys differ, so it does not count as a
+        // refusal.
         let tried = self.tried.iter();
         let refused =
             tried.filter(|(_, (_, error))| !matches!(error, None | Some(KeyError::Unavailable)));

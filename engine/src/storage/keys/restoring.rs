@@ -20,7 +20,7 @@ impl FolderKeys {
         let mut keyring = files.open_or_create(&mut provider)?;
         files.repair()?;
         if keyring.stage() == Stage::ClearFiles {
-            // An earlier run may have had no keys.
+            // Encrypt the existing files, because an earlier run of the restore may have had no keys.
             for core in 0..layout.cores {
                 encrypt_archive(&folder::core_dir(dir, core).join(ARCHIVE), &keyring.keys())?;
             }

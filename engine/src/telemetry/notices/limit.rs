@@ -33,8 +33,8 @@ impl Key {
     }
 }
 
-/// Returns how many such lines one window writes. Leader changes get fewer, because a lost node
-/// causes three kinds of them for thousands of groups.
+/// Returns how many such lines one window writes. Leader changes get fewer lines, because the loss of a
+/// node causes three kinds of such lines for each of thousands of groups.
 fn lines_max(line: &Event) -> u32 {
     match line.name {
         "lines.dropped" => 1,

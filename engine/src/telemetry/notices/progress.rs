@@ -63,7 +63,8 @@ impl Progress {
     }
 }
 
-/// Opens the file of the I/O counts, which only root can do once the process is not dumpable.
+/// Opens the file with the I/O counts early, because only root can open it after core dumps have been
+/// disabled for the process.
 pub(crate) fn keep_read_count_open() {
     LazyLock::force(&COUNTS);
 }

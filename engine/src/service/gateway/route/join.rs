@@ -99,9 +99,9 @@ pub struct Filter {
     pub reversed: bool,
 }
 
-/// Returns how many rows to keep so that the page does not end between two rows with equal
-/// timestamps. Groups that share a lane may assign the same timestamp, and a client that continues
-/// after the last row's timestamp would miss the other row.
+/// Returns how many rows to keep so that the page does not end between two rows with equal timestamps.
+/// Two groups may assign the same timestamp if they share a lane (a set of timestamps), and a client
+/// that continues after the last row's timestamp would miss the other row.
 fn whole_timestamps(rows: &[(u64, &[u8])], limit: usize) -> usize {
     let next = rows[limit].0;
     let whole = rows[..limit].iter().rposition(|(time, _)| *time != next);
@@ -165,7 +165,8 @@ pub fn join_filter(
             (u64::from_le_bytes(time), row)
         })
         .collect();
-    // The order of rows with one timestamp must not depend on their groups, which a split changes between two pages.
+    // The order of rows with equal timestamps must not depend on their groups, because a split may move
+    // rows to another group between two pages.
     rows.sort_by_key(|(time, row)| {
         (
             if filter.reversed { !time } else { *time },

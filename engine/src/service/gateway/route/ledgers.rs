@@ -14,8 +14,9 @@ pub(crate) struct Ledgers<'a> {
     /// The groups that have refused their parts of the write, whose events therefore run as transactions.
     pub(crate) moved: &'a [u64],
     pub(crate) remote: Option<&'a RemoteRegions>,
-    /// True from level 5 on. A request's events then keep their order across groups, and a ledger
-    /// that the map lacks counts as possibly remote, because other nodes may have a newer map.
+    /// True from format level 5 on. A request's events then keep their order across groups. A ledger
+    /// that is not in the map of regions then counts as possibly remote, because other nodes may have a
+    /// newer map.
     pub(crate) has_intents: bool,
     /// True if the events are accounts whose ids must be new to all groups. Each chain is then a transaction.
     pub(crate) checks_ids: bool,
@@ -65,7 +66,8 @@ impl<'a> Ledgers<'a> {
         remote_group.unwrap_or_else(|| self.directory.group_at(ledger, self.version))
     }
 
-    /// Splits a write with the function `split`, and adds the groups that its events have in later versions.
+    /// Splits a write with the function `split`, and adds the groups that its events have in later
+    /// versions of the directory.
     pub(crate) fn in_all_versions(self, split: impl Fn(Self) -> Spread) -> Spread {
         let mut spread = split(self);
         if spread.crossings.is_empty() {

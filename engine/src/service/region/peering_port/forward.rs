@@ -33,8 +33,8 @@ pub(super) struct PeeringRequest<C> {
     pub(super) passed: Vec<u8>,
     /// True if the local cluster is a decision cluster.
     pub(super) decides: bool,
-    /// For a decision that follows from the payee's direct vote, the time by which its reservation
-    /// is probably in the log.
+    /// If the request is a commit decision that follows from a vote which the payee's region sent
+    /// directly, this is the time by which the payment's reservation is probably in the log.
     pub(super) not_before: Option<Time>,
 }
 
@@ -45,7 +45,8 @@ pub(super) type Done<C> = (PeeringRequest<C>, Result<Vec<u8>, Status>);
 pub(super) struct Forwarder<C> {
     pub(super) calls: Calls,
     pub(super) shares: Shares,
-    /// The requests that have ended. The status `Busy` means that a region has used up its share.
+    /// The requests that have ended. The status `Busy` means that a region has used up its quota of
+    /// reservations.
     pub(super) done: RefCell<Vec<Done<C>>>,
 }
 
@@ -93,7 +94,8 @@ impl<C> Forwarder<C> {
             Err(Status::UnknownOperation) if operation != head.operation => {
                 send(head.operation).await
             }
-            // A restore has undone the split, and with it all transactions of the group.
+            // A restore has undone the split that created this group, and with it all of the group's
+            // transactions. So each transaction gets the default answer.
             Err(Status::UnknownGroup) if self.lacks_group(head.group).await => {
                 Ok(Answer::default()
                     .as_bytes()
@@ -151,8 +153,8 @@ impl<C> Forwarder<C> {
     }
 }
 
-/// Returns whether a decision from the payee's direct vote reached its group before the
-/// reservation.
+/// Returns whether a commit decision, made from a vote that the payee's region sent directly, reached
+/// its group before the payment's reservation.
 fn has_overtaken(reply: &[u8]) -> bool {
     let answers = <[Answer]>::ref_from_bytes(reply).unwrap_or_default();
     answers

@@ -1,11 +1,13 @@
-//! Limits each remote region to the rate in the map, because every event that it sends may become a
-//! permanent row on disk.
+//! Limits each remote region to the rate that the map of regions sets, because every event that a
+//! region sends may become a permanent row on disk.
 //!
 //! - Reservations and resolutions are limited separately, so that a region at its limit can still
 //!   finish its payments.
-//! - A query of states creates no rows. Queries have a limit of their own, and each counts as one.
-//! - A request is admitted or refused as a unit. One that takes more than a second's allowance is *large*.
-//!   Only further large requests wait for the pause after it, so that it cannot starve single payments.
+//! - A query for the states of transactions creates no rows. Queries have a separate limit, and each
+//!   counts as one event.
+//! - A request is admitted or refused as a unit. One that takes more than a second's allowance
+//!   is *large*. The pause that follows a large request delays only further large ones, so that large
+//!   requests cannot starve single payments.
 
 use std::collections::BTreeMap;
 

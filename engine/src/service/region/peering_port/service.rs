@@ -30,8 +30,9 @@ const WAITING_PER_REGION: usize = 256;
 /// one with a single group. The latter is usually a decision cluster, whose commits are slow.
 const BATCHES_PER_KIND: usize = 3;
 const BATCHES_PER_KIND_ONE_GROUP: usize = 7;
-/// The minimum delay between a reservation and a decision that follows from the payee's direct
-/// vote. They are in different batches, and a decision that arrives first costs another commit.
+/// The minimum delay between a payment's reservation and its commit decision, if the payee's region has
+/// voted directly. The two are in different batches, and a decision that arrives first costs another
+/// commit.
 const HEAD_START_NS: u64 = 3_000_000;
 
 /// Something that the owner of a [`PeeringService`] must send or record.
@@ -64,7 +65,8 @@ pub struct PeeringService<C> {
     map: Arc<Regions>,
     forwarder: Rc<Forwarder<C>>,
     queue: Rc<RefCell<Queue<PeeringRequest<C>>>>,
-    /// The number of maps whose accounts a decision cluster is still creating. Requests wait meanwhile.
+    /// The number of maps of regions for which a decision cluster is still creating the accounts that
+    /// record its decisions. Requests wait meanwhile.
     unprepared_maps: Rc<Cell<usize>>,
     /// The number of unanswered requests of each remote region, by its cluster.
     waiting: BTreeMap<u64, usize>,
@@ -82,7 +84,7 @@ impl<C> std::fmt::Debug for PeeringService<C> {
 }
 
 impl<C: Copy + 'static> PeeringService<C> {
-    /// Creates the service on a new runner that has this map.
+    /// Creates the service on a new runner that has this map of regions.
     #[must_use]
     pub fn new(mut runner: Runner, map: &Arc<Regions>) -> Self {
         runner.act_for(Caller::PEERING);
@@ -111,7 +113,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         service
     }
 
-    /// Returns the map that is in force.
+    /// Returns the map of regions that is in force.
     #[must_use]
     pub const fn map(&self) -> &Arc<Regions> {
         &self.map
@@ -134,7 +136,8 @@ impl<C: Copy + 'static> PeeringService<C> {
         (self.map.of_cluster(self.cluster() as u32)).is_some_and(|own| own.decides)
     }
 
-    /// Lets a decision cluster create the accounts of its map's regions.
+    /// In a decision cluster, starts to create the accounts that record the decisions for each region
+    /// of the map.
     fn prepare(&self) {
         if !self.decides() {
             return;
@@ -309,7 +312,8 @@ impl<C: Copy + 'static> PeeringService<C> {
         let (from, own) = ends.ok_or(Status::Unavailable)?;
         let (region, group) = (&from.name, head.group);
         let mut warn = |text| self.outputs.push(Output::Warning(text));
-        // A group from a split takes no reservations of other regions, but reports the states of its own payments.
+        // A group that a split has created accepts no reservations from other regions, but answers
+        // `RESOLVE` with the states of its own payments.
         let splits = if head.operation == operation::RESOLVE {
             raft::ownership::SPLITS_MAX
         } else {

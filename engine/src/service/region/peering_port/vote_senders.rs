@@ -37,7 +37,7 @@ struct Sender {
 /// The senders of one node.
 #[derive(Default)]
 pub(super) struct VoteSenders {
-    /// The map whose decision clusters have senders.
+    /// The map of regions for whose decision clusters the senders were started.
     map: Option<Arc<Regions>>,
     senders: Vec<Sender>,
 }
@@ -59,7 +59,8 @@ impl VoteSenders {
                     .map(|at| before.swap_remove(at));
                 match kept.or_else(|| start(own, decider, port)) {
                     Some(sender) => self.senders.push(sender),
-                    // The next call tries again.
+                    // The thread could not be started. Forget the map of regions, so that the next call
+                    // tries again.
                     None => self.map = None,
                 }
             }
@@ -106,7 +107,7 @@ fn run(connect: impl Fn() -> Option<ClientConnection>, waiting: &Receiver<Bytes>
         };
         let works = |connection: &mut ClientConnection| match &body {
             Some(body) => (connection.send(&head, std::slice::from_ref(body), crc(body))).is_ok(),
-            // A vote gets no answer, so only the end of the connection can arrive.
+            // A vote gets no answer, so anything but a timeout means that the connection has ended.
             None => matches!(
                 connection.receive(Duration::from_millis(1)),
                 Err(ClientError::TimedOut)

@@ -27,11 +27,11 @@ const PAUSE: Duration = Duration::from_millis(1_500);
 const SILENT_NS: u64 = 6_500_000_000;
 /// The time after an answer within which the next one is due. It covers a pause and a long round trip.
 const RECENT_NS: u64 = 2_500_000_000;
-/// The number of requests after which all ports are tried again, unless the first one answers.
-/// Gateways try that port first, so its round trip is the one that counts.
+/// While a port other than the region's first one is answering, all ports are tried again after this
+/// many requests. Gateways prefer the first port, so its round trip is the one that counts.
 const REQUESTS_ELSEWHERE: u64 = 40;
-/// The estimate is the shortest of this many recent round trips. The next constant is the number of
-/// measurements after which it is trusted.
+/// The estimated round trip is the shortest of this many recent ones. It is trusted after `TRIPS_MIN`
+/// measurements.
 const TRIPS: usize = 8;
 const TRIPS_MIN: usize = 3;
 /// The size above which a report is ignored.
