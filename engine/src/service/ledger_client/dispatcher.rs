@@ -12,7 +12,7 @@
 //! - No write waits in a session, because the coordinator *withdraws* events that would wait: it
 //!   returns them unexecuted. Their calls are sent again, half as many per request, until the call that
 //!   has to wait is alone in its request. That call is then *held*, and is retried from time to time.
-//! - A slow read request is cancelled as soon as it holds up another call. Each of its calls is then
+//! - A slow read request is abandoned as soon as it holds up another call. Each of its calls is then
 //!   sent again in a request without a session.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
