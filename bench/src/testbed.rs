@@ -1,8 +1,8 @@
 //! The testbed runs clusters of real node processes for all benchmarks and tests.
 //!
 //! A [`Cluster`] chooses free ports, formats or restores its nodes, starts and signals them, reads
-//! their status, and waits for a condition. [`Regions`] holds the certificates and the maps that
-//! join several clusters. A scenario adds only its own steps.
+//! their status, and waits for a condition. [`Regions`] holds the certificates and the maps of regions
+//! that connect several clusters. A scenario adds only its own steps.
 
 mod cluster;
 mod ports;

@@ -78,7 +78,8 @@ pub(crate) enum Fault {
     UnknownId,
     /// One transfer of a chain over two groups is acknowledged and not stored.
     HalfChain,
-    /// The replicas reject cross-group intents, as a cluster below feature level 5 does.
+    /// The replicas reject intents (the prepared parts of a two-phase commit), as a cluster below
+    /// format level 5 does.
     NoIntents,
 }
 

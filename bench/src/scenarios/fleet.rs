@@ -18,8 +18,9 @@ use std::time::Duration;
 pub(super) const CLUSTER: u64 = 19;
 /// A short election timeout. With the default of one second, no failover could take under a second.
 const ELECTION_TIMEOUT: &str = "--election-timeout=400ms";
-/// The flags that limit the log, each with its old name, which all versions accept, its current
-/// name, and its value. With the defaults, every restart would read gigabytes from the shared disk.
+/// The flags that limit the log. Each entry has the flag's old name (which all versions accept), its
+/// current name, and its value. With the defaults, every restart would read gigabytes from the shared
+/// disk.
 const RETENTION: [(&str, &str, &str); 2] = [
     ("--image-after", "--snapshot-after", "1GiB"),
     ("--log-keep", "--log-keep", "2GiB"),
@@ -28,7 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// The number of times that `await_all` waits for the nodes to catch up. In each round a node
 /// applies what arrived during the previous one, so its lag shrinks.
 const CATCH_UP_ROUNDS: u32 = 8;
-/// If no node finishes a chapter for this long, the nodes are assumed to have written all of them.
+/// If no node finishes a chapter (a file of past transfers) for this long, the nodes are assumed to
+/// have written all their chapters.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(20);
 
@@ -182,7 +184,8 @@ impl<'a> Fleet<'a> {
         })
     }
 
-    /// Waits until the nodes have written all their chapters, and returns the time of the last one.
+    /// Waits until the nodes have written all their chapter files, and returns the time at which the
+    /// last one appeared.
     pub(super) fn await_chapters(&mut self) -> Result<u64, BenchError> {
         let (mut made, mut at) = (0, self.clock.now());
         self.until("the last chapter", |fleet| {

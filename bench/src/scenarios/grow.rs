@@ -1,10 +1,12 @@
-//! The benchmark of growth, which enlarges a cluster and shrinks it again under the writes of a bank's mix.
+//! The benchmark of growth, which enlarges a cluster and shrinks it again under the writes of the
+//! workload `bank`.
 //!
 //! ```text
 //! 3 nodes, 1 core, 1 group --> 2 cores --> 8 groups --> 6 nodes with 3 copies --> 3 nodes
 //! ```
 //!
-//! The changes are made with an operator's commands. One client runs throughout, and is told of none.
+//! The changes are made with an operator's commands. One client runs throughout, and is not informed of
+//! any change.
 
 use std::fmt;
 use std::sync::atomic::AtomicBool;
@@ -45,7 +47,8 @@ pub struct GrowthReport {
     shares: Shares,
 }
 
-/// The largest shares that one of the six nodes has, as fractions of one copy of everything.
+/// The largest share of the work and of the data that any of the six nodes has. A node with a replica
+/// of every group would have the share 1.
 #[derive(Debug, Serialize)]
 struct Shares {
     applying: f64,
@@ -116,7 +119,8 @@ impl Operator<'_> {
         self.clock = Clock::start();
         let (rate, mut records) = (self.options.rate.unwrap_or(RATE), Vec::new());
         let mut driver = Driver::steady(self.clock, rate / f64::from(batch));
-        // A request posts the holds of the one before it in its ledger, which must have been answered.
+        // Only as many requests are in flight as there are ledgers. A request posts the pending
+        // transfers of the previous request to its ledger, so that request must have been answered.
         (driver.window, driver.tolerates_doubt) = (LEDGERS as usize, true);
         let shares = std::thread::scope(|scope| {
             let offered = scope.spawn(|| {
@@ -202,7 +206,8 @@ impl Operator<'_> {
         self.pause().map(|()| shares)
     }
 
-    /// Measures the shares during a pause.
+    /// Measures the nodes' shares of the work and of the data, during a pause between changes to the
+    /// cluster.
     fn shares(&mut self) -> Result<Shares, BenchError> {
         let before = self.log_bytes()?;
         self.pause()?;

@@ -28,7 +28,7 @@ use crate::throughput::cluster::Cluster;
 
 /// The time for which no node must have worked on its files before the measurement begins.
 const QUIET: Duration = Duration::from_secs(1);
-/// The time that the nodes get to start, and later to write their chapters.
+/// The time that the nodes get to start, and later to write their transfers to chapter files.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// The default load in batches per second, and its upper limit in transfers per second.
 const BATCHES_PER_SECOND: f64 = 1_000.0;

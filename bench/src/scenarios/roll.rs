@@ -111,7 +111,8 @@ impl Operator<'_> {
             .or(capacity.map(|capacity| capacity / 2.0))
             .unwrap_or_default();
         let mut driver = Driver::steady(self.clock, script.requests_per_s(rate));
-        // The window leaves room in the client's queue, which would otherwise refuse a request.
+        // Limit the requests in flight to half of the client's queue, because a full queue would refuse
+        // a request.
         let window = QUEUE_BYTES_MAX / 2 / (batch as usize * size_of::<Transfer>());
         driver.window = window.min(WINDOW_MAX);
         (driver.timeout, driver.tolerates_doubt) = (TIMEOUT, true);
@@ -147,8 +148,8 @@ impl Operator<'_> {
         fill(&session, self.script.accounts(), || Ok(())).map(|()| session)
     }
 
-    /// Measures the sustainable rate in transfers per second. The time includes writing the
-    /// chapters, which nodes postpone while they have free memory.
+    /// Measures the sustainable rate in transfers per second. The time includes writing the transfers
+    /// to chapter files, which nodes postpone while they have free memory.
     fn capacity(&mut self) -> Result<f64, BenchError> {
         let session = self.open()?;
         let mut driver = Driver::new(self.clock, None).lasting(2 * self.options.warmup);
@@ -177,9 +178,9 @@ impl Operator<'_> {
         self.pause(1)
     }
 
-    /// Upgrades the nodes one by one, downgrades and upgrades one of them again, and raises the
-    /// level. Node 1 comes last, because it leads, and an older version may stop without handing
-    /// over its leadership.
+    /// Upgrades the nodes one by one, downgrades and upgrades one of them again, and raises the format
+    /// level. Node 1 comes last, because it leads, and an older version may stop without handing over
+    /// its leadership.
     fn upgrade(&mut self, older: &Path) -> Result<(), BenchError> {
         let last = self.options.replicas;
         let forth = (1..=last).rev().map(|node| (node, None));

@@ -1,4 +1,5 @@
-//! The benchmark of a rule that demands copies at three sites, of which one is far away.
+//! The benchmark of a ledger rule that requires large payments to be replicated at three sites, of
+//! which one is far away.
 //!
 //! Two clients pay at the same time. One makes small payments, which the two near sites commit. The
 //! other makes large ones, which must also wait for the far site.

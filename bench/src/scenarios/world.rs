@@ -102,7 +102,8 @@ pub fn run_with_dark_sites(options: &WorldOptions) -> Option<Result<DarkReport, 
     options.has_dark_sites().then(run)
 }
 
-/// Runs the benchmark with the clusters of the plan in this file, instead of those of the options.
+/// Runs the benchmark with the clusters of the placement plan in the file `plan`, instead of those of
+/// the options.
 pub fn run_planned(options: &WorldOptions, plan: &Path) -> Result<PlannedReport, BenchError> {
     let atlas = Atlas::read(&options.atlas)?;
     let (plan, clusters) = planned::read(plan, &atlas)?;

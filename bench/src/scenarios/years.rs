@@ -32,7 +32,8 @@ pub struct Settings {
     pub data_dir: Option<PathBuf>,
     /// The number of transfers or accounts, instead of the check's default.
     pub size: Option<u64>,
-    /// True if the checks are small, and times, rates and the size of snapshots have no bounds.
+    /// True for a quick run, which uses small sizes and enforces no bounds on times, rates and the size
+    /// of snapshots.
     pub is_quick: bool,
 }
 

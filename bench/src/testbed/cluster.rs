@@ -232,7 +232,8 @@ impl Cluster {
         prepare(command.args(flags), self.id(node))
     }
 
-    /// Formats all nodes. That can take seconds, during which no other run can take their ports.
+    /// Formats all nodes. That can take seconds, so their ports are held meanwhile to keep other runs
+    /// from taking them.
     pub fn format_all(&self, flags: &[&str]) -> Result<(), BenchError> {
         let cores = |node| (0..self.target.cores).map(move |core| self.target.address(node, core));
         let _reserved = Vec::from_iter((0..self.count()).flat_map(cores).map(TcpListener::bind));
@@ -411,7 +412,8 @@ impl Cluster {
         texts.collect()
     }
 
-    /// Returns the status of each core of a node that has groups, or `None` unless all answer.
+    /// Returns the status of each of a node's cores that runs a group, or `None` unless all of them
+    /// answer.
     pub fn status(&self, node: usize) -> Option<Vec<Value>> {
         let cores = 0..self.target.cores.min(self.target.groups);
         let status = |core| {
@@ -437,8 +439,8 @@ impl Cluster {
         groups.is_some_and(|groups| groups.iter().any(|group| group["role"] == "leader"))
     }
 
-    /// Returns whether the leader of every group confirms that it has no open transaction. Balances
-    /// cannot show that, because an open chain changes none.
+    /// Returns whether the leader of every group confirms that it has no open cross-group transaction.
+    /// Balances cannot show that, because an open transaction changes no balance.
     pub fn have_ended_all_chains(&self) -> bool {
         let filter = OpenFilter {
             before: u64::MAX.into(),

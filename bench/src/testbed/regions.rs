@@ -1,4 +1,5 @@
-//! The certificates and the maps that join several clusters into regions.
+//! The certificates and the maps that connect several clusters as regions. A *map* is a file that lists
+//! all regions with their ledgers and addresses.
 //!
 //! The caller owns the clusters, because scenarios replace them or share them among threads.
 
@@ -24,7 +25,8 @@ pub struct MapEntry {
     pub name: String,
     pub cluster: u64,
     pub groups: u32,
-    /// The addresses of the peering ports, or of the relays in front of them.
+    /// The addresses of the ports that accept payments from other regions, or of the relays in front of
+    /// them.
     pub peering: Vec<SocketAddr>,
     pub decides: bool,
     pub ledgers: Vec<RangeInclusive<u32>>,

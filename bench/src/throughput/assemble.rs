@@ -31,10 +31,10 @@ pub(crate) struct Measured {
     pub(crate) target: Target,
     /// True if all connections used TLS.
     pub(crate) is_secured: bool,
-    /// True if the cluster ran before the benchmark, which thus does not know its settings.
+    /// True if the cluster was already running, so that the benchmark does not know its settings.
     pub(crate) is_existing: bool,
     pub(crate) run_id: u64,
-    /// The age of the backup, if the replicas had a store.
+    /// The age of the backup, if the replicas had an object store.
     pub(crate) backup: Option<BackupAge>,
 }
 
@@ -48,13 +48,13 @@ impl Measured {
             .since(&self.loaded.opened.stages)
     }
 
-    /// Returns the seconds between the snapshots at the start and at the end of the measured
-    /// window.
+    /// Returns the seconds between the readings of the counters at the start and at the end of the
+    /// measured window.
     pub(crate) fn between_s(&self) -> f64 {
         (self.loaded.closed.at - self.loaded.opened.at) as f64 / 1e9
     }
 
-    /// Returns the number of transfers that were acknowledged between the two snapshots.
+    /// Returns the number of transfers that were acknowledged between the two readings of the counters.
     pub(crate) fn between(&self) -> u64 {
         self.loaded.closed.acknowledged - self.loaded.opened.acknowledged
     }
@@ -72,7 +72,7 @@ impl Measured {
     }
 
     /// Returns a sentence for each core that stalled in the measured window, or `None` if no core
-    /// reports its turns.
+    /// reports how long the turns of its event loop take.
     fn stalls(&self) -> Option<Vec<String>> {
         let (mut stalls, both) = (None, self.loaded.nodes_before_and_after());
         for ((before, after), node) in both.zip(&self.target.nodes) {

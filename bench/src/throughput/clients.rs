@@ -9,8 +9,8 @@
 //!
 //! - Every session is a thread with one request in flight. In an open loop, whichever session is free
 //!   takes the next scheduled request, and its latency counts from the scheduled time.
-//! - A run has accounts of its own, in ledgers that hold nothing but the benchmark's. So the cluster may be
-//!   in use, and several machines may load it at once.
+//! - A run has its own accounts, in ledgers that only the benchmark uses. So the cluster may be in use,
+//!   and several machines may load it at once.
 //! - Every transfer must be created, unless it is meant to overdraw. Any other status ends the run with an error.
 
 mod calls;
@@ -61,7 +61,8 @@ pub enum Existing {
 }
 
 impl Existing {
-    /// Opens the sessions. A target that is reached through gateways has 0 cores and groups, for unknown.
+    /// Opens the sessions. Gateways do not report the numbers of cores and groups, so with them the
+    /// returned `Target` has 0 for both.
     fn connect(&self, options: &Options) -> Result<(Target, Vec<Session>), BenchError> {
         let node = |id, base| Node {
             id,
@@ -154,8 +155,8 @@ impl ClientLoad {
             "1 to 128 with this workload",
         )?;
         Ok(Options {
-            // A request of the workload `bank` exceeds the batch size by one if it ends with a
-            // chain.
+            // A request of the workload `bank` exceeds the batch size by one if it ends with a pair of
+            // linked transfers.
             batch: options.batch.min(BATCH_MAX - u32::from(self.is_bank)),
             window: 1,
             accounts_max: options
@@ -174,7 +175,7 @@ impl ClientLoad {
         }
     }
 
-    /// Returns the flag with which a replica serves the load at one of those addresses.
+    /// Returns the flag that makes a replica serve the load at `address`, which comes from `ports`.
     pub(crate) fn port_flag(&self, address: &SocketAddr) -> String {
         let flag = if self.uses_http {
             "http"

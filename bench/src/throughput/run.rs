@@ -36,8 +36,8 @@ const RATE_MAX: f64 = 16e6;
 const TRANSFER_BYTES: u64 = 192;
 /// The lowest limit of transfers that the replicas get.
 const TRANSFERS_MIN: u64 = 1_000_000;
-/// At most one part in this many of the available memory is prefaulted. `quorate start` keeps that
-/// share for transfers that are not in chapters yet, and reuses it afterwards.
+/// At most `1 / WAITING_SHARE` of the available memory is prefaulted. `quorate start` keeps that share
+/// for transfers that are not yet written to chapter files, and reuses the memory once they are.
 const WAITING_SHARE: u64 = 8;
 
 /// Optional features of a run, in addition to its [`Options`]. The default enables none of them.
@@ -50,7 +50,8 @@ pub struct Extras<'a> {
     pub scrape: Option<Duration>,
     /// True to give transfers random ids instead of increasing ones.
     pub random_ids: bool,
-    /// True to judge every transfer by 64 rules, of which one keeps a total for each account.
+    /// True to check every transfer against 64 ledger rules, of which one tracks a daily total for each
+    /// account.
     pub rules: bool,
     /// Lets the replicas back up, and measures the age of the backup. Each run uses a new folder or
     /// prefix in this object store, or a temporary folder with `Some(None)`.

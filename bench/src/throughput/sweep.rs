@@ -18,7 +18,7 @@ use crate::measurement::report::{Report, SCHEMA_VERSION};
 use crate::throughput::details::{DetailedReport, RunFigures};
 use crate::throughput::run::{Extras, run_in_detail};
 
-/// The parts of the capacity that are offered.
+/// The fractions of the capacity that are offered.
 const PARTS: [f64; 6] = [0.1, 0.25, 0.5, 0.7, 0.85, 1.0];
 const HALVINGS: usize = 3;
 /// A rate is served if at least this part of it is acknowledged within the measured window.

@@ -1,4 +1,5 @@
-//! The fake replicas' two-phase commit of cross-group chains, with intents or with reservations.
+//! The fake replicas' two-phase commit of cross-group chains. A group prepares its part either as an
+//! intent (validated but not executed) or as a reservation (a pending transfer).
 
 use crate::fake::{Fault, Group, State};
 use ledger::instruction::operation::RESERVE;

@@ -1,7 +1,9 @@
-//! Lets a group that was split off another share the old history from before the split.
+//! Lets a group that was split off another share its parent's files of old history: the chapters, which
+//! hold past transfers, and the volumes, which index them.
 //!
-//! The store has each of those files once, under the name of the group that has made it. The rest of this
-//! crate uses the names of the later group, and they are translated here.
+//! The store has each of those files once, under the name of the group that wrote it. The rest of this
+//! crate names them as if they belonged to the group that inherited them, and this module translates
+//! the names.
 
 use cold::kinds::Kind;
 use cold::store::{Listed, StoreError, Task};
@@ -13,7 +15,8 @@ use crate::error::ObjectError;
 use crate::name;
 use crate::runner::Store;
 
-/// Returns the group in the name or the prefix of chapters or volumes, and the text after it.
+/// Parses the object name or listing prefix of chapters or volumes. Returns its group, and the text
+/// after the group.
 fn group_in(name: &str) -> Option<(u64, &str)> {
     let (group, rest) = name.strip_prefix("v2/")?.split_once('/')?;
     let group = u64::from_str_radix(group, 16).ok()?;
@@ -53,7 +56,8 @@ impl Store {
             .extend(splits.iter().map(|split| (split.child, *split)));
     }
 
-    /// Records the splits in the names of objects, for those who cannot read a restore point.
+    /// Stores an object for each split, whose name describes the split. This serves readers that cannot
+    /// read a restore point.
     pub(crate) async fn record_splits(&self, splits: &[Split]) -> Result<(), ObjectError> {
         let name = |it: &Split| {
             format!(
@@ -115,12 +119,12 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the split that has made a group.
+    /// Returns the split that created a group.
     pub(crate) fn split_of(&self, group: u64) -> Option<Split> {
         self.splits.borrow().get(&group).copied()
     }
 
-    /// Returns the splits that have made a group, its parent and so on.
+    /// Returns the splits that created a group and each of its ancestors.
     pub(crate) fn lineage(&self, group: u64) -> Vec<Split> {
         let splits = self.splits.borrow();
         std::iter::successors(splits.get(&group), |split| splits.get(&split.parent))
@@ -128,7 +132,8 @@ impl Store {
             .collect()
     }
 
-    /// Returns whether an object may have the content of an earlier group's, because its group was split off another.
+    /// Returns whether the object `name` may have the same content as the object `earlier`: both have
+    /// the same file number, and the group of `name` was split off another.
     pub(crate) fn may_repeat(&self, name: &str, earlier: &str) -> bool {
         file_in(name) == file_in(earlier)
             && group_in(name).is_some_and(|(group, _)| !self.lineage(group).is_empty())

@@ -6,9 +6,11 @@
 //!   the store lists. The catalog reads restore points, stored snapshots and manifests. Only the
 //!   restore reads blocks and segments, and it passes the damaged ones to [`route_avoiding`].
 //! - A lost restore point is passed over for the next one, and a lost stored snapshot for an older one.
-//! - It does not look at the old history, because its size has no bound. A verification and a
-//!   replay do, and pass the chapters that are lost to [`route_avoiding`] too.
-//! - It needs no manifest. The entries that a manifest does not lead to are sought in a listing.
+//! - It does not check the chapters (files of past transfers) of the old history, because their number
+//!   has no bound. A verification and a replay do, and pass the lost chapters to [`route_avoiding`]
+//!   too.
+//! - It works without a manifest. If a group's manifest references no segment for some log entries, the
+//!   catalog looks for one in a listing of the store.
 
 mod error;
 pub(crate) mod group;
@@ -64,14 +66,16 @@ pub struct Route {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupRoute {
-    /// The stored snapshot from which the replay begins, or `None` for the group's first state.
+    /// The stored snapshot from which the replay begins, or `None` to begin from the group's initial
+    /// state.
     pub base: Option<StateName>,
-    /// The entry at which the replay ends at the latest.
+    /// The group's barrier, which is the log entry at which the replay ends at the latest.
     pub mark: Mark,
     /// The segments that hold all entries after the base up to the barrier, in order. The first and
     /// the last may hold further entries.
     pub segments: Vec<Segment>,
-    /// For a group that was split off another and has no base, that split and the parent's route to it.
+    /// If the group was split off another and has no base snapshot, this holds the split, and the route
+    /// that restores the parent up to the split.
     pub(crate) origin: Option<Box<(Split, GroupRoute)>>,
 }
 
@@ -85,10 +89,12 @@ pub async fn route(store: &Store, at: Option<u64>) -> Result<Route, RouteError> 
 }
 
 /// Returns a route like [`route`], which uses none of the objects with the names in `lost`. A lost
-/// chapter rules out every stored snapshot that has it, also as old history.
+/// chapter rules out every stored snapshot that includes the chapter, even if only as part of its old
+/// history.
 ///
 /// # Errors
-/// Fails like [`route`]. The nearest time in the error does not need those objects either.
+/// Fails like [`route`]. The nearest time that the error suggests can also be restored without the
+/// objects in `lost`.
 pub async fn route_avoiding(
     store: &Store,
     at: Option<u64>,
@@ -114,7 +120,8 @@ pub async fn periods(store: &Store, lost: &BTreeSet<String>) -> Result<Vec<Perio
     }
 }
 
-/// Returns the store's identity, unless it has none that can be read. A restore does not need it.
+/// Returns the store's identity, or `None` if it is missing or unreadable, because a restore does not
+/// need it.
 pub(crate) async fn identity_of(store: &Store) -> Result<Option<Identity>, ObjectError> {
     match identity::read(store).await {
         Err(error) if error.is_loss() => Ok(None),
@@ -122,7 +129,7 @@ pub(crate) async fn identity_of(store: &Store) -> Result<Option<Identity>, Objec
     }
 }
 
-/// Fails if an object was made by another cluster than the one whose identity the store has.
+/// Fails if an object was written by a different cluster than the one named in the store's identity.
 pub(crate) fn check_cluster(
     identity: Option<Identity>,
     name: &str,

@@ -1,4 +1,4 @@
-//! The store's clock, by which locks end and objects age.
+//! The object store's clock, which determines when object locks expire and how old objects are.
 //!
 //! A node's own clock may be wrong by years, and a lock cannot be shortened. So a node reads the
 //! store's clock from an object that it has just written, and adds the monotonic time since then.
@@ -60,8 +60,8 @@ impl Store {
         earliest.map_or(own, |at| own.clamp(at, at.saturating_add(LAG_MAX)))
     }
 
-    /// Returns whether the store's clock has jumped ahead within this many seconds, as that of a
-    /// local folder does together with the node's.
+    /// Returns whether the store's clock has jumped ahead within this many seconds. If the store is a
+    /// local folder, that happens whenever the node's clock jumps ahead.
     pub(crate) fn has_jumped_within(&self, seconds: u64) -> bool {
         let jumped_at = self.reading.get().and_then(|reading| reading.jumped_at);
         jumped_at.is_some_and(|at| self.now().saturating_sub(at) / SECOND < seconds)

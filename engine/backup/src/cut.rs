@@ -1,9 +1,9 @@
-//! The rule that decides which entries of a group's log belong to a time.
+//! The rule that decides which entries of a group's log are included in a restore to a given time.
 //!
-//! A group's part of the time T ends before the first entry whose [`first_timestamp`] is above T.
-//! In a cross-group transaction, the decision gets a later timestamp than the reservations, and
-//! each post a later one than the decision. So the parts of all groups contain no effect without
-//! its cause.
+//! A restore to the time T includes the part of each group's log before the first entry whose
+//! [`first_timestamp`] is above T. In a cross-group transaction, the commit decision gets a later
+//! timestamp than the reservations, and each post a later one than the decision. So the parts of all
+//! groups contain no effect without its cause.
 
 use ledger::Ledger;
 use raft::state_machine::{Asker, Command};
@@ -12,9 +12,9 @@ use shard::sessions::Sessions;
 /// Returns the first timestamp that an entry would take if it were applied next, or 0 if it would
 /// take none.
 ///
-/// An entry without a timestamp, such as a repeated request, must not end a group's part. It does
-/// not advance the ledger's clock, so a leader with a slower clock may have followed it with
-/// entries that belong to the part.
+/// An entry without a timestamp, such as a repeated request, must not end the restored part of the log.
+/// It does not advance the ledger's clock, so a leader with a slower clock may have followed it with
+/// entries that belong to that part.
 #[must_use]
 pub fn first_timestamp(machine: &Sessions<Ledger>, request_id: Asker, command: Command<'_>) -> u64 {
     let mut first = 0;

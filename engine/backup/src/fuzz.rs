@@ -9,7 +9,7 @@ use crate::moment::{self, Moment};
 use crate::name::{self, StateName};
 use crate::state::{self, State};
 
-/// Parses the bytes as the archive of a restore point and of a stored snapshot, and checks that
+/// Parses the bytes as a serialized restore point and as a serialized stored snapshot, and checks that
 /// valid ones survive a round trip. Returns the number of parsers that accepted them.
 ///
 /// # Panics
@@ -37,8 +37,8 @@ pub fn archives(archive: &[u8]) -> usize {
     accepted
 }
 
-/// Parses a text as the name of an object, as the end of one and as an identity, and checks that an accepted name
-/// is the only one with its meaning.
+/// Parses a text as an object's name, as the part of a name after each known prefix, and as a store's
+/// identity. Checks that whatever is accepted encodes to the same text again.
 ///
 /// # Panics
 /// Panics if a check fails.

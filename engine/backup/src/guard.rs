@@ -1,9 +1,11 @@
-//! The guard, through which every request of a node reaches its store.
+//! The guard, which keeps a node from using the wrong object store. Every request to the store passes
+//! through it.
 //!
-//! - A write waits until the store's [`crate::identity`] was checked within the last ten seconds, and
-//!   a deletion within the last second. Both fail with the cause if the check does.
-//! - A read waits only for the first check. It fails while the store is known to be the wrong one, so that no
-//!   reader mistakes another timeline for this one, or an unmounted network share for lost objects.
+//! - A write waits until the store's [`crate::identity`] was checked within the last ten seconds, and a
+//!   deletion within the last second. If the check fails, the request fails with the check's error.
+//! - A read waits only for the first check. It fails while the store is known to be the wrong one, so
+//!   that no reader mistakes another cluster's data for its own, or an unmounted network share for lost
+//!   objects.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -15,7 +17,8 @@ use crate::identity::{Expectation, Found, Verdict};
 use crate::ownership::{ClaimError, has_owner};
 use crate::runner::{Procedure, Runner};
 
-/// The nanoseconds for which a check that has passed allows writes, and deletions.
+/// The nanoseconds for which a successful identity check allows writes. The next constant is the same
+/// for deletions.
 const WRITE_LEASE_NS: u64 = 10_000_000_000;
 const DELETE_LEASE_NS: u64 = 1_000_000_000;
 
@@ -66,7 +69,8 @@ pub struct Guard<S> {
     wall: u64,
 }
 
-/// Returns the nanoseconds for which a check allows a request, or `None` if it changes nothing.
+/// Returns the nanoseconds for which a successful identity check allows this request, or `None` if the
+/// request does not modify the store.
 const fn lease_of(task: &Task) -> Option<u64> {
     match task {
         Task::Delete { .. } => Some(DELETE_LEASE_NS),
@@ -96,7 +100,8 @@ fn refusal(task: &Task, verdict: &Verdict) -> Option<StoreError> {
 }
 
 impl<S: ObjectStore> Guard<S> {
-    /// Creates the guard of a store. It lets everything through until the expectation has a cluster.
+    /// Creates the guard of a store. It lets every request through as long as `expectation` names no
+    /// cluster.
     #[must_use]
     pub fn new(objects: S, is_encrypted: bool, expectation: Expectation) -> Self {
         let ended = Vec::new();
@@ -134,7 +139,8 @@ impl<S: ObjectStore> Guard<S> {
     /// Starts a check of the store's identity, unless one is in progress.
     pub(crate) fn check_now(&mut self) {
         if self.check.is_none() {
-            // The callers repeat a request that fails, and that repeats the check.
+            // The check makes only one attempt, because callers retry a failed request, which repeats
+            // the check.
             let (store, expectation) = (
                 self.runner.store().with_attempts(1),
                 self.expectation.clone(),
@@ -143,7 +149,8 @@ impl<S: ObjectStore> Guard<S> {
             let is_first = !matches!(self.checked, Some((_, Ok(Found::Identified(_)))));
             self.check = Some(Box::pin(async move {
                 let found = expectation.check(&store, will_write).await?;
-                // A store that is a folder detects an unmounted share only after it has read the object `owner`.
+                // Read the object `owner` once, because a store that is a folder can detect an
+                // unmounted network share only after that read.
                 if let (Found::Identified(identity), true) = (found, is_first) {
                     _ = has_owner(&store, identity.cluster).await;
                 }

@@ -1,8 +1,10 @@
-//! The identity of a store, which says whose timeline it holds (docs/internals/formats-cold.md).
+//! The identity of an object store, which says whose data it holds (docs/internals/formats-cold.md). It
+//! names a cluster and its *timeline*, which changes when the cluster is formatted again or restored.
 //!
-//! The object `owner` has only a cluster's number, which a cluster that is formatted again has too.
-//! From level 6 on, the object `identity` adds the *origin* of the timeline and a number for the
-//! store itself. The leader of group 0 creates it, once it has found the stored log to be its own.
+//! The object `owner` has only the cluster's number, which stays the same if the cluster is formatted
+//! again. From format level 6 on, the object `identity` adds the timeline's id, called its *origin*,
+//! and a number for the store itself. The leader of group 0 creates that object after verifying that
+//! the stored log is its own.
 //!
 //! A node remembers what it has found at an address. If both objects and the log are gone from
 //! there, the address leads to an unmounted share or an emptied bucket, and no new store is created
@@ -25,7 +27,8 @@ pub const IDENTITY: &str = "identity";
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The nanoseconds between two checks of a store that is complete, and of any other.
+/// The nanoseconds between two checks of a store that is fully set up for this cluster. The next
+/// constant applies to any other store.
 const CHECK_EVERY_NS: u64 = 10 * SECOND;
 const RECHECK_EVERY_NS: u64 = SECOND / 2;
 
@@ -77,7 +80,7 @@ impl Identity {
     }
 }
 
-/// Returns the identity of a store, or `None` if no cluster at level 6 has used it.
+/// Returns the identity of a store, or `None` if no cluster at format level 6 has used it.
 ///
 /// # Errors
 /// Fails if the store fails or the object is damaged.
@@ -106,7 +109,8 @@ struct Knowledge {
     origin: Option<u64>,
     /// True while this node leads group 0, and has found the stored log to be its own.
     is_surveyed: bool,
-    /// The most complete kind of store that this node has ever found at the address.
+    /// The most advanced state (empty, owned or identified) in which this node has ever found the store
+    /// at this address.
     remembered: Found,
     /// The identity that this process has found first.
     seen: Option<Identity>,
@@ -120,7 +124,8 @@ struct Knowledge {
 pub struct Expectation(Arc<Mutex<Knowledge>>);
 
 impl Expectation {
-    /// Creates the expectation of a node that has found this at the store's address before.
+    /// Creates a node's expectation. `remembered` is what the node has found at the store's address
+    /// before.
     #[must_use]
     pub fn new(cluster: u64, remembered: Found) -> Self {
         let cluster = Some(cluster);
@@ -150,11 +155,11 @@ impl Expectation {
         self.known().cluster = Some(cluster);
     }
 
-    /// Records the origin of group 0's timeline, and whether this node as its leader has found the
-    /// stored log to be its own. Returns true if the store must be checked again.
+    /// Records the origin of group 0's timeline, and whether this node leads group 0 and has verified
+    /// that the stored log is its own. Returns true if the store must be checked again.
     pub(crate) fn set_timeline(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
         let mut known = self.known();
-        // A replica that installs a snapshot knows no origin meanwhile.
+        // A replica knows no origin while it installs a snapshot, so the last known origin is kept.
         let (origin, before) = (origin.or(known.origin), (known.origin, known.is_surveyed));
         if origin != known.origin {
             known.since = now;

@@ -2,8 +2,10 @@
 //!
 //! A restore needs three things from the store.
 //!
-//! - A stored snapshot ([`state`]) of each group, which includes the group's chapters.
-//! - Each group's log from that snapshot on, which the cold tier keeps as sealed segments.
+//! - A stored snapshot ([`state`]) of each group, which includes the group's chapters (immutable files
+//!   of past transfers).
+//! - Each group's log from that snapshot on, which the store keeps in immutable files called sealed
+//!   segments.
 //! - A restore point ([`moment`]), which says that the store has every group's entries up to a certain time.
 //!
 //! The procedures of this crate are `async` functions that do no I/O of their own and read no

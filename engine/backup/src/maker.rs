@@ -1,15 +1,16 @@
 //! The restore point maker, which runs on the node that leads group 0.
 //!
-//! Each period it writes a barrier to each group that has changed, which yields a *draft* of a
-//! restore point. It stores the draft once the store has every group's log up to its barrier.
-//! Writing barriers never waits for the store.
+//! Each period it writes a *barrier* to each group that has changed. A barrier is a log entry up to
+//! which the group's leader uploads its log at once. The barriers form a *draft* of a restore point,
+//! which is stored once the store has every group's log up to its barrier. Writing barriers never waits
+//! for the store.
 //!
 //! - A restore point's time comes from the groups' ledgers and never from the maker's clock, so a
 //!   wrong clock cannot put a restore point into the future.
 //! - A maker's restore points have strictly rising times, after those that the store had at its start.
-//! - Every barrier of a restore point has been found in the stored log, so the restore point is of
-//!   the store's timeline.
-//! - A barrier in group 0 that the maker has not written requests a restore point at once.
+//! - Every barrier of a restore point has been found in the stored log, so a restore point never
+//!   describes a log that has diverged from the stored one.
+//! - Another node can request an immediate restore point by writing a barrier to group 0.
 //! - The maker removes nothing before it has stored one of its restore points.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each restore point is correct by itself.
@@ -60,8 +61,8 @@ pub struct Settings {
     pub groups: u64,
     /// The nanoseconds between two restore points while the groups change.
     pub every: u64,
-    /// The nanoseconds between two restore points under a light load that goes on. It has no effect
-    /// unless it is longer than `every`.
+    /// The nanoseconds between two restore points under a sustained light load. It has no effect unless
+    /// it is longer than `every`.
     #[doc(hidden)]
     pub light_every: u64,
     /// The age in nanoseconds at which the stored snapshot of a changing group is followed by a new one.
@@ -93,7 +94,7 @@ struct Draft {
     restore_point: Moment,
     /// The body of each group's barrier, or 0 if an earlier maker wrote it.
     tags: Vec<u64>,
-    /// The monotonic time before which the restore point has every change.
+    /// The restore point includes every change that was made before this monotonic time.
     complete_at: i128,
     /// The monotonic time at which the barriers were written.
     marked_at: u64,
@@ -103,7 +104,7 @@ struct Draft {
 struct MakerState<'a> {
     store: Store,
     settings: Settings,
-    /// The splits that have made the groups after the founding ones.
+    /// The splits that have created further groups since the cluster was formatted.
     splits: Vec<Split>,
     /// The drafts that wait for the store, oldest first.
     drafts: RefCell<VecDeque<Rc<Draft>>>,
@@ -128,7 +129,7 @@ impl MakerState<'_> {
 
 /// Makes restore points until it is dropped, and passes every change of its status to `on_report`.
 ///
-/// It writes nothing until all groups are at level 5 and the store is this cluster's.
+/// It writes nothing until all groups are at format level 5 and the store is this cluster's.
 pub async fn make_moments(
     store: &Store,
     groups: Groups,
@@ -143,7 +144,8 @@ pub async fn make_moments(
     }
 }
 
-/// Makes restore points of the groups that these splits give. Returns all splits when there are more.
+/// Makes restore points of the founding groups and of those that `splits` created. When a further split
+/// happens, it returns the new list of all splits.
 async fn make_until_split(
     store: &Store,
     groups: Groups,
@@ -218,9 +220,9 @@ async fn tend(shared: &MakerState<'_>) -> Infallible {
     }
 }
 
-/// Applies the retention, if the store still has this maker's restore point at the time `own`. That
-/// restore point proves that the store has this cluster's timeline, which the cluster's number
-/// alone does not prove.
+/// Applies the retention policy, if the store still has this maker's restore point of the time `own`.
+/// That restore point proves that the store is this cluster's. The cluster's number does not, because a
+/// cluster that is formatted again keeps its number.
 async fn retain(shared: &MakerState<'_>, own: u64) -> Result<(), ObjectError> {
     let (store, policy) = (&shared.store, shared.settings.policy);
     StoredMoment::get(store, own).await?;

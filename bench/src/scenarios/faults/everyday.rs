@@ -104,7 +104,8 @@ fn fill(lab: &mut Lab) -> Result<(), Trouble> {
         disks.fill(&lab.nodes.folder_of(node), FREE_BYTES)?;
     }
     lab.record("the small disks are filled".to_owned());
-    // Once a majority is full no write is accepted, and the disks of the others stay as they are.
+    // Wait for at most a majority. Once that many disks are full, no write is accepted, so the other
+    // disks never fill up.
     let majority = lab.nodes.count() / 2 + 1;
     let wanted = lab.small.len().min(majority);
     lab.until("nodes say that their disks are full", |lab| {

@@ -37,10 +37,10 @@ pub(super) struct Payers {
 
 #[derive(Clone, Debug)]
 pub(super) struct PayerOptions {
-    /// The index of its region, 0 or 1.
+    /// The index of the payer's region, 0 or 1.
     pub(super) region: usize,
     pub(super) ports: Ports,
-    /// The index of the node whose gateway it prefers.
+    /// The index of the node whose gateway the payer prefers.
     pub(super) node: usize,
     /// The indexes of the decision clusters.
     pub(super) deciders: Vec<usize>,
@@ -55,7 +55,7 @@ type Created = [AtomicU64; 2];
 #[derive(Debug)]
 struct Payer {
     habits: PayerOptions,
-    /// The upper half of the ids of its transfers.
+    /// The upper half of the ids of this payer's transfers.
     number: u64,
     random: SeededRandom,
     clock: Clock,

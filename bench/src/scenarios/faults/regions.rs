@@ -1,5 +1,6 @@
-//! The procedures that involve several regions: repeated requests, restores, changes of the map,
-//! and failed decision clusters.
+//! The operators' procedures that involve several regions: repeated requests, restores, changes to the
+//! map of regions, and failures of decision clusters, which record whether cross-region payments
+//! commit.
 
 use crate::scenarios::faults::answers::{Loss, PaymentAnswer};
 use crate::scenarios::faults::bank::{Bank, DE, NORTH, US};
@@ -11,7 +12,7 @@ use crate::scenarios::faults::payers::MISSING_ACCOUNT;
 use crate::scenarios::faults::trouble::Trouble;
 use crate::testbed::relay::State;
 
-/// The file name of the map that lacks the cluster that is being added.
+/// The file name of the map of regions that does not yet list the cluster being added.
 const OLD_MAP: &str = "old.toml";
 
 /// Lets the payers work without any fault. No request for a valid payment may be refused.
@@ -55,8 +56,9 @@ pub(super) fn refound(bank: &mut Bank) -> Result<(), Trouble> {
     pay_until_noticed(bank, cluster)
 }
 
-/// Gives the nodes of `de` a map with one more cluster, one after the other. Each of the first two
-/// is killed while it has the new map, so that its clients repeat their requests elsewhere.
+/// Adds a cluster to the map of regions on the nodes of region `de`, one node after the other. Each of
+/// the first two nodes is killed while it has the new map, so that its clients repeat their requests
+/// elsewhere.
 pub(super) fn change_map(bank: &mut Bank) -> Result<(), Trouble> {
     let added = bank.random.one_of(&[US, NORTH]);
     bank.write_map(OLD_MAP, Some(added))?;
@@ -105,7 +107,8 @@ pub(super) fn dead_decider(bank: &mut Bank) -> Result<(), Trouble> {
     bank.await_payments(3)
 }
 
-/// Follows the manual: stops and copies a cluster under load, and later puts all copies back.
+/// Restores a cluster as the manual describes: stops it under load, copies its data folders, and later
+/// puts all copies back.
 fn restore(bank: &mut Bank, cluster: usize) -> Result<(), Trouble> {
     let backup = |bank: &Bank, node: usize| bank.folder().join(format!("backup-{node}"));
     bank.make_payments(3)?;

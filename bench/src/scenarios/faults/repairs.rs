@@ -1,4 +1,5 @@
-//! The procedures within one region: moved and new disks, second copies, and starts that fail.
+//! The operators' procedures within one region: moved and new disks, duplicated nodes, and starts that
+//! fail. Some involve *chapters*, the immutable files that hold a group's past transfers.
 
 use crate::basics::ticker::Ticker;
 use crate::generator::workload::mix;
@@ -19,13 +20,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use zerocopy::little_endian::U128;
 
-/// A ledger of group 0 that no region keeps. The payers do not use it.
+/// A ledger of group 0 that is assigned to no region. The payers do not use it.
 const SIDE_LEDGER: u32 = 20;
 /// The two accounts of `SIDE_LEDGER`.
 const SIDE_ACCOUNTS: [u128; 2] = [201, 202];
 /// The number of transfers in each request that fills chapters.
 const BATCH: u64 = 8_000;
-/// The largest number of requests that are sent to fill chapters. A chapter holds about eight.
+/// The largest number of requests that are sent to fill chapters. About eight requests fill one
+/// chapter.
 const BATCHES_MAX: u64 = 200;
 /// The highest limit of file descriptors that is tried. A node must be able to start with fewer.
 const DESCRIPTORS_MAX: u64 = 200;
@@ -145,8 +147,8 @@ pub(super) fn disk_in_request(bank: &mut Bank) -> Result<(), Trouble> {
     recover(bank)
 }
 
-/// Starts each node under every limit of descriptors that is too low, so that each file that a
-/// start opens fails once. The region must have everything afterwards.
+/// Starts each node under every file descriptor limit that is too low, so that each attempt to open a
+/// file during startup fails once. The region must still have all its transfers afterwards.
 pub(super) fn few_descriptors(bank: &mut Bank) -> Result<(), Trouble> {
     let batches = fill_chapters(bank)?;
     bank.stop_all(DE)?;
@@ -165,9 +167,9 @@ pub(super) fn few_descriptors(bank: &mut Bank) -> Result<(), Trouble> {
     check_chapters(bank, batches)
 }
 
-/// Starts each node with too little address space, which makes a mapping fail just as too low a
-/// `vm.max_map_count` does, but affects no other process. A binary search for the smallest limit
-/// that suffices reaches the last mappings of a start. The region must have everything afterwards.
+/// Starts each node with too little address space. This makes `mmap` fail as a low `vm.max_map_count`
+/// does, but affects no other process. A binary search for the smallest sufficient limit makes even the
+/// last mappings of the startup fail. The region must still have all its transfers afterwards.
 pub(super) fn few_mappings(bank: &mut Bank) -> Result<(), Trouble> {
     let batches = fill_chapters(bank)?;
     bank.stop_all(DE)?;
@@ -237,7 +239,8 @@ fn write_trial(trial: &Cluster, copied: &[usize]) {
     for &node in copied {
         let session = trial.ports.session_at(&[trial.ports.gateways[node]], 2);
         let accounts = SIDE_ACCOUNTS.map(|id| account(id, SIDE_LEDGER));
-        // A copy may have ended, or may not answer. Only the region's own ledger counts.
+        // Errors are ignored, because a copied node may have exited or may not answer. Only the
+        // original region's ledger is checked.
         let _ = session.and_then(|mut session| session.create(CREATE_ACCOUNTS, &accounts));
     }
 }

@@ -12,7 +12,7 @@ use crate::testbed::relay::State;
 use rustix::process::Signal;
 
 const MILLISECOND: u64 = 1_000_000;
-/// A starved node runs for one part in this many of the time.
+/// A starved node runs for `1 / STARVED_PART` of the time.
 const STARVED_PART: u64 = 20;
 /// The number of batches per group between two checks of the leaders, and the number of checks.
 const WRITES: u64 = 50;

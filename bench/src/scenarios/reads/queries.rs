@@ -1,4 +1,4 @@
-//! The worst reads: searches that every row is a candidate for but none matches, and reads with the
+//! The most expensive reads: searches that must examine every row and match none, and reads with the
 //! largest replies.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
-//! The clusters of the world benchmark: the regions and an optional decision cluster, with a
-//! measured delay between every two nodes.
+//! The clusters of the world benchmark, with a measured delay between every two nodes. They are the
+//! regions and an optional decision cluster, which records whether cross-region payments commit.
 
 use crate::basics::error::BenchError;
 use crate::basics::options::Options;
@@ -27,7 +27,8 @@ pub(crate) struct ClusterSites {
     pub(crate) name: String,
     /// The site of each node, with the leader first.
     pub(crate) sites: Vec<usize>,
-    /// True if the first node must lead, as a plan assumes. Otherwise the first election decides.
+    /// True if the first node must lead, as a placement plan assumes. Otherwise the first election
+    /// decides.
     pub(crate) pins_leader: bool,
     pub(crate) decides: bool,
 }
@@ -43,7 +44,7 @@ pub(crate) struct Region {
     pub(crate) sites: Vec<usize>,
     /// The address of each node's gateway.
     pub(crate) gateways: Vec<SocketAddr>,
-    /// The cluster's map, in which the other clusters have the addresses of relays.
+    /// This cluster's map of regions, which lists the other clusters under the addresses of relays.
     map: Vec<MapEntry>,
     nodes: Mutex<Cluster>,
     /// The object stores for the backups of a cluster that the run will erase, and of its restored
@@ -51,7 +52,7 @@ pub(crate) struct Region {
     pub(crate) stores: Vec<Store>,
     /// A flag that is set when the original cluster is erased, to end the client sessions with it.
     pub(crate) is_gone: Arc<AtomicBool>,
-    /// The number of the restored cluster.
+    /// The number of the cluster that is restored from this one's backup, and replaces it.
     pub(crate) successor: OnceLock<u64>,
 }
 
@@ -164,7 +165,8 @@ pub(crate) struct Bank {
 }
 
 impl Bank {
-    /// Formats and starts all nodes. The cluster with the index `lost` gets a store.
+    /// Formats and starts all nodes. The cluster with the index `lost`, which the run will erase, gets
+    /// an object store for its backup.
     pub(crate) fn open(
         options: &WorldOptions,
         atlas: &Atlas,
@@ -188,7 +190,7 @@ impl Bank {
         Ok(bank)
     }
 
-    /// Writes the certificates and the maps, and formats all nodes.
+    /// Writes the certificates and the maps of regions, and formats all nodes.
     pub(crate) fn format(
         options: &WorldOptions,
         atlas: &Atlas,
@@ -227,7 +229,8 @@ impl Bank {
         bank.write_maps().map(|()| bank)
     }
 
-    /// Writes the map of every cluster. A restored cluster replaces the lost one.
+    /// Writes each cluster's map of regions. After a restore, the maps list the restored cluster in
+    /// place of the lost one.
     pub(crate) fn write_maps(&self) -> Result<(), BenchError> {
         self.regions.iter().try_for_each(|region| {
             let mut map = region.map.clone();
@@ -338,7 +341,8 @@ impl Bank {
         }
     }
 
-    /// Opens the relays from one cluster to all others, and returns its map with their addresses.
+    /// Opens the relays from one cluster to all others, and returns that cluster's map of regions with
+    /// the relays' addresses.
     fn link(&mut self, from: usize, atlas: &Atlas) -> Result<Vec<MapEntry>, BenchError> {
         let mut map = Vec::new();
         for (to, region) in self.regions.iter().enumerate() {

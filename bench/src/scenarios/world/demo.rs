@@ -1,7 +1,7 @@
 //! A sample bank on temporary nodes, whose nodes can be killed and whose regions can be cut off.
 //!
-//! The first node of each region starts last, when the sample accounts exist. Whoever reaches its
-//! HTTP API therefore finds them.
+//! The first node of each region starts last, after the sample accounts were created. The accounts
+//! therefore exist as soon as that node's HTTP API answers.
 
 mod traffic;
 
@@ -158,7 +158,8 @@ impl Demo {
         &self.regions
     }
 
-    /// Returns the accounts that record what one region owes another: its own, and the other's.
+    /// Returns the two accounts that record what one region owes another: the one in the debtor's
+    /// ledger, and the one in the creditor's.
     pub fn settlement(&self, debtor: usize, creditor: usize) -> [u128; 2] {
         owed(&self.bank.regions[debtor], &self.bank.regions[creditor])
     }

@@ -65,7 +65,8 @@ pub(crate) fn transfers(id: u128, from: &Region, to: &Region) -> Vec<Transfer> {
     vec![first, transfer(id + 1, to, (is_owed, PAYEE))]
 }
 
-/// Runs the load, causes the planned outages during it, and returns all payments and the loss.
+/// Runs the load, and causes the planned outages during it. Returns all payments and, if a cluster was
+/// erased, the record of its loss.
 pub(crate) fn run(
     options: &WorldOptions,
     bank: &Bank,

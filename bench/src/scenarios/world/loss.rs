@@ -1,4 +1,4 @@
-//! The loss of one cluster of the world, and its recovery as docs/disasters.md describes it.
+//! The loss of one cluster in the world benchmark, and its recovery as docs/disasters.md describes it.
 //!
 //! ```text
 //! kill and erase ... restore under a new number -> change the map everywhere -> reconcile
@@ -31,7 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Loss {
     /// The name of the cluster that was lost.
     pub region: String,
-    /// The seconds from the restored time until the nodes were dead.
+    /// The seconds of lost writes: from the time to which the cluster was restored until its nodes were
+    /// dead.
     pub lost_s: f64,
     /// The seconds from the start of the restore until the cluster served.
     pub serves_s: f64,
@@ -46,7 +47,8 @@ pub struct Loss {
     /// The index of the cluster.
     #[serde(skip)]
     pub(crate) at: usize,
-    /// The restored time and the death of the nodes, in nanoseconds since the load began.
+    /// The time to which the cluster was restored, and the time at which its nodes were dead, in
+    /// nanoseconds since the load began.
     #[serde(skip)]
     pub(crate) period: [u64; 2],
     /// The ids of the transfers that the reconciliation lists as parts of partial payments.
@@ -90,7 +92,8 @@ impl Loss {
         })
     }
 
-    /// Restores the cluster, gives all nodes the new map, and reconciles.
+    /// Restores the cluster, gives all nodes the new map of regions, and reconciles the payments
+    /// between regions.
     pub(crate) fn recover(
         &mut self,
         bank: &Bank,

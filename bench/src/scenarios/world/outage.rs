@@ -23,7 +23,7 @@ pub(crate) enum Failure {
 /// An outage with its start and end, in nanoseconds since the load began.
 pub(crate) type Planned = (Failure, Range<u64>);
 
-/// Divides a run into equal parts, of which every second one has a failure.
+/// Divides a run into equal parts, which alternate between normal operation and a failure.
 pub(crate) fn plan(failures: Vec<Failure>, duration: Duration) -> Vec<Planned> {
     let part = nanos(duration) / (2 * failures.len() as u64 + 1);
     let times = (1..).step_by(2).map(|nth| nth * part..(nth + 1) * part);

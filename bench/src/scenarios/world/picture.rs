@@ -14,7 +14,8 @@ const RIGHT: f64 = LEFT + 360.0 * PIXELS_PER_DEGREE;
 /// The x coordinate at which tables begin, to the right of their row labels.
 const TABLE: f64 = LEFT + 100.0;
 
-/// The most regions whose links are all drawn. Those of more would cover the map.
+/// The largest number of regions for which all links are drawn. With more regions, the links would hide
+/// the world map.
 const REGIONS_FEW: usize = 6;
 
 const GOOD: &str = "#2a7f9e";

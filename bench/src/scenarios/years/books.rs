@@ -18,7 +18,7 @@ use crate::driver::script::scatter;
 use crate::driver::session::{Session, failed};
 use crate::driver::{Driver, fill};
 
-/// The number of rows in a chapter.
+/// The number of rows in a chapter, which is an immutable file of past transfers.
 pub(super) const CHAPTER: u64 = 1 << 16;
 
 const ACCOUNTS: u64 = 10_000;
@@ -29,7 +29,7 @@ const RARE_ACCOUNT: u128 = 1;
 const RARE_EVERY: u64 = 9_973;
 const RARE_UNTIL: u64 = 7 * CHAPTER;
 
-/// The number of the first transfers that are pending and stay open until a check posts them.
+/// The first `HOLDS` transfers are pending, and stay open until a check posts them.
 pub(super) const HOLDS: u64 = 5_000;
 
 /// The transfers in each batch of payments, which are offered at 50,000 a second.
@@ -183,8 +183,8 @@ impl Books {
         Ok(found)
     }
 
-    /// Fails unless the statement and the past balances of the rare account are right, and returns
-    /// the statement.
+    /// Fails unless the statement and the past balances of `RARE_ACCOUNT` are right, and returns the
+    /// statement.
     pub(super) fn statement(&self) -> Result<Vec<Transfer>, BenchError> {
         let mut filter = AccountFilter::new_zeroed();
         (filter.account_id, filter.limit) = (RARE_ACCOUNT.into(), 1_000.into());

@@ -45,7 +45,8 @@ fn open(run: &CheckRun<'_>, has_keys: bool, more: &str) -> Result<Site, BenchErr
     site.found(&[]).map(|()| site)
 }
 
-/// Sends transfers until there are `end`, and looks at the node once a second.
+/// Sends transfers until the ledger has `end` of them, and samples the node's resource usage once a
+/// second.
 fn stretch(
     run: &CheckRun<'_>,
     site: &Site,

@@ -127,7 +127,7 @@ pub(super) fn upgrade(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     site.nodes.close()
 }
 
-/// Restarts each node with the new version, and raises the level.
+/// Restarts each node with the new version, and raises the cluster's format level.
 fn roll(site: &mut Site) -> Result<(), BenchError> {
     for node in 0..site.nodes.count() {
         site.nodes.stop(&[node])?;

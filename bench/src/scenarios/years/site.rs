@@ -1,4 +1,4 @@
-//! The nodes and the object store of one check, and what they use of the machine.
+//! The nodes and the object store of one check, and the machine's resources that they use.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -26,14 +26,14 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// then.
 const FORGET_AFTER: Duration = Duration::from_secs(20);
 
-/// When `forget` deletes old history from the object store, it keeps the first `KEPT` of every this
-/// many chapter files.
+/// When `forget` deletes chapters (files of past transfers) from the object store, it keeps the first
+/// `KEPT` of every `KEPT_EVERY`.
 pub(super) const KEPT_EVERY: u64 = 512;
 const KEPT: u64 = 16;
 
 /// The nodes of a check, with their store.
 pub(super) struct Site {
-    // The nodes come first, so that they have ended when the store's folder is removed.
+    // This field is dropped first, so that the nodes have ended when the store's folder is removed.
     pub(super) nodes: Cluster,
     pub(super) store: Store,
     pub(super) clock: Clock,
@@ -43,7 +43,7 @@ pub(super) struct Site {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Footprint {
     pub(super) resident_bytes: u64,
-    /// The number of chapters that are mapped, and of all mappings.
+    /// The number of memory-mapped chapter files, and the number of all memory mappings.
     pub(super) chapters: u64,
     pub(super) mappings: u64,
     pub(super) descriptors: u64,
@@ -182,7 +182,7 @@ impl Site {
         Ok(self.clock.now() - began)
     }
 
-    /// Returns what the first node uses now.
+    /// Returns the resources that the first node uses now.
     pub(super) fn footprint(&self) -> Footprint {
         let process = PathBuf::from(format!("/proc/{}", self.nodes.pid(0).as_raw_nonzero()));
         let text = |name| text_of(&process.join(name));
@@ -219,9 +219,9 @@ impl Site {
         read.unwrap_or(0)
     }
 
-    /// Deletes most of the old history from a store in a folder, so that a small disk holds a long
-    /// run. The checks read only rows that are kept. The names are those of
-    /// `docs/internals/formats-backup.md`.
+    /// Deletes most files of old transfers from the object store if it is a folder, so that a long run
+    /// fits on a small disk. The checks read only rows that are kept.
+    /// `docs/internals/formats-backup.md` describes the files' names.
     pub(super) fn forget(&self) {
         let Location::Folder(store) = &self.store.location else {
             return;
@@ -242,8 +242,9 @@ impl Site {
     }
 }
 
-/// Returns whether `forget` deletes this file. It deletes most chapters, and the id tables of all
-/// index volumes except the first of each height.
+/// Returns whether `forget` deletes this file. It deletes most chapters. It also deletes the id tables
+/// of the volumes, which form a tree of indexes over the chapters, except for the first volume at each
+/// height.
 const fn is_forgotten(file: u64) -> bool {
     let (height, kind, index) = (file >> 59 & 15, file >> 57 & 3, file & ((1 << 57) - 1));
     match height {

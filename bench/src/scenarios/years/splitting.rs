@@ -1,4 +1,4 @@
-//! The check that the cost of a split does not grow with the group's history.
+//! The check that the cost of splitting a group does not grow with the number of its past transfers.
 
 use super::CheckRun;
 use super::books::Books;
@@ -8,7 +8,7 @@ use crate::basics::error::BenchError;
 use crate::basics::host::bytes_below;
 use crate::basics::text::{bytes, duration};
 
-/// The number of transfers in the group that is the yardstick.
+/// The number of transfers in the small group that serves as the baseline.
 const FEW: u64 = 1_000_000;
 
 /// The number of splits of which the median is taken.
@@ -26,7 +26,8 @@ pub(super) fn split(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// Splits the ledger with all transfers off several times, and returns the median of the nanoseconds.
+/// Fills a ledger with this many transfers, and splits it off into a new group several times. Returns
+/// the median duration of a split, in nanoseconds.
 fn median_split(run: &mut CheckRun<'_>, transfers: u64) -> Result<u64, BenchError> {
     let mut site = Site::new(run.settings, 1, None, SMALL_DISK)?;
     site.found(&[])?;
@@ -56,7 +57,8 @@ fn median_split(run: &mut CheckRun<'_>, transfers: u64) -> Result<u64, BenchErro
     {
         let [old, new] =
             [0, SPLITS].map(|group| bytes_below(&store.join(format!("v2/{group:016x}/chapters"))));
-        // Only the chapters above the horizon, which has fewer than two million rows after it, are stored again.
+        // The new group shares the old history with its parent. It uploads its own copy only of the
+        // recent chapter files, which hold fewer than two million rows.
         run.demand(
             new < old / transfers * 2 * FEW,
             &format!(

@@ -64,7 +64,7 @@ pub(super) struct HttpSession {
     body: Vec<u8>,
 }
 
-/// The members of a reply's elements that the load checks.
+/// The fields that the load checks in each element of a JSON reply.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Element<'a> {

@@ -185,8 +185,9 @@ impl<'a> Stream<'a> {
         self.mix.account_id(self.ledger, number)
     }
 
-    /// Replaces `transfers` with those of the request with this number. A request that ends with a chain
-    /// has one transfer too many, and the next then has one less, which may leave it empty.
+    /// Replaces `transfers` with those of the request with this number. A request that ends with a
+    /// linked pair may exceed the batch size by one. The next request then has one transfer less, which
+    /// may leave it empty.
     pub(crate) fn fill(&mut self, request: u64, transfers: &mut Vec<Transfer>) {
         transfers.clear();
         self.due += self.mix.batch;
@@ -205,8 +206,8 @@ impl<'a> Stream<'a> {
         );
     }
 
-    /// Makes one plain payment of the request overdraw its account, if the request is among those
-    /// that have a refused payment. All other transfers stay as they are without that option.
+    /// In `refusing` of 100 requests, makes one plain payment overdraw its account. All other transfers
+    /// are the same whatever the value of `refusing`.
     fn overdraw(&self, request: u64, transfers: &mut [Transfer]) {
         let bits = mix(self.random[0] ^ mix(request));
         if bits % 100 >= self.mix.refusing || transfers.is_empty() {

@@ -25,7 +25,8 @@ fn go_on(is_cancelled: bool, during: Phase) -> Result<(), BenchError> {
     }
 }
 
-/// Creates and funds the accounts. It writes nothing if a ledger has an account of somebody else.
+/// Creates and funds the accounts. It writes nothing if one of the ledgers has an account that no
+/// benchmark created.
 pub(super) fn open(
     session: &Session,
     mix: &Mix,

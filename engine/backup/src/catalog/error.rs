@@ -2,20 +2,22 @@
 
 use crate::error::ObjectError;
 
-/// The reason why there is no route to a time. Times are in nanoseconds since the Unix epoch.
+/// The reason why the backup cannot be restored to a time. Times are in nanoseconds since the Unix
+/// epoch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RouteError {
     /// The store has neither restore points nor log.
     #[error("the store is empty")]
     Empty,
-    /// The store has log but no restore point, like every store of a cluster below level 5.
+    /// The store has log entries but no restore point, like every store of a cluster below format
+    /// level 5.
     #[error("the store has segments of the log but no restore point, so it is not a backup")]
     NoMoments,
     /// The store has restore points, but none has a base snapshot and an unbroken log for every group.
     #[error("the store lacks the snapshots or the log of all its restore points")]
     Incomplete,
-    /// The time is before all that are kept.
+    /// The time is before the oldest one that the backup keeps.
     #[error("{} is not kept; the oldest time that can be restored is {}", utc(*.at), utc(*.nearest))]
     TooEarly {
         /// The requested time.
@@ -83,7 +85,7 @@ pub enum RouteError {
     )]
     #[doc(hidden)]
     MomentsMissing {
-        /// The time of the last barrier in the stored log.
+        /// The time of the last barrier (the entry written for a restore point) in the stored log.
         marked: u64,
         /// The time of the newest restore point.
         nearest: u64,

@@ -1,4 +1,6 @@
-//! The stored snapshots and the log of one group, as far as the store really has them.
+//! The stored snapshots and the log of one group, as far as the store really has them. A *route* is a
+//! base snapshot and the log from there to a *barrier*, the entry that a restore point names for the
+//! group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -51,11 +53,13 @@ pub(super) struct Span {
     pub(super) last: u64,
     /// The time of the base, or 0 for the empty ledger.
     pub(super) since: u64,
-    /// True if the log is also unbroken from entry 2, which follows a split, up to the base.
+    /// True if the log is also unbroken from entry 2 up to the base snapshot. In a group that was split
+    /// off another, entry 2 is the first after the split.
     pub(super) reaches_split: bool,
 }
 
-/// A base snapshot and the unbroken log after it, from which some chapters can be made again.
+/// A base snapshot and the unbroken log after it, from which some chapters (files of past transfers)
+/// can be rebuilt.
 pub(crate) struct ChapterRoute {
     /// The snapshot and the log to replay. The route's barrier is a placeholder, and its segments
     /// may end before the chapters do.
@@ -113,7 +117,8 @@ impl<'a> GroupObjects<'a> {
         is_split_off: bool,
     ) -> Result<GroupRoute, Obstacle> {
         let (base, defect) = self.base(cluster, barrier, time).await?;
-        // The state from a split takes the place of entry 1.
+        // A group that was split off another has its inherited state in place of entry 1, so without a
+        // base snapshot its replay begins at entry 2.
         let after = base.map_or(is_split_off.into(), |base| base.index);
         match (self.log(after, barrier.index).await, defect) {
             (Err(Obstacle::NotKept), Some(defect)) => Err(defect.into()),
@@ -216,7 +221,8 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns the last entry of any stored segment, whether or not the manifest leads to it.
+    /// Returns the last entry of any stored segment, whether or not the manifest references that
+    /// segment.
     pub(super) async fn last_entry(&mut self) -> Result<Option<OwnedEntry>, ObjectError> {
         match self.listing().await?.named.iter().map(|one| one.last).max() {
             Some(last) => self.entry(last).await,
@@ -224,7 +230,7 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns whether a route to this barrier lacks an object. Missing keys do not count.
+    /// Returns whether a route to this barrier lacks an object. Missing encryption keys do not count.
     pub(crate) async fn is_broken(
         &mut self,
         cluster: u64,
@@ -274,7 +280,7 @@ impl<'a> GroupObjects<'a> {
         };
         let named = &self.listing().await?.named;
         let mut ranges = BTreeSet::from_iter(named.iter().map(|one| (one.first, one.last)));
-        // A listing may be stale.
+        // A listing may be stale, so the manifest's segments that it lacks are checked separately.
         segments.retain(|segment| !ranges.contains(&(segment.first, segment.last)));
         let defects = self.defects(&segments).await?;
         segments.retain(|segment| !defects.contains_key(&segment.first));

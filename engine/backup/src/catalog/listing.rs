@@ -1,8 +1,8 @@
-//! Finds a group's segments by their names, for the entries that its manifest does not lead to.
+//! Finds a group's log segments by their names, for the entries that no segment in its manifest covers.
 //!
-//! A manifest is not locked, so a restore must not depend on it. A segment's name has its range of
-//! entries, and its object's header has the rest. A listing also has segments that were merged,
-//! have expired or were never referenced, so they may overlap.
+//! No object lock protects a manifest from deletion, so a restore must not depend on it. A segment's
+//! name has its range of entries, and its object's header has the rest of its description. A listing
+//! also has segments that were merged, have expired or were never referenced, so they may overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +123,8 @@ async fn segment_of(store: &Store, Named { name, .. }: &Named) -> Result<Segment
     let read = async || {
         let start = store.read_range(name, 0..HEAD_BYTES_MAX as u64).await?;
         let headed = read_head(&start).map_err(|error| ObjectError::damaged(name, error))?;
-        // Only the name has the full copy number.
+        // A segment may be stored as several numbered copies. Only the name, not the header, has the
+        // full copy number.
         let copy = name.strip_prefix(&headed.segment.as_copy(0).object());
         let copy = copy.and_then(|rest| u64::from_str_radix(rest.strip_prefix('-')?, 16).ok());
         let segment = headed.segment.as_copy(copy.unwrap_or(0));

@@ -13,12 +13,14 @@ use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::runner::{InOrder, Store};
 
-/// A barrier at most this long after the newest restore point does not show that a later restore
-/// point is lost. It is twice the time between the restore points of an idle cluster.
+/// A barrier (the log entry written for a restore point) shows that restore points are missing only if
+/// it is more than this long after the newest one. This is twice the time between the restore points of
+/// an idle cluster.
 const PENDING_NS: u64 = 120_000_000_000;
 
 impl Route {
-    /// Fails if the store listed a later restore point than this route's, which was requested for the newest time.
+    /// For a route that was requested for the newest time, fails if the store listed a restore point
+    /// later than the route's.
     ///
     /// # Errors
     /// The error has both times.
@@ -82,7 +84,8 @@ async fn overdue_barrier(
     let manifest = store.manifest(Manifest::empty(group), u64::MAX..=u64::MAX);
     let last = manifest.await?.segments().last().map(|line| line.segment);
     let due = time.max(barrier.time).saturating_add(PENDING_NS);
-    // After the loss of an edit, the log goes on beyond the manifest's end.
+    // If an edit of the manifest is lost, the stored log continues beyond the manifest's end, so a
+    // listing is checked too.
     let listed = GroupObjects::new(store, &BTreeSet::new(), group)
         .last_entry()
         .await?;

@@ -1,7 +1,8 @@
-//! Finds out from listings which files of a group's old history the store has.
+//! Finds out from listings which files of a group's old history the store has. These are chapters,
+//! which hold past transfers, and volumes, which index the chapters.
 //!
-//! A listing has a thousand chapters, or 65 million transfers. Beyond that, only the names that are
-//! not listed and the files that may lack their last block cost a request.
+//! One listing request covers a thousand chapters, or 65 million transfers. Further requests are needed
+//! only for names that are not listed, and for files that may lack their last block.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -30,7 +31,7 @@ const LOST_MAX: usize = 1 << 16;
 #[derive(Clone, Debug)]
 pub(crate) struct ListedFile {
     pub(crate) number: u64,
-    /// The highest copy of each block, in the order of the file.
+    /// The highest-numbered copy of each block, in the order of the file.
     blocks: Vec<ListedBlock>,
 }
 
@@ -123,7 +124,7 @@ pub(crate) async fn missing_chapters(
     Ok(all)
 }
 
-/// Returns the first chapters that the store lacks although it has later ones.
+/// Returns the chapters that the store lacks although it has later ones, up to the first `LOST_MAX`.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -182,8 +183,8 @@ impl ListedFile {
             .map(move |one| name::history_block(group, self.number, one.part, one.copy))
     }
 
-    /// Returns the position of the first block that the listing lacks. Only the content of an index
-    /// volume's table says where it ends, so a table that lacks its last block is not noticed.
+    /// Returns the position of the first block that the listing lacks. A missing last block is not
+    /// noticed in a table of an index volume, because only the table's content says how long it is.
     async fn missing_part(&self, store: &Store, group: u64) -> Result<Option<u32>, ObjectError> {
         if let Some((part, _)) = (0..)
             .zip(&self.blocks)

@@ -1,10 +1,10 @@
 //! Finds the periods that can be restored, without reading all restore points.
 //!
-//! The barriers of a group do not decrease from one restore point to the next. So if two restore
-//! points have their barriers in the same spans of unbroken log, all restore points between them
-//! have too, and bisection finds the changes. Two restore point makers that run at once can break
-//! this order for some seconds, and a period that ends within them may be wrong by as much. A route
-//! never relies on the order.
+//! A restore point names one log entry of each group, its *barrier*, whose index does not decrease from
+//! one restore point to the next. So if two restore points have their barriers in the same spans of
+//! unbroken log, all restore points between them have too, and bisection finds where the spans change.
+//! Two restore point makers that run at once can break this order for some seconds, and a period that
+//! ends within those seconds may be wrong by as much. A restore itself never relies on the order.
 
 use super::group::Span;
 use super::restore_points::{newest_moment, oldest_moment};
@@ -30,13 +30,15 @@ struct Probe {
     /// the last of those spans contains the barrier, the time of its base snapshot is given too.
     /// The field is `None` if the restore point cannot be decrypted.
     positions: Option<Vec<(usize, Option<u64>)>>,
-    /// The times of the splits that have made the last groups.
+    /// For each group that was created by a split, the time of that split. These groups come last in
+    /// `positions`.
     splits: Vec<u64>,
 }
 
 impl Probe {
-    /// Divides the time up to the restore point at its splits. Returns the number of groups in each part, and the
-    /// first and the last time that those groups can be restored to.
+    /// Divides the time up to the restore point into eras, with a new one at each split of a group.
+    /// Returns for each era its number of groups, and the first and the last time to which they can be
+    /// restored.
     fn eras(&self) -> Vec<(usize, u64, u64)> {
         let positions = self.positions.as_deref().unwrap_or_default();
         let (founding, mut since, mut eras) = (positions.len() - self.splits.len(), 0, Vec::new());

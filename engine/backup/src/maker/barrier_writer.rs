@@ -1,4 +1,5 @@
-//! Writes barriers to the groups each period, and turns the barriers into drafts of restore points.
+//! Writes barriers to the groups each period, and turns them into drafts of restore points. A *barrier*
+//! is a log entry up to which a group's leader uploads its log at once.
 //!
 //! A draft's time T is the earliest time among its new barriers, so those groups have nothing up to
 //! T after their barriers. Every other group keeps its old barrier, but only if a read *after* all
@@ -53,9 +54,10 @@ struct Group {
 }
 
 impl Group {
-    /// Returns whether the known barrier may lack a change that began at or before `time`. It also
-    /// returns true if the group reports another barrier as its newest. The group may then be on
-    /// another timeline, or its leader may have forgotten the barrier and would not upload its log.
+    /// Returns whether the log up to the known barrier may lack a change that began at or before
+    /// `time`. It also returns true if the group reports another barrier as its newest. The group's log
+    /// may then have diverged, or its leader may have forgotten the barrier and would not upload the
+    /// log.
     fn has_changed_by(&self, time: u64) -> bool {
         let (barrier, barrier_status) = (self.barrier, self.barrier_status);
         let is_newest = barrier_status.marked_at == barrier.index
@@ -78,7 +80,7 @@ pub(super) struct BarrierWriter<'a> {
     /// The time of the first draft that has every change up to the current barriers.
     whole_from: Option<u64>,
     pace: Pace,
-    /// All splits, once there are more than the maker has begun with.
+    /// The list of all splits of groups. It is set once a further split has happened.
     new_splits: Option<Vec<Split>>,
 }
 
@@ -122,7 +124,7 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    /// Returns when another node requests a restore point, which it does when it stops.
+    /// Waits until another node requests a restore point, as a node does when it shuts down.
     async fn listen(&self) {
         loop {
             self.shared.store.pause(LISTEN_NS).await;
@@ -200,7 +202,7 @@ impl<'a> BarrierWriter<'a> {
         Ok(())
     }
 
-    /// Fails unless no group was split before its barrier without the maker knowing the new group.
+    /// Fails if a group was split before its barrier and the maker does not know the new group.
     async fn check_groups(&mut self) -> Result<(), Obstacle> {
         if !Features::of(self.groups[0].barrier_status.level).directory {
             return Ok(());
@@ -259,16 +261,16 @@ impl<'a> BarrierWriter<'a> {
             complete_at: i128::from(began).min(i128::from(now) - i128::from(ahead)),
             marked_at: now,
         };
-        // The oldest drafts stay, so that a slow store completes one. A later restore point can
-        // restore the times of those that are dropped.
+        // If too many drafts wait, the oldest are kept, so that even a slow store completes one. The
+        // times of the dropped drafts can still be restored from a later restore point.
         let mut drafts = self.shared.drafts.borrow_mut();
         drafts.truncate(DRAFTS_MAX - 1);
         drafts.push_back(Rc::new(draft));
     }
 
     fn needs_barrier(&self, group: usize) -> bool {
-        // A barrier before the newest stored snapshot must be replaced, because only older
-        // snapshots can be its base, and retention will remove those.
+        // A barrier that precedes the newest stored snapshot must be replaced. A replay could reach it
+        // only from older snapshots, which retention will remove.
         let state = self.shared.summaries[group]
             .get()
             .and_then(|summary| summary.newest);
