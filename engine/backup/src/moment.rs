@@ -1,7 +1,8 @@
 //! A restore point, which is the object that makes a time restorable.
 //!
-//! A group's part of the time T consists of its entries up to the restore point's index, as far as their
-//! first timestamp is at most T. This holds for the restore point's own time and for every earlier one.
+//! A restore point names one log index for each group. A restore to the time T applies a group's
+//! entries up to that index, but stops before an entry whose first timestamp is above T. T may be the
+//! restore point's own time or any earlier one.
 
 use cold::name::ContentHash;
 use raft::ownership::Split;
@@ -16,10 +17,11 @@ use crate::runner::Store;
 
 pub(crate) const MAGIC: &[u8; 8] = b"QRTMOMT1";
 
-/// The magic of a restore point whose cluster has split a group. The splits come before the archive.
+/// The magic number of a restore point whose cluster has split a group. The list of splits precedes the
+/// rkyv archive.
 const MAGIC_WITH_SPLITS: &[u8; 8] = b"QRTMOMT2";
 
-/// Returns the splits and the archive in the content of a restore point's object.
+/// Divides the content of a restore point's object into the list of group splits and the rkyv archive.
 fn parts(content: &[u8]) -> Option<(Vec<Split>, &[u8])> {
     let Some(rest) = content.strip_prefix(MAGIC_WITH_SPLITS) else {
         return Some((Vec::new(), content.strip_prefix(MAGIC)?));
@@ -92,7 +94,7 @@ impl Moment {
         [&MAGIC[..], &archive].concat()
     }
 
-    /// Validates the content of a restore point's object, and returns the archive within it.
+    /// Validates the content of a restore point's object, and returns the rkyv archive within it.
     #[must_use]
     pub fn access(content: &[u8]) -> Option<&ArchivedMoment> {
         let (splits, archive) = parts(content)?;
@@ -110,7 +112,7 @@ impl Moment {
         self.put_with(store, &[]).await
     }
 
-    /// Acts as [`Self::put`] for a cluster whose last groups were made by these splits.
+    /// Acts as [`Self::put`], and also records the splits by which the cluster has gained groups.
     pub(crate) async fn put_with(
         &self,
         store: &Store,
@@ -151,7 +153,7 @@ impl StoredMoment {
         }
     }
 
-    /// Returns the archive. Each call validates it again, so callers keep the result.
+    /// Returns the rkyv archive. Each call validates it again, so callers should keep the result.
     #[must_use]
     pub fn archive(&self) -> &ArchivedMoment {
         Moment::access(&self.0).expect("it was validated")
@@ -163,7 +165,7 @@ impl StoredMoment {
         self.archive().time.to_native()
     }
 
-    /// Returns the splits that have made the last groups, in their order.
+    /// Returns the splits by which the cluster has gained groups, in their order.
     #[doc(hidden)]
     #[must_use]
     pub fn splits(&self) -> Vec<Split> {

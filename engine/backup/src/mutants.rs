@@ -13,10 +13,12 @@ pub enum Mutant {
     CutByEntryClock,
     /// Retention removes the newest stored snapshot before the period that is kept.
     BaseStateRemoved,
-    /// A node uses any store that has its cluster's number, and founds one wherever none is.
+    /// A node uses any store that has its cluster's number, and creates a new store at any address that
+    /// has none.
     #[doc(hidden)]
     IdentityUnchecked,
-    /// A restore gives up on a lost chapter of the old history, although the log can give it.
+    /// A restore gives up on a lost chapter file of the old history, although it could be rebuilt from
+    /// the log.
     #[doc(hidden)]
     OldChapterNotRebuilt,
     /// Retention takes the ages of times and objects from the node's clock.

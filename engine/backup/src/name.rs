@@ -1,4 +1,4 @@
-//! The names of the backup's objects, whose patterns [`cold::kinds`] has.
+//! The names of the backup's objects. [`cold::kinds`] defines their patterns.
 //!
 //! Stores list names only in ascending order. A restore point's name therefore counts backwards in
 //! time, so that one listing finds the newest restore point at or before any time.
@@ -105,7 +105,8 @@ pub fn chapters_of(group: u64) -> String {
 pub enum Owner {
     /// The snapshot at this log index. Its blocks belong to no stored snapshot at another index.
     Snapshot(u64),
-    /// The chapter with this number, which all later stored snapshots share.
+    /// The chapter (immutable file of past transfers) with this number, which all later stored
+    /// snapshots share.
     Chapter(u64),
 }
 

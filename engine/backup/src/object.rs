@@ -22,8 +22,8 @@ const READS_BACK_MAX: usize = 4;
 /// The maximum bytes of an object's content.
 pub const CONTENT_BYTES_MAX: u64 = cold::limits::SEGMENT_BYTES_MAX;
 
-/// Returns the error for a failed request about the object `name`. An answer that does not match
-/// the request says nothing about the object.
+/// Returns the error for a failed request about the object `name`. If the store's answer does not match
+/// the request, the object may still be intact, so the store counts as unavailable.
 fn failure(name: &str, error: JobError) -> ObjectError {
     match error {
         JobError::Confused => {
@@ -71,8 +71,9 @@ impl Store {
         self.read_back(name, &pieces, content).await
     }
 
-    /// Checks that an object has this content. It counts as damaged only if two reads in a row show
-    /// the same damage. Otherwise errors in transit could use up a block's copy numbers.
+    /// Checks that an object has this content. It counts as damaged only if two reads in a row show the
+    /// same damage. Otherwise errors in transit could use up the few names under which a damaged block
+    /// can be stored again.
     async fn read_back(
         &self,
         name: &str,
@@ -82,8 +83,8 @@ impl Store {
         let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
         let mut before = None;
         for _ in 0..READS_BACK_MAX {
-            // Comparing bytes is far cheaper than decoding. They differ if another node stored it
-            // first.
+            // Compare the raw bytes first, which is far cheaper than decoding. They can differ for the
+            // same content if another node stored the object first.
             let stored = self.read_range(name, 0..most).await?;
             if consists_of(&stored, pieces) {
                 return Ok(());
@@ -200,8 +201,9 @@ impl Store {
         (self.port.list_all(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
-    /// Returns those of the `names` with this prefix that the store does not have. It lists only
-    /// around them. A listing may be stale, so it sends a request for each name that is not listed.
+    /// Returns those of the `names` with this prefix that the store does not have. It lists only the
+    /// part of the prefix in which these names lie. A listing may be stale, so it sends a request for
+    /// each name that is not listed.
     ///
     /// # Errors
     /// Fails if the store fails.

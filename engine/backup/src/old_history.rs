@@ -1,9 +1,10 @@
-//! Stores the files of a group's old history, and reads parts of them.
+//! Stores the files of a group's old history, and reads parts of them. These files are the *chapters*,
+//! which hold past transfers, and their indexes.
 //!
-//! These files are cut into blocks like those of a stored snapshot, and a chapter has the same
-//! objects in both roles. They are never rewritten and never expire. A block that is damaged, has
-//! the wrong content or has lost its key is stored again under the next copy number, and readers
-//! take the highest copy that they can open.
+//! The files are cut into blocks like those of a stored snapshot, so a chapter has the same objects
+//! whether it is uploaded as old history or with a snapshot. They are never rewritten and never expire.
+//! A block that is damaged, has the wrong content or has lost its key is stored again under the next
+//! copy number, and readers take the highest-numbered copy that they can open.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ pub async fn put(
     for (part, bytes) in (0..).zip(content.chunks(BLOCK_BYTES)) {
         let block = Block::put(store, group, (Owner::Chapter(file), part), bytes).await?;
         if let Policy::Lock(period) = policy {
-            // The upload of a stored snapshot also locks chapters for twice the period.
+            // Lock the block for twice the retention period, as the upload of a snapshot does for its
+            // chapters.
             let name = block.object(group, Owner::Chapter(file));
             store.lock_for(&name, period.saturating_mul(2)).await?;
         }
@@ -133,7 +135,7 @@ type BlockId = (u64, u64, u32);
 /// The name and the first bytes of an object, and its key if it is encrypted.
 type Header = (String, Bytes, Option<DataKey>);
 
-/// Reads parts of the files of old history from one store. Clones share what they remember.
+/// Reads parts of the files of old history from one store. Clones share a cache of object headers.
 #[derive(Clone)]
 pub struct PartReader {
     store: Store,
@@ -151,8 +153,8 @@ impl PartReader {
         }
     }
 
-    /// Returns a part of a file that lies within one block, or less if the file ends earlier. A read
-    /// from the start of a block relies on nothing that was read before.
+    /// Returns a range of a file, or less if the file ends earlier. The range must lie within one
+    /// block. A read from the start of a block does not use the cached header.
     ///
     /// # Errors
     /// Fails if the store fails, or has no intact copy.
@@ -181,7 +183,7 @@ impl PartReader {
         }
         self.headers.borrow_mut().remove(&block);
         match self.read_highest_copy(block, offset, bytes).await {
-            // The damage may have happened in transit.
+            // Read once more, because the damage may have happened in transit.
             Err(ObjectError::Damaged { .. }) => self.read_highest_copy(block, offset, bytes).await,
             // The file may end exactly with the block before.
             Err(ObjectError::Missing(_)) if part > 0 && offset == 0 => Ok(Vec::new()),

@@ -57,7 +57,7 @@ pub enum ClaimError {
     )]
     #[doc(hidden)]
     Gone,
-    /// Another store of the same timeline has replaced the one that the node was using.
+    /// The store that the node was using has been replaced by another store of the same cluster.
     #[error(
         "another store of this cluster has taken the place of the one at this address; put that one back, or restart the node"
     )]

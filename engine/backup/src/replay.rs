@@ -1,16 +1,22 @@
-//! Rebuilds a group's state at a time from the backup, as the files from which a new cluster starts.
+//! Rebuilds a group's state at a given time from the backup, as the files from which a new cluster
+//! starts. A replay follows a *route*: a base snapshot, and the log up to the *barrier*, the group's
+//! last entry in a restore point. It writes into the *archive*, a core's local store of immutable
+//! files.
 //!
 //! ```text
 //! base fetched -> log applied up to the cut -> verified -> time closed, sessions forgotten -> files written
 //! ```
 //!
-//! - The result depends only on the backup and the time, and not on the base, on the node, or on
-//!   the steps in which a standby reached that time. So all nodes of the new cluster are equal.
-//! - The new cluster's log begins afresh: its state is [`FIRST_ENTRY`]. It inherits neither the
-//!   terms nor the members of the old cluster.
-//! - A chapter is written as soon as it is due, so memory does not grow with the log.
-//! - The old history below the horizon is copied and verified too, unless it is left in the store.
-//!   A chapter of it that the store has lost is made again from the log.
+//! - The result depends only on the backup and the time. It does not depend on the base snapshot, on
+//!   the node, or on the steps in which a standby reached that time. So all nodes of the new cluster
+//!   are equal.
+//! - The new cluster's log begins afresh, with the restored state as a snapshot at [`FIRST_ENTRY`]. It
+//!   inherits neither the terms nor the members of the old cluster.
+//! - A *chapter* (an immutable file of past transfers) is written as soon as it is due, so memory does
+//!   not grow with the log.
+//! - The *old history*, which is the part that nodes do not keep in memory, is copied and verified too,
+//!   unless it is left in the store. If the store has lost one of its chapters, that chapter is rebuilt
+//!   from the log.
 //! - Chapters and snapshots that an interrupted run has left in the archive are not fetched again.
 
 mod completing;
@@ -106,7 +112,8 @@ pub enum ReplayError {
         /// The file's number, with which the name of its object begins.
         file: u64,
     },
-    /// The store cannot give a chapter of the old history, and neither can its log.
+    /// A chapter of the old history can neither be read from the store nor be rebuilt from the stored
+    /// log.
     #[error(
         "{cause}; it has old transfers of group {group}, which the stored log cannot give either"
     )]
@@ -197,7 +204,8 @@ pub struct Replay<M> {
     level: u8,
     /// The index of the last entry of the old cluster that the state includes.
     applied: u64,
-    /// The time to which the group was replayed. All entries up to `applied` belong to that time.
+    /// The time to which the group was replayed. A restore to that time includes all entries up to
+    /// `applied`.
     time: u64,
     /// The chapters that the archive is known to have.
     chapters: Vec<FileId>,
@@ -205,9 +213,11 @@ pub struct Replay<M> {
     saved: Option<Manifest>,
     /// The number of a chapter after which no further entry is applied.
     last_chapter: u64,
-    /// True once the store was found to have the old history that stays there.
+    /// True once a check has shown that the store has the old history that is not copied to the
+    /// archive.
     is_store_checked: bool,
-    /// The next old chapter to compare with the store's copy, or `None` before the first trimming.
+    /// The next old chapter to remove from the archive if the store has an equal copy, or `None` before
+    /// the first such pass.
     trimmed: Option<u64>,
 }
 
@@ -341,8 +351,9 @@ impl<M: Machine> Replay<M> {
         self.complete_old_history(files, machine).await
     }
 
-    /// Compares the state with the route's barrier, unless [`Self::advance`] has done so on the same
-    /// route. The state is saved, brought to the barrier and then loaded again, so it does not change.
+    /// Compares the ledger's digest with the one recorded for the route's barrier, unless
+    /// [`Self::advance`] has done so on the same route. The state is saved, replayed up to the barrier
+    /// and then loaded again, so it does not change.
     ///
     /// # Errors
     /// Fails if the digests differ, or like [`Self::advance`].
@@ -475,7 +486,8 @@ impl<M: Machine> Replay<M> {
             match files.write_chapter(self.loaded(), group, number).await {
                 Ok(file) => self.chapters.push(file),
                 Err(error) => {
-                    // The state machine is in the middle of that chapter, and cannot begin it again.
+                    // Reset the replay, because the state machine has written part of the chapter and
+                    // cannot restart it.
                     *self = Self::new(group, self.groups);
                     return Err(error);
                 }
@@ -556,8 +568,8 @@ impl<M: Machine> Replay<M> {
         self.load_saved(files, machine)?;
         let (time, machine) = (self.time, self.loaded());
         let digest_at_cut = machine.sessions().inner().digest();
-        // The restored state may predate the level that allows backups, which the new cluster
-        // needs.
+        // The restored state may predate the format level that allows backups, and the new cluster
+        // needs that level.
         machine.raise(BACKUP_LEVEL);
         // Later transfers get timestamps after the cut, even if the new nodes' clocks are behind.
         let close = Command {

@@ -6,12 +6,14 @@
 //! - **Thinning.** If the log between them is unbroken, an older stored snapshot can replace a
 //!   newer one, and a later restore point an earlier one. Substitutes always lie in the same
 //!   direction, so two leaders cannot each remove the object on which the other relies.
-//! - **Expiry.** The *cutoff* is the start of the kept period, or the newest restore point if that
-//!   is older. Restore points before it are removed, and so are the stored snapshots and the log
-//!   before its base. That base is always a stored snapshot that thinning never removes.
+//! - **Expiry.** The *cutoff* is the start of the kept period, or the newest restore point if that is
+//!   older. Restore points before the cutoff are removed. So are the stored snapshots and the log
+//!   before the snapshot from which the cutoff is restored. That snapshot is always one that thinning
+//!   never removes.
 //!
-//! Chapters are never removed, because every later stored snapshot needs them. No decision trusts the
-//! node's clock: `ages` has the ages of times, and the store's own clock has those of objects and locks.
+//! Chapters (files of past transfers) are never removed, because every later stored snapshot needs
+//! them. No decision trusts the node's clock. The module `ages` computes the age of a ledger time, and
+//! the store's own clock determines the ages of objects and locks.
 
 mod ages;
 mod locks;
@@ -91,7 +93,8 @@ async fn read_restore_point(store: &Store, time: u64) -> Result<Option<StoredMom
 
 /// Removes an object unless it is locked, and returns whether it is gone.
 async fn remove(store: &Store, name: String, policy: Policy) -> Result<bool, ObjectError> {
-    // A bucket with versions accepts the deletion of a locked object, and then hides the object.
+    // Check the lock first, because a versioned bucket accepts the deletion of a locked object, and
+    // then hides the object.
     let is_locking = matches!(policy, Policy::Lock(_));
     let lock_query = match is_locking {
         true => store.clone(),

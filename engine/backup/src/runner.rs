@@ -67,7 +67,7 @@ pub struct Store {
     /// The last reading of the store's clock.
     pub(crate) reading: Rc<Cell<Option<ClockReading>>>,
     is_encrypted: bool,
-    /// The split that has made each group, as far as it is known.
+    /// For each group that is known to have been split off another, that split.
     pub(crate) splits: Rc<RefCell<BTreeMap<u64, Split>>>,
 }
 

@@ -1,4 +1,5 @@
-//! The route by which a standby follows a backup, and the times at which it looks for one.
+//! Finds the *route* (the objects to replay) by which a standby follows a backup, and decides when to
+//! look for one. A standby is an unfinished restore that keeps applying new restore points.
 //!
 //! The catalog's route checks every chapter of a base snapshot, so its cost grows with the ledger.
 //! A standby has the state already, and needs only the segments after it.
@@ -40,8 +41,9 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 /// The number of manifests that are read concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// Returns a route without bases to the newest restore point, for groups that have applied the
-/// entries up to the indexes in `applied`. Returns `None` if the catalog must find a route instead.
+/// Returns a route to the newest restore point that has only log segments and no base snapshots. It is
+/// for groups that have applied the entries up to the indexes in `applied`. Returns `None` if the
+/// catalog must find a route instead.
 ///
 /// `manifests` keeps the groups' manifests between calls, so that only their new edits are read. It
 /// is empty at first.
@@ -175,11 +177,12 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
     newest.map(|newest| *manifest = newest).is_ok()
 }
 
-/// Returns false if a route to a later restore point does not continue the timeline in which a standby has
-/// reached the restore point at `time`. `barriers` has the index and the time of that restore point's barriers.
+/// Returns false if the log of `route` has diverged from the log that a standby has applied up to the
+/// restore point at `time`. `barriers` has the index and the time of each group's last entry in that
+/// restore point.
 ///
-/// A store that still has the restore point has its timeline. Otherwise the stored log must have
-/// the barriers. Where that log is gone too, the route is accepted.
+/// If the store still has that restore point, its log has not diverged. Otherwise the stored log must
+/// have the entries in `barriers`. Where that part of the log is gone too, the route is accepted.
 ///
 /// # Errors
 /// Fails if the store fails.

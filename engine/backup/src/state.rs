@@ -1,4 +1,5 @@
-//! A stored snapshot, which is a group's snapshot file together with its chapters in the object store.
+//! A stored snapshot, which is a group's snapshot file together with its chapters (immutable files of
+//! past transfers) in the object store.
 //!
 //! Each file is cut into *blocks*, and each block is an object of its own. The stored snapshot's object
 //! has a table of these blocks. It is stored last, so a stored snapshot that exists is complete. No
@@ -32,7 +33,8 @@ pub struct Block {
     pub stored_bytes: u32,
     /// The block's position in its file, counted from 0.
     pub part: u32,
-    /// The last part of the object's name.
+    /// The copy number, with which the object's name ends. It is 0 unless the block had to be stored
+    /// again.
     pub copy: u8,
 }
 
@@ -95,7 +97,7 @@ impl State {
         [&MAGIC[..], &archive].concat()
     }
 
-    /// Validates the content of a stored snapshot's object, and returns the archive within it.
+    /// Validates the content of a stored snapshot's object, and returns the rkyv archive within it.
     #[must_use]
     pub fn access(content: &[u8]) -> Option<&ArchivedState> {
         let state = rkyv::access::<ArchivedState, Failure>(content.strip_prefix(MAGIC)?).ok()?;
@@ -140,7 +142,8 @@ impl StoredState {
         }
     }
 
-    /// Returns the archive. Each call validates all tables, so callers keep the result.
+    /// Returns the rkyv archive. Each call validates all tables of blocks, so callers should keep the
+    /// result.
     #[must_use]
     pub fn archive(&self) -> &ArchivedState {
         State::access(&self.0).expect("it was validated")
@@ -194,7 +197,8 @@ impl Block {
             };
             match store.put(&name, content, hash).await {
                 Err(error) if is_replaceable(&error) && next.copy < COPIES_MAX => {}
-                // Readers of old history take the highest copy, so that one must be right.
+                // Readers of old history take a block's highest-numbered copy, so that copy must be
+                // intact.
                 Ok(())
                     if matches!(owner, Owner::Chapter(_))
                         && next.copy < COPIES_MAX

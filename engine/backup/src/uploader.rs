@@ -1,12 +1,14 @@
 //! The uploader, which does all the work that a node's leaders have for the object store.
 //!
 //! It combines the cold tier's scheduler, which uploads, finds and merges sealed segments, with the
-//! procedures that survey a group, upload its snapshots and apply its retention. A node runs it in
-//! its offload thread, and the simulator runs it in simulated time. Both only pass the calls of
-//! [`shard::history::offload::StoreClient`] to it, and its answers back to the group's core.
+//! procedures that *survey* a group (read the end of its stored log), upload its snapshots and apply
+//! its retention. A node runs the uploader in its offload thread, and the simulator runs it in
+//! simulated time. Both only pass the calls of [`shard::history::offload::StoreClient`] to it, and its
+//! answers back to the group's core.
 //!
-//! - Every request passes the [`Guard`], and every survey begins with the store's identity.
-//! - Segments go before snapshots in every turn, and uploads of snapshots keep only a few requests in flight.
+//! - Every request passes the [`Guard`], and every survey begins by checking the store's identity.
+//! - In every turn of the uploader's loop, segments go before snapshots. Uploads of snapshots keep only
+//!   a few requests in flight.
 //! - A group's store maintenance runs after its retention, which says how much of the log may expire.
 
 mod identifying;
@@ -46,8 +48,9 @@ const POLL_INTERVAL_NS: u64 = 50_000_000;
 /// The nanoseconds after which a refusal is no longer reported. A leader tries again within half that
 /// time, so a core that has not done so has stopped leading the group.
 const REFUSED_FOR_NS: u64 = 60_000_000_000;
-/// The same for a store that the other voters do not have yet. A leader checks that much more often, and every
-/// move to another store passes through it.
+/// Replaces `REFUSED_FOR_NS` if the refusal is that the other voters do not use this store yet. It is
+/// shorter, because a leader retries that check much more often, and every move to another store causes
+/// this refusal for a while.
 const OTHER_STORE_FOR_NS: u64 = 3 * shard::limits::STORE_RETRY_NS;
 
 /// The settings of an uploader.
@@ -89,13 +92,14 @@ impl Settings {
     }
 }
 
-/// A message for the core of a group, for one of the three methods by which it polls.
+/// A message for the core that runs a group. The core polls for each variant with a separate method.
 pub enum Answer {
     /// The result of [`Uploader::offer`].
     Uploaded(UploadResult),
     /// The result of [`Uploader::find`].
     Found(LookupResult),
-    /// A message that follows [`Uploader::order`]. A survey's message may have a receipt too.
+    /// A message that follows [`Uploader::order`]. The result of a survey may include an upload
+    /// receipt.
     Event(Event),
 }
 
@@ -112,10 +116,10 @@ enum Work {
 #[derive(Default)]
 struct Group {
     has_backup: bool,
-    /// The Unix time in seconds at which retention and store maintenance are due, or the maximum
-    /// while retention runs.
+    /// The Unix time in seconds at which retention and store maintenance are due, or `u64::MAX` while
+    /// retention runs.
     maintenance_at: u64,
-    /// The chapters that a failed upload of a stored snapshot has stored.
+    /// The chapter files that a failed snapshot upload has already stored.
     stored_chapters: BTreeMap<u64, File>,
 }
 
@@ -133,8 +137,8 @@ pub struct Uploader<S> {
     expectation: Expectation,
     /// The groups for which cores have requested the store's status, each with the status that was last reported.
     standings: BTreeMap<u64, Standing>,
-    /// The commands to identify the store that wait for the next turn: the group, the origin, and
-    /// whether the group's survey has passed.
+    /// The commands to check the store's identity, which wait for the next turn. Each has the group,
+    /// the id (origin) of the cluster's timeline, and whether the group's survey has passed.
     identifications: Vec<(u64, Option<u64>, bool)>,
     surveys: Queue,
     states: Queue,

@@ -1,4 +1,5 @@
-//! Uploads a leader's snapshot file and chapters as a stored snapshot.
+//! Uploads a leader's snapshot file and chapters (immutable files of past transfers) as a stored
+//! snapshot.
 //!
 //! - A chapter that the newest stored snapshot has is not read again, unless the store has lost it.
 //! - Only a few blocks are in memory at a time.
@@ -26,8 +27,8 @@ use crate::state::{self, BLOCK_BYTES, Block, File, State, StoredState};
 const BLOCKS_AT_ONCE: usize = 4;
 /// The number of concurrent reads of one block's pieces, and of concurrent requests for locks.
 const REQUESTS_AT_ONCE: usize = 8;
-/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports.
-/// That is 64 full batches when the number of timestamp lanes is at its maximum.
+/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports. That
+/// is 64 full batches when a group's timestamps are furthest apart, at `LANES_MAX` nanoseconds.
 const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;
 const DAY_SECONDS: u64 = 86_400;
 
@@ -92,7 +93,7 @@ pub async fn store_state(
     }
     let newest = state::list(store, group).await?.pop();
     if let Some(newest) = newest.filter(|newest| newest.index >= index) {
-        // The previous attempt may have failed at its last step.
+        // The snapshot is stored already, but the previous attempt may have failed before locking it.
         return Ok(lock_state(store, newest, policy).await?);
     }
     let (mut shared, locked_until) = chapters_of(store, newest).await?;
@@ -288,8 +289,9 @@ async fn lock_state(store: &Store, name: StateName, policy: Policy) -> Result<()
     }
 }
 
-/// Locks the blocks of a stored snapshot. The chapters that are not `new` are locked until `chapters_until`
-/// already. Chapters get twice the period, so that most stored snapshots need to lock only their new ones.
+/// Locks the blocks of a stored snapshot. The chapters that are not `new` are locked until
+/// `chapters_until` already. Chapters are locked for twice the retention period, so that most stored
+/// snapshots need to lock only their new ones.
 async fn lock_blocks(
     store: &Store,
     state: &mut State,

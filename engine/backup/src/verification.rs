@@ -40,10 +40,11 @@ pub struct Verification<'a> {
     pub blocks: u64,
     /// The objects that are missing or damaged, and the files of old history whose key is gone.
     pub defects: Vec<ObjectError>,
-    /// The stored snapshots that need chapters whose loss was accepted only later.
+    /// The stored snapshots that need lost chapter files, because they were taken before an operator
+    /// accepted that loss.
     #[doc(hidden)]
     pub outdated: Vec<StateName>,
-    /// The numbers of the files of old history.
+    /// The counts of the files of old history.
     #[doc(hidden)]
     pub old_history: OldHistory,
     /// True if some objects could not be decrypted, so that only their checksums were checked.
@@ -51,7 +52,8 @@ pub struct Verification<'a> {
     pub has_lacked_keys: bool,
 }
 
-/// The numbers of the files of old history that a verification has looked for.
+/// The counts of the files of old history that a verification has looked for. Chapters hold past
+/// transfers, and volumes index the chapters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(hidden)]

@@ -1,4 +1,5 @@
-//! Restores, verifications and rebuilds of a backup whose old history has lost files.
+//! Restores, verifications and rebuilds of a backup whose old history has lost files. These files are
+//! chapters, which hold past transfers, and volumes, which form a tree of indexes over them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,7 +136,7 @@ impl Aged {
         *self.fixture().runner.objects() = memory;
     }
 
-    /// Puts the store back to `whole`, and harms one of its files.
+    /// Resets the store to the objects in `whole`, and applies `harm` to one of its files.
     fn harm(&mut self, whole: &BTreeMap<String, Bytes>, file: u64, harm: Harm) -> String {
         let (name, mut objects) = (name::history_block(0, file, 0, 0), whole.clone());
         match harm {
@@ -203,7 +204,8 @@ impl Aged {
         contents.is_ok_and(|contents| contents.as_ref().as_ref() == self.disk[&file])
     }
 
-    /// Returns the objects that a verification, or a listing if not `reads`, finds fault with.
+    /// Returns the objects in which a verification finds defects. Unless `reads` is true, the
+    /// verification relies on listings.
     fn defects(&mut self, has_keys: bool, reads: bool) -> Vec<String> {
         self.fixture().run(async |store| {
             let done = Verification::new(store, has_keys, &|_| {});
@@ -216,7 +218,7 @@ impl Aged {
         })
     }
 
-    /// Removes the log up to the first stored snapshot, and so the only way to the first chapters.
+    /// Removes the log up to the first stored snapshot, so that the first chapters cannot be rebuilt.
     fn expire_first_log(&mut self) {
         let first = self
             .fixture()
@@ -271,7 +273,8 @@ fn a_restore_ends_although_the_old_history_is_that_of_another_cluster() {
         aged.set(&mixed, &["a"]);
         assert!(!aged.defects(true, true).is_empty());
         if has_other_chapters {
-            // The older stored snapshots have some of those chapters, which only a download shows.
+            // Remove the older stored snapshots. They include some of the replaced chapters, which only
+            // a download would reveal.
             let names = aged.fixture().names(&name::states_of(0));
             (names[..2].iter()).for_each(|state| aged.fixture().runner.objects().lose(state));
         }

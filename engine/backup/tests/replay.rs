@@ -51,7 +51,8 @@ pub(crate) struct Cluster {
     pub(crate) fixture: FakeBackup,
     pub(crate) machine: Sessions<Ledger>,
     pub(crate) chapters: Vec<Vec<u8>>,
-    /// True if a stored snapshot has each chapter as two blocks, which old history would not do.
+    /// True if a stored snapshot has each chapter file as two blocks, unlike an upload of that chapter
+    /// as old history.
     pub(crate) splits_chapters: bool,
     level: u8,
     /// For each batch of transfers, its first timestamp and the ledger's digest before it.
@@ -71,7 +72,8 @@ impl Cluster {
         cluster
     }
 
-    /// Creates the accounts and a first batch below the backup's level, and raises the level.
+    /// Creates the accounts and a first batch at a format level too low for backups, and then raises
+    /// the level.
     pub(crate) fn on(fixture: FakeBackup) -> Self {
         let mut cluster = Self {
             fixture,
@@ -107,7 +109,7 @@ impl Cluster {
             account.as_bytes(),
             0,
         );
-        // A leader whose clock is behind continues the ledger's time.
+        // This leader's clock is behind, so its timestamps continue from the ledger's time.
         self.pay(5 * SECOND);
         self.fixture.wall += 1_000;
         let (mut restore_point, mut barrier) = (Moment::default(), Mark::default());

@@ -245,7 +245,7 @@ fn locked_objects_stay_and_the_base_of_an_idle_group_stays_locked() {
     let before = fixture.names("v");
     fixture.thin(policy);
     assert_eq!(fixture.names("v"), before);
-    // The log's locks must be extended even if that of its base need not be.
+    // The log's locks must be extended even if the lock of its base snapshot needs no extension.
     let (name, until) = (states[7].object(), (fixture.wall + 30 * DAY) / SECOND);
     fixture
         .run(async |store| store.lock(&name, until).await)

@@ -1,4 +1,5 @@
-//! The requests of a standby, and the timelines that it refuses.
+//! Tests which requests a standby sends to the store, and that it refuses a backup whose log has
+//! diverged from its own.
 
 use backup::catalog::{Route, RouteError};
 use backup::name;
@@ -98,7 +99,8 @@ fn a_standby_knows_its_history_by_its_moment_and_else_by_the_marks_in_the_log() 
     (own.fixture.runner.objects()).lose(&name::moment(reached.time));
     assert!(goes_on(&mut own));
 
-    // A copy of the cluster from two seconds before is started later, and passes the standby.
+    // A two-second-old copy of the cluster is started later, and its backup advances beyond the
+    // standby's position.
     let mut copy = Cluster::after(1);
     copy.fixture.wall += 60 * SECOND;
     for _ in 0..4 {

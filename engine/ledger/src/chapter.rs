@@ -268,7 +268,8 @@ impl Chapter {
         self.bytes.bytes()
     }
 
-    /// Passes at least those rows of a tier-0 chapter to `take` that have one of these flags.
+    /// Passes each row of a tier-0 chapter that has one of these flags to `take`. It may pass other
+    /// rows too.
     pub(crate) fn read_flagged(&self, flags: TransferFlags, take: impl FnMut(&EventRow)) {
         match self.is_packed {
             true => self.packed().read_flagged(flags, take),

@@ -1,8 +1,9 @@
-//! The maker's knowledge of the stored snapshots and the log that the store has of one group.
+//! What the restore point maker knows about one group's snapshots and log in the object store.
 //!
-//! It comes from the store itself and not from upload receipts. A *survey* lists the stored
-//! snapshots and reads the manifest from the base on. Between surveys only new edits are read, and
-//! only while a barrier is awaited, so an idle group costs no requests.
+//! This knowledge comes from the store itself and not from upload receipts. A *survey* lists the stored
+//! snapshots and reads the log's manifest from the base snapshot on. Between surveys only new edits of
+//! the manifest are read, and only while the maker waits for the upload of a *barrier*, the group's
+//! last log entry in a restore point. So an idle group costs no requests.
 
 use std::ops::RangeInclusive;
 
@@ -120,8 +121,8 @@ impl Holdings {
         }
     }
 
-    /// Reads from the store what may have changed. `barrier` and `time` are those of the newest
-    /// draft, and `snapshot_at` is the index of the newest request for a snapshot.
+    /// Reads from the store what may have changed. `barrier` and `time` are those of the newest draft
+    /// of a restore point, and `snapshot_at` is the log index of the newest request for a snapshot.
     pub(super) async fn update(
         &mut self,
         store: &Store,
@@ -186,8 +187,9 @@ impl Holdings {
         Ok(())
     }
 
-    /// Returns whether the stored entry at this index is the barrier with this tag. A manifest
-    /// shows only that the store has some entry there, which may be that of another timeline.
+    /// Returns whether the stored entry at this index is the barrier whose payload is `tag`. A manifest
+    /// shows only that the store has some entry there, which may come from a diverged copy of the
+    /// cluster.
     pub(super) async fn recognizes(
         &mut self,
         store: &Store,
@@ -207,7 +209,7 @@ impl Holdings {
             return Ok(false);
         };
         let entry = entry_near_end(store, line.segment, index).await;
-        // The segment may have been merged into another, which the next survey finds.
+        // A failed read triggers a new survey, because the segment may have been merged into another.
         let is_own = entry.inspect_err(|_| self.survey_again())?.payload == tag.to_le_bytes();
         if is_own {
             self.recognized = (index, tag);

@@ -1,8 +1,8 @@
 //! Limits the rate of restore points under a light load, where requests cost more than stored bytes.
 //!
-//! It is a token bucket. A restore point costs one token. Time earns one in each long period, and a
-//! log that grows fast enough earns more. A few tokens are reserved for a load that has paused, so
-//! that a single transfer need not wait for the long period.
+//! It is a token bucket, in which a restore point costs one token. One token is added in each `period`,
+//! and more if the log grows fast enough. A few tokens are reserved for writes that follow a pause, so
+//! that a single transfer need not wait a whole period for its restore point.
 
 use foundation::token_bucket::TokenBucket;
 
@@ -17,7 +17,7 @@ pub(super) struct Pace {
     /// The time in nanoseconds that earns one token. Saved tokens are counted in nanoseconds too.
     period: u64,
     credit: TokenBucket,
-    /// The monotonic time of the last barriers.
+    /// The monotonic time at which the last token was spent.
     spent_at: u64,
     /// The monotonic time, the stored bytes and the sum of the changes' indexes at the last update.
     seen: (u64, u64, u64),
@@ -35,7 +35,8 @@ impl Pace {
         }
     }
 
-    /// Records the bytes of log that were stored so far, and a number that every change raises.
+    /// Records the bytes of log that were stored so far, and `changes`, a number that rises whenever a
+    /// group changes.
     pub(super) fn look(&mut self, now: u64, bytes: u64, changes: u64) {
         let seen = std::mem::replace(&mut self.seen, (now, bytes, changes));
         let of_bytes = (bytes - seen.1).saturating_mul(self.period / TOKEN_BYTES);
@@ -44,7 +45,8 @@ impl Pace {
         self.has_paused = changes == seen.2;
     }
 
-    /// Returns whether barriers may be written at the time of the last update, and spends a token if so.
+    /// Returns whether a restore point may be started at the time of the last call of `look`, and
+    /// spends a token if so.
     pub(super) fn spend(&mut self) -> bool {
         let (now, tokens) = (self.seen.0, if self.has_paused { 1 } else { 1 + RESERVED });
         let credit = u64::try_from(self.credit.available(now)).unwrap_or(u64::MAX);

@@ -1,4 +1,5 @@
-//! Stores a draft as a restore point, once the store has every group's part of it.
+//! Publishes the draft of a restore point, once the store has every group's log up to its *barrier*,
+//! the entry that the draft names for that group.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -35,8 +36,9 @@ pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infall
     loop {
         until(|| (!shared.drafts.borrow().is_empty()).then_some(())).await;
         let since = store.now();
-        // Check that the last restore point still exists, or an emptied store would count as a
-        // backup until the next survey. The leaders are still uploading, so this delays nothing.
+        // Check that the last restore point still exists. Otherwise an emptied store would count as a
+        // backup until its contents are next listed. The leaders are still uploading, so this delays
+        // nothing.
         if let Some(time) = shared.published.get()
             && let Err(StoreError::NotFound) = (store.perform(Task::Head {
                 name: name::moment(time),
@@ -142,7 +144,8 @@ async fn foreign_group(
     run_all(all.map(|(nth, group)| async move {
         let (index, tag) = (draft.restore_point.marks[nth].index, draft.tags[nth]);
         let is_own = group.recognizes(&shared.store, index, tag).await;
-        // An idle group would otherwise keep the barrier that cannot be read.
+        // If the barrier's segment is lost, mark the group as broken. An idle group would otherwise
+        // never get a new barrier.
         if is_own.as_ref().is_err_and(ObjectError::is_loss) {
             shared.are_broken[nth].set(true);
         }

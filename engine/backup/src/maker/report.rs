@@ -6,7 +6,7 @@ use crate::error::ObjectError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// A group is below level 5.
+    /// A group is below format level 5.
     #[error("group {0} is below level 5; `quorate cluster upgrade` turns the backup on")]
     Level(u64),
     /// A group did not answer.
@@ -39,7 +39,7 @@ pub struct Report {
     pub newest: Option<u64>,
     /// The error of the last removal of old restore points, if it failed.
     pub thinning_error: Option<ObjectError>,
-    /// The monotonic time before which the newest restore point has every change.
+    /// The newest restore point includes every change that was made before this monotonic time.
     pub(super) complete_at: Option<i128>,
     is_inherited: bool,
     pub(super) of_barriers: Option<Obstacle>,
@@ -61,7 +61,8 @@ impl Report {
     }
 
     /// Returns true if the age is that of a restore point which the maker found at its start. That
-    /// restore point may be of another timeline, so it must not lower an age that is known already.
+    /// restore point may come from a diverged copy of the cluster, so it must not lower an age that is
+    /// known already.
     #[must_use]
     pub const fn is_inherited(&self) -> bool {
         self.is_inherited

@@ -1,9 +1,11 @@
-//! Makes sure that a replayed state has its whole old history, on the disk or in the store.
+//! Makes sure that a replayed state has its whole old history, in the archive on the local disk or in
+//! the object store. That history consists of *chapters*, which hold past transfers, and *volumes*,
+//! which index them.
 //!
-//! A chapter that the store has lost is made again from the log, and an index volume's files from
-//! the chapters. If volume maintenance makes no progress and reports no particular file as lost,
-//! the store's files are intact but belong to another timeline. The replay then does without the
-//! store's volumes, and after that without its chapters.
+//! A chapter that the store has lost is rebuilt from the log, and a volume's files from the chapters.
+//! If the task that maintains the volumes makes no progress and reports no file as lost, the store's
+//! files are intact but belong to another *timeline*: a cluster whose history has diverged from this
+//! one. The replay then ignores the store's volumes, and if that does not help, its chapters too.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,7 +22,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::name;
 use crate::old_history::PartReader;
 
-/// Consecutive chapters that the store cannot give, and the defect of the first.
+/// Consecutive chapters that cannot be read from the store, and the defect of the first.
 type Wanted = (Range<u64>, ObjectError);
 
 impl<M: Machine> Replay<M> {
@@ -127,7 +129,7 @@ impl<M: Machine> Replay<M> {
         Ok(wanted)
     }
 
-    /// Opens the oldest chapter in the store, which is the most likely to have a key that is gone.
+    /// Opens the oldest chapter in the store, because its encryption key is the most likely to be gone.
     async fn unreadable_first(
         &mut self,
         files: &mut Files<'_>,
@@ -144,7 +146,7 @@ impl<M: Machine> Replay<M> {
         }
     }
 
-    /// Makes these chapters again in the archive, in the order of their numbers.
+    /// Rebuilds these chapters in the archive, in the order of their numbers.
     async fn rebuild(
         &mut self,
         files: &mut Files<'_>,

@@ -1,5 +1,5 @@
-//! Writes the files of a replay into a core's archive, one at a time, and waits until each is
-//! durable.
+//! Writes the files of a replay one at a time, and waits until each is durable. They go into
+//! the *archive*, a core's local store of snapshots and chapters (files of past transfers).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -74,7 +74,8 @@ pub fn remove_all_but(archive: &mut dyn Archive, states: &[Manifest]) -> Result<
     let kept = BTreeSet::from_iter(kept.chain(states.iter().map(Manifest::name)));
     let all = archive.list_now()?;
     let mut others = all.iter().filter(|(name, _)| !kept.contains(name));
-    // An interrupted run may have left chapters that have become old history since.
+    // An interrupted run may have left chapters that have since become old history. They are moved to
+    // the archive's old history, and not deleted.
     let firsts = states
         .iter()
         .map(|state| (state.group, state.chapters.listed().0));
@@ -102,7 +103,7 @@ impl<'a> Files<'a> {
         }
     }
 
-    /// Sets whether the history below the horizon is copied to the archive, which is the default.
+    /// Sets whether the old history is copied from the store to the archive, which is the default.
     #[must_use]
     pub const fn copying_old_history(mut self, copies: bool) -> Self {
         self.copies_old_history = copies;
@@ -177,7 +178,7 @@ impl<'a> Files<'a> {
         writer.end().await
     }
 
-    /// Writes the chapter that is due, and attaches it.
+    /// Writes the chapter that is due, and attaches the file to the state machine.
     pub(super) async fn write_chapter(
         &mut self,
         machine: &mut impl StateMachine,

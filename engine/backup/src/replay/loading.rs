@@ -62,7 +62,8 @@ fn id(file: &ArchivedFile) -> FileId {
 }
 
 impl<M: Machine> Replay<M> {
-    /// Replaces the state by the base snapshot of a route, which may be an ancestor's, or by the empty state.
+    /// Replaces the state by the base snapshot of a route, or by the empty state. The snapshot may
+    /// belong to a group from which this one was split off.
     pub(super) async fn load_base(
         &mut self,
         files: &mut Files<'_>,
@@ -132,8 +133,8 @@ fn discard(files: &mut Files<'_>, fault: Fault) -> ReplayError {
     }
 }
 
-/// Downloads the files of a stored snapshot that the archive lacks, and returns their names.
-/// `known` lists chapters that the archive has, which need not be read to find that out.
+/// Downloads the files of a stored snapshot that the local archive lacks, and returns their names. The
+/// chapters in `known` are known to be there, and are not checked.
 async fn fetch(
     files: &mut Files<'_>,
     group: u64,

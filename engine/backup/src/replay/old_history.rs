@@ -1,5 +1,7 @@
-//! Executes a replayed state machine's requests for the files of its old history, as a shard does.
-//! The backup is its previous store, from which it fetches and verifies what the archive lacks.
+//! Executes a replayed state machine's requests for the files of its old history, as a running node
+//! does. The state machine treats the backup as its previous object store, from which it fetches and
+//! verifies the files that the local archive lacks. That is the job of *volume maintenance*, the task
+//! that builds the indexes (volumes) of old history.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -23,8 +25,8 @@ use crate::runner::Procedure;
 /// The bytes of a file that are produced in one step.
 const STEP_BYTES: usize = 256 << 10;
 
-/// The time for which the maintenance of index volumes may pause without making progress. It pauses
-/// and starts over whenever it finds files of another timeline.
+/// The time for which volume maintenance may pause without making progress. It pauses and starts over
+/// whenever it finds files of a cluster whose history has diverged from this one.
 const IDLE_NS_MAX: u64 = 5_000_000_000;
 
 /// The most that one poll counts towards `IDLE_NS_MAX`, in case the process was suspended.
@@ -55,7 +57,7 @@ struct FileRequests {
     trust: Trust,
     /// The reads from the store, each with its token and its file.
     downloads: Vec<(u64, u64, Download)>,
-    /// The defect of each file that the store could not give.
+    /// The defect of each file that could not be read from the store.
     defects: BTreeMap<u64, ObjectError>,
     /// A failure of the store itself, which ends the work as soon as no request is open.
     failure: Option<ObjectError>,
@@ -244,7 +246,8 @@ impl FileRequests {
 }
 
 impl Files<'_> {
-    /// Brings all of a state's old history to the archive, as far as the trusted files allow.
+    /// Copies all of a state's old history to the archive, as far as that is possible with the store's
+    /// files that `Trust` permits.
     pub(super) async fn copy_old_history(
         &mut self,
         group: u64,

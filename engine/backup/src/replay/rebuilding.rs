@@ -1,4 +1,5 @@
-//! Makes a lost chapter again, by replaying the stored log from the newest base snapshot before it.
+//! Rebuilds a lost chapter (a file of past transfers) in the local file archive, by replaying the
+//! stored log from the newest base snapshot before the chapter.
 //!
 //! - A chapter depends only on the log, so the result has the bytes of the lost file.
 //! - Only the log from that base to the chapter's last row is needed, and no restore point.
@@ -29,13 +30,14 @@ pub struct Rebuilder<M> {
     replay: Replay<M>,
     /// The cluster whose stored snapshots may be bases, or `None` if the caller verifies the chapters anyway.
     cluster: Option<u64>,
-    /// The time after which the store's log belongs to another timeline than the chapters.
+    /// The time after which the stored log diverges from the history to which the chapters belong.
     until: u64,
     has_own_archive: bool,
     route: Option<ChapterRoute>,
     /// The objects that turned out to be unusable.
     lost: BTreeSet<String>,
-    /// The chapters that need the same log as the last one that failed, and that failure.
+    /// The last failure to rebuild a chapter, with the range of chapters that need the same part of the
+    /// log.
     failed: Option<(Range<u64>, ReplayError)>,
 }
 
@@ -71,8 +73,8 @@ impl<M: Machine> Rebuilder<M> {
     /// Makes the chapter with this number in the archive, and returns it.
     ///
     /// # Errors
-    /// Fails with `Gap` or with a lost object if the store cannot give the chapter, and otherwise if
-    /// the store or the archive fails.
+    /// Fails with `Gap` or with a lost object if the store lacks what the chapter is rebuilt from. Also
+    /// fails if the store or the archive fails.
     pub async fn chapter(
         &mut self,
         files: &mut Files<'_>,
@@ -124,7 +126,8 @@ impl<M: Machine> Rebuilder<M> {
         };
         let route = &self.route.insert(route).route;
         let (root, base) = route.root(replay.group);
-        // A group has a higher number than its ancestors.
+        // A group has a higher number than the groups from which it was split off, so these pairs are
+        // ordered as the replay passes them.
         let is_behind = (replay.ancestor, replay.applied)
             < (root, base.base.map_or(0, |base| base.index))
             || replay.applied == 0 && root != replay.ancestor;
@@ -156,8 +159,8 @@ impl<M: Machine> Rebuilder<M> {
         }
     }
 
-    /// Deletes the chapters that have fallen below the horizon. The state is loaded again, because a
-    /// file that is mapped keeps its space.
+    /// Deletes the chapters that have become old history. The state is loaded again, because a deleted
+    /// file keeps its disk space while it is mapped.
     async fn shed(
         &mut self,
         files: &mut Files<'_>,
@@ -189,10 +192,12 @@ impl<M: Machine> Rebuilder<M> {
     }
 }
 
-/// Uploads a rebuilt chapter, unless its index volume in the store describes a different chapter.
+/// Uploads a rebuilt chapter, unless the stored index (volume) that covers it describes a different
+/// chapter.
 ///
 /// # Errors
-/// Fails with `Damaged` if the chapter belongs to another timeline, and otherwise if the store fails.
+/// Fails with `Damaged` if the chapter belongs to a different history than the store's. Also fails if
+/// the store fails.
 pub async fn store_chapter(
     store: &Store,
     (group, number): (u64, u64),

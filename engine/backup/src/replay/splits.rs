@@ -1,4 +1,5 @@
-//! Replays the time before a group's first stored snapshot, by replaying its ancestors and splitting them again.
+//! Restores a group that was split off another to a time before its first stored snapshot, by replaying
+//! the logs of its ancestors and repeating the splits.
 
 use raft::ids::Index;
 use raft::state_machine::StateMachine;

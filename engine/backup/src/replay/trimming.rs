@@ -1,8 +1,9 @@
-//! Removes old history from the archive that a replayed state does not need there.
+//! Removes files of old history (chapters) from the local archive if a replayed state does not need
+//! them there.
 //!
-//! - If the old history stays in the store, a chapter leaves the archive directly after the store
-//!   has returned exactly that file. So a standby's disk does not grow with the history.
-//! - A replay that has gone back in time removes what the later state has left.
+//! - If the old history stays in the store, a chapter is removed from the archive as soon as a download
+//!   shows that the store has an identical file. So a standby's disk does not grow with the history.
+//! - A replay that has gone back to an earlier time removes the files that it wrote for the later time.
 
 use raft::old_history::INDEX_FILES;
 use shard::group::chapter_list::ChapterList;
@@ -12,7 +13,7 @@ use super::{Files, Machine, Replay, ReplayError};
 use crate::old_history::PartReader;
 use crate::state::BLOCK_BYTES;
 
-/// The number of the file in which volume maintenance records which volumes exist.
+/// The number of the file that records which volumes (indexes of old history) exist.
 const PROGRESS_FILE: u64 = INDEX_FILES;
 
 impl<M: Machine> Replay<M> {

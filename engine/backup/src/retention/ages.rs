@@ -1,10 +1,10 @@
 //! Computes the age of a ledger time for retention, so that a wrong clock cannot increase it.
 //!
-//! The ledger's time follows a clock that jumps ahead, and a folder's clock may be that same clock.
-//! But the restore point maker also has a monotonic clock. If the ledger's time has advanced
-//! further than the monotonic clock, the maker stores the difference as a *leap*, before it stores
-//! the restore point. An age is measured from the newest restore point, and leaps do not count. A
-//! time in which no maker ran is a leap too, because nothing tells it from a jump.
+//! If a node's clock jumps ahead, the ledger's time follows it, and so does the clock of a store that
+//! is a local folder. But the restore point maker also has a monotonic clock. If the ledger's time has
+//! advanced further than the monotonic clock, the maker stores the difference as a *leap*, before it
+//! stores the restore point. An age is measured from the newest restore point, and leaps do not count.
+//! A period in which no maker ran is a leap too, because it cannot be distinguished from a jump.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ const GAIN_MAX: u64 = MINUTE;
 /// Detects leaps (forward jumps) of the ledger's time against the maker's monotonic clock.
 #[derive(Default)]
 pub(crate) struct LeapWatch {
-    /// The least lead of the ledger's time over the monotonic time since the last leap.
+    /// The smallest value of the ledger's time minus the monotonic time since the last leap.
     lead: Option<i128>,
 }
 
@@ -36,7 +36,8 @@ impl LeapWatch {
         Self { lead }
     }
 
-    /// Stores the leap before a restore point, if there is one. `now` is the monotonic time of its barriers.
+    /// Stores the leap before a restore point, if there is one. `now` is the monotonic time at which
+    /// the restore point was drafted.
     pub(crate) async fn pass(
         &mut self,
         store: &Store,

@@ -1,7 +1,8 @@
-//! Extends the locks of the objects that are older than the kept period and that it still needs.
+//! Extends the locks of objects that are older than the retention period, but are still needed to
+//! restore a time within it.
 //!
-//! An object is locked for one period from its upload on. The base of the period and the log that
-//! follows it were uploaded earlier, and in an idle group they stay the base indefinitely.
+//! An object is locked for one period from its upload on. But the start of the period is restored from
+//! a base snapshot and a log that were uploaded earlier, and an idle group needs those indefinitely.
 
 use std::collections::BTreeSet;
 

@@ -135,7 +135,9 @@ async fn has_whole_snapshot(store: &Store, group: u64, until: u64) -> Result<boo
     Ok(false)
 }
 
-/// Returns whether a snapshot is later than the split of a descendant that has no whole snapshot for the oldest kept time.
+/// Returns whether a descendant group still needs this group's log from before the snapshot `state`. It
+/// does if it branched off before that snapshot, and has no complete snapshot of its own for the oldest
+/// kept time.
 async fn is_past_a_needed_split(
     store: &Store,
     state: StateName,
@@ -156,8 +158,9 @@ async fn is_past_a_needed_split(
     Ok(false)
 }
 
-/// Returns whether the store has those chapters of a stored snapshot's old history that the log before
-/// the stored snapshot could rebuild. The loss of an earlier chapter is not made worse by expiry.
+/// Returns whether the store has each of a snapshot's old chapters (files of past transfers) that could
+/// still be rebuilt from the log before the snapshot. Earlier chapters are not checked, because
+/// expiring that log cannot make their loss worse.
 async fn has_old_history(
     store: &Store,
     objects: &mut GroupObjects<'_>,

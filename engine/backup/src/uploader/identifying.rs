@@ -1,4 +1,4 @@
-//! The uploader's part in the store's identity: it has the store checked, and reports the result to the cores.
+//! Starts the uploader's checks of the store's identity, and reports their results to the cores.
 
 use cold::store::ObjectStore;
 use shard::history::orders::Event;

@@ -15,7 +15,8 @@ use crate::runner::Runner;
 pub(super) const OLD_READS_AT_ONCE: usize = 64;
 pub(super) const OLD_UPLOADS_AT_ONCE: usize = 10;
 
-/// The number of attempts of a read's request. A client may be waiting, and a peer may have the page.
+/// The number of attempts of a request that reads old history. It is low, because a client may be
+/// waiting, and another replica may have the data.
 pub(super) const OLD_READ_ATTEMPTS: u32 = 2;
 
 /// A store that the cluster used before, and that is only read.
@@ -32,7 +33,7 @@ impl<S> PreviousStore<S> {
 }
 
 impl<S: ObjectStore> Uploader<S> {
-    /// Lets replicas read the old history that their own store lacks from this one.
+    /// Lets replicas read from the store `previous` any old history that the current store lacks.
     pub fn read_also(&mut self, previous: S) {
         let runner = Runner::new(previous, self.store.is_encrypted());
         self.previous = Some(PreviousStore {
@@ -118,7 +119,8 @@ impl<S: ObjectStore> Uploader<S> {
                 ))
             }
         }
-        // A file whose key was destroyed is lost, but a node without any keys cannot tell.
+        // A file whose key was destroyed counts as missing. That does not apply on a node without any
+        // keys, which cannot tell whether the key still exists.
         let has_keys = self.store.is_encrypted();
         let answer = match result {
             Err(error) if has_keys && error.is_of_keys() => Err(FileError::Missing),

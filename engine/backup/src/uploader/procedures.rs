@@ -1,4 +1,5 @@
-//! The uploader's procedures, which survey a group, upload its snapshot and apply its retention.
+//! The uploader's procedures, which *survey* a group (read the end of its stored log), upload its
+//! snapshot and apply its retention.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -123,7 +124,7 @@ impl<S: ObjectStore> Uploader<S> {
         let result = async move {
             expectation.look(&store, true).await?;
             if expires {
-                // The retention of a segment counts from the store's time.
+                // Read the store's clock, because a segment's retention period is measured by it.
                 store.read_clock().await?;
             }
             Ok(survey(&store, known).await?)
@@ -151,9 +152,9 @@ impl<S: ObjectStore> Uploader<S> {
         }
     }
 
-    /// Runs a group's retention and then its store maintenance, if they are due. The group's leader
-    /// may call this as often as it likes, but only after it has accepted the stored log. `second`
-    /// is the Unix time.
+    /// Runs a group's retention and then its store maintenance, if they are due. The group's leader may
+    /// call this as often as it likes, but only after it has verified that the stored log matches its
+    /// own. `second` is the Unix time.
     pub fn tend(&mut self, group: u64, second: u64) {
         let kept = self.groups.entry(group).or_default();
         // A clock that has gone back must not suspend retention and store maintenance.
@@ -168,7 +169,8 @@ impl<S: ObjectStore> Uploader<S> {
         let grace = self.grace;
         let result = async move {
             store.read_clock().await?;
-            // Between a restart and the next barrier, only the store shows that a backup exists.
+            // After a restart, the node learns of the backup only from the next barrier (the log entry
+            // for a restore point). Until then it must ask the store.
             let has_backup = has_barriers
                 || newest_moment(&store, u64::MAX).await?.is_some()
                 || !state::list(&store, group).await?.is_empty();
@@ -255,7 +257,8 @@ impl<S: ObjectStore> Uploader<S> {
         let kept = self.groups.entry(group).or_default();
         kept.maintenance_at = self.second.saturating_add(self.maintenance_every);
         kept.has_backup |= matches!(result, Ok(Some(_)));
-        // Without a backup, only the store's clock tells the age of a segment.
+        // Without a backup, only the store's clock tells the age of a segment. So nothing may expire if
+        // that clock has jumped ahead within the retention period.
         let period = period_of(self.policy).unwrap_or(0) / 1_000_000_000;
         let is_in_doubt = self.store.has_jumped_within(period);
         let upto = match result {

@@ -1,8 +1,9 @@
 //! Verifies a group's old history: that the store has each file, and that each is the right one.
 //!
-//! A stored snapshot has no table of these files. Its snapshot file says which chapters there are,
-//! and the head files in the store say which index volumes there are. The chain of checksums ties
-//! all of them to the stored snapshot's own chapters.
+//! These files are *chapters*, which hold past transfers, and *volumes*, which form a tree of indexes
+//! over the chapters. A stored snapshot has no table of them. Its snapshot file says which chapters
+//! there are, and the volumes' head files in the store say which volumes there are. A chain of
+//! checksums ties all of them to the stored snapshot's own chapters.
 
 use std::collections::BTreeMap;
 
@@ -105,7 +106,8 @@ impl Verification<'_> {
         let first;
         (first, listing.order) = self.chapter_order(*newest, Extent::Start).await?;
         self.expect_all(&listing, first).await?;
-        // Only the end of a snapshot says which losses were accepted, and it can be large.
+        // Only the end of a snapshot file says which losses an operator has accepted. The file can be
+        // large, so it is read in full only if something is missing.
         if self.defects.len() > before.0 {
             let (_, order) = self.chapter_order(*newest, Extent::Whole).await?;
             if let Some(given_up) = order
@@ -328,7 +330,8 @@ impl Verification<'_> {
             self.blocks += file.objects(group).count() as u64;
             let cause = match self.keep(content)? {
                 Some(Content::Bytes(bytes)) => take(file, bytes).err().map(str::to_owned),
-                // All files of a timeline differ, so a repeated hash means a misplaced copy.
+                // No two files of a cluster's history are equal, so a repeated hash means that a file
+                // was copied to the wrong name.
                 Some(Content::Sealed(hash)) => (self.sealed.insert(hash, name.clone()))
                     .filter(|other| !store.may_repeat(&name, other))
                     .map(|other| format!("it has the same content as {other}")),

@@ -1,4 +1,5 @@
-//! A cluster of real ledgers in simulated time, whose leaders upload to a store in memory.
+//! A cluster of real ledgers in simulated time, whose leaders upload to a store in memory. A *barrier*
+//! is the log entry that the restore point maker writes to a group.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -306,8 +307,8 @@ impl Cluster {
         assert!(self.runner.poll(pin!(all), self.now, wall).is_pending());
     }
 
-    /// Lets seconds pass, with a change in each of the `busy` groups at every step. Returns the
-    /// highest age.
+    /// Lets seconds pass, with a write to each of the `busy` groups at every step. Returns the highest
+    /// age of the backup in that time.
     pub(super) fn pass(&mut self, seconds: u64, busy: &[usize]) -> u64 {
         let ages = (0..seconds * SECOND / STEP).map(|_| {
             for group in busy {

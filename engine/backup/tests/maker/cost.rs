@@ -86,8 +86,8 @@ impl Site {
         }
     }
 
-    /// Lets seconds pass, with two changes a second in each of the first `busy` groups. Returns the
-    /// ages that were seen, in order of size.
+    /// Lets seconds pass, with two writes a second to each of the first `busy` groups. Returns the
+    /// observed ages of the backup, sorted.
     fn pass(&mut self, seconds: u64, busy: usize) -> Vec<u64> {
         let (end, mut ages) = (self.cluster.now + seconds * SECOND, Vec::new());
         while self.cluster.now < end {
@@ -101,7 +101,8 @@ impl Site {
         ages
     }
 
-    /// Returns the dollars for 30 days like the next hour, and the ages in that hour.
+    /// Runs for an hour. Returns the cost in dollars of 30 days at that rate, and the ages of the
+    /// backup in that hour.
     #[expect(
         clippy::print_stdout,
         reason = "the manual takes its figures from this"

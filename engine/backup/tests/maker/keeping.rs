@@ -1,4 +1,5 @@
-//! Tests what the maker removes and locks, while clocks are wrong or the store is not its own.
+//! Tests what the restore point maker removes and locks, while clocks are wrong or the store is another
+//! cluster's.
 
 use backup::name;
 use backup::retention::thin_group;
@@ -12,7 +13,8 @@ use crate::simulated_time::EPOCH;
 
 const PERIOD: u64 = 200;
 
-/// Returns a cluster with a stored snapshot every ten seconds, whose backup is half as old as its period.
+/// Returns a cluster that stores a snapshot every ten seconds, and has run for half of its retention
+/// period.
 fn keeping(policy: Policy, has_store_clock: bool) -> Cluster {
     let mut cluster = Cluster::new(1, 5);
     (cluster.settings.policy, cluster.has_store_clock) = (policy, has_store_clock);

@@ -1,5 +1,5 @@
 //! Measures how long it takes to find that an id is new, with a long history that is nearly all in
-//! chapters on disk.
+//! chapters (immutable files of past transfers).
 
 use std::fs::{File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};

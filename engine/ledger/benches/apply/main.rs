@@ -22,9 +22,9 @@
 //!   the median.
 //! - `allocs` counts allocations after the warm-up. They come from growing chunks and index
 //!   partitions, and never from a single event.
-//! - Cases with chapters write and attach them between batches. `chapters` is the cost of that in
-//!   nanoseconds per transfer, and `B/tail` is the memory that a transfer uses until it is in a
-//!   chapter.
+//! - Some cases write chapters (files of past transfers) and attach them between batches. `chapters` is
+//!   the cost of that in nanoseconds per transfer, and `B/tail` is the memory that a transfer uses
+//!   until it is in a chapter.
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 #![allow(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -201,8 +201,8 @@ fn measure(case: &Case, transfers: usize) {
     hand.open_accounts(&mut ledger, &mut generator, case.accounts);
     let bytes_before = ledger.bytes();
     if case.chapters {
-        // A table that has a source of prefaulted memory reuses all freed chunks, as in a node. A
-        // source that supplies nothing is enough for that.
+        // The transfer table reuses all freed chunks, as in a node, only if it has a source of
+        // prefaulted memory. So it gets a source that supplies nothing.
         ledger.draw_transfers_from(Arc::new(|_| None));
     } else {
         ledger.reserve(transfers);

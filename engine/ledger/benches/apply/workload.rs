@@ -187,7 +187,7 @@ impl<'a> Generator<'a> {
                 100..200 => self.resolution(),
                 200..225 if !last_of_batch => self.flagged(TransferFlags::LINKED),
                 225..245 => self.flagged(TransferFlags::BALANCING_DEBIT),
-                // A retry of a linked event could leave a chain open.
+                // Linked transfers are not retried, because that could leave a chain open.
                 245..265 if !self.last.flags().has(TransferFlags::LINKED) => self.last,
                 265..275 => Transfer {
                     code: 0.into(),

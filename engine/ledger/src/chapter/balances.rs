@@ -4,7 +4,7 @@
 //!   line.
 //! - A row with a balance of 2^64 or more is *wide*. Its balances are kept at full width in a
 //!   separate map, and its line is ignored.
-//! - Lines never change, but a failed chain removes the lines of the rows that it rolls back.
+//! - Lines never change, but when a chain of linked transfers fails, the lines of its rows are removed.
 
 use core::ops::Range;
 use std::collections::BTreeMap;
@@ -117,7 +117,8 @@ impl BalanceLines {
         });
     }
 
-    /// Returns the memory of later lines; see [`Pages::upcoming`].
+    /// Returns the unused memory that later lines will occupy, for prefetching; see
+    /// [`Pages::upcoming`].
     #[inline(always)]
     pub(crate) fn upcoming(&self, skipped: usize) -> &[[u64; 8]] {
         self.lines.upcoming(skipped)

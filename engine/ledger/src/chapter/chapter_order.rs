@@ -1,12 +1,13 @@
-//! The order in which a group writes its chapters, which determines their numbers.
+//! The order in which a group writes its chapters (immutable files of transfer history), which
+//! determines their numbers. Tier 0 holds the rows, and the two upper tiers hold only indexes.
 //!
 //! - Tier-0 chapters follow the order of their rows. Every 32 chapters of one tier are followed by
 //!   the chapter of the next tier that indexes them.
-//! - Writing a top-tier index takes seconds, during which no rows could move from memory to disk.
-//!   From level 2 on, such an index is therefore split into parts that are written between later
+//! - Writing a top-tier index takes seconds, during which no rows could move from memory to disk. From
+//!   format level 2 on, such an index is therefore split into parts that are written between later
 //!   tier-0 chapters.
-//! - From a group's first horizon on, volumes replace the upper tiers, and only tier-0 chapters
-//!   follow.
+//! - Once a group has a *horizon*, the row below which history is not kept in memory, only tier-0
+//!   chapters follow. Separate index files, called volumes, then replace the upper tiers.
 
 use crate::chapter::Name;
 use crate::records::limits::{FANOUT_BITS, PART, PART_EVERY, PARTS};

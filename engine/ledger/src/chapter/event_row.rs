@@ -10,14 +10,15 @@
 //! - An expiry's row has the time of the expiry, and the pending transfer's accounts, amount,
 //!   ledger and code. `pending_id` is that transfer's id, and `timeout` and `user_data_32` are the
 //!   halves of its row number.
-//! - A spent id's row has the id and the timestamp of the previous row. A transaction's row also
+//! - A spent id's row has that id, and repeats the previous row's timestamp. A transaction's row also
 //!   holds its [`Record`].
 //! - A change of a credit limit is stored like a spent id. The account is on the debit side,
 //!   `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the
 //!   previous change.
-//! - A row of the audit trail is stored like a spent id too, and no client sees it. If its id is 0,
-//!   the bytes between the id and the flags are part of a record. Otherwise it is the *key* that leads
-//!   to the record after it, with a fingerprint on the credit side and the time in `user_data_64`.
+//! - A row of the audit trail is stored like a spent id too, and no client sees it. If its id is 0, the
+//!   bytes between the id and the flags are part of an audit record. Otherwise it is a *key row*, by
+//!   whose id the record after it is found. It has a fingerprint on the credit side and the time in
+//!   `user_data_64`.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -212,7 +213,8 @@ impl EventRow {
         })
     }
 
-    /// Returns whether the row is a transaction's record from level 5 on, which no client sees.
+    /// Returns whether the row records the end of a cross-group transaction in the form used from
+    /// format level 5 on. No client sees such a row.
     pub(crate) fn ends_intent(&self) -> bool {
         self.is_plain_spent()
             && self.0.debit_account_id == 0

@@ -12,8 +12,8 @@
 //!
 //! - A block's index never changes. Blocks are added only after a command, so a rollback never
 //!   affects one.
-//! - The index is built lazily at the first search, because under load most rows move to a chapter
-//!   before anybody searches them.
+//! - The index is built lazily at the first search, because under load most rows move to a chapter file
+//!   on disk before anybody searches them.
 //! - Hashes can collide, so the caller compares the row.
 //! - The index takes about 20 bytes for a transfer that has all three user-data fields.
 
@@ -161,7 +161,8 @@ struct Unsorted {
 }
 
 impl Unsorted {
-    /// Returns the entries of at least these rows of one block, and reads only those that it lacks.
+    /// Returns the entries of at least these rows of one block. It reads only the rows whose entries
+    /// are not cached yet.
     fn of<'a>(&mut self, rows: Range<usize>, row: &impl Fn(usize) -> RowRef<'a>) -> &[u32] {
         let is_same_block = self.rows.start / BLOCK == rows.start / BLOCK;
         if !(is_same_block && (self.rows.start..=self.rows.end).contains(&rows.start)) {

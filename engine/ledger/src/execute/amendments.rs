@@ -1,5 +1,6 @@
-//! Executes amendments. An amendment sets or removes a mark (a label such as `frozen`) of an
-//! account or an owner, or adds an amount that a customer has used elsewhere to a rule's total.
+//! Executes amendments. An amendment sets or removes a mark (a label such as `frozen`) of an account or
+//! an owner. It can also add an amount that a customer has used elsewhere to the running total that a
+//! rule limits.
 //!
 //! Unlike a change of the rules, it needs no approvers' signatures, because a sanction must take
 //! effect at once. Each amendment uses up its id, and is recorded in the audit trail.
@@ -97,8 +98,8 @@ impl Books {
         Ok(Change::new(subject, id, (account_id, ledger), name, value))
     }
 
-    /// Sets or removes a mark of an owner. The mark affects the owner's accounts in every ledger,
-    /// so the caller needs the right in all ledgers.
+    /// Sets or removes a mark of an owner. The mark affects the owner's accounts in every ledger, so
+    /// the caller must be authorized in all ledgers.
     fn change_owner(&mut self, change: Change) -> Result<Change, S> {
         let is_set = change.subject == Subject::MarkOwner;
         let right = if is_set { Right::Mark } else { Right::Unmark };

@@ -68,7 +68,7 @@ macro_rules! status {
 status!(CreateAccountStatus);
 status!(CreateTransferStatus);
 
-/// The steps of the event loop that differ between accounts and transfers.
+/// The steps of the loop over a command's events that differ between accounts and transfers.
 pub(crate) trait Creation {
     type Event;
     type Status: Status;
@@ -96,7 +96,8 @@ pub(crate) trait Creation {
     /// otherwise.
     fn chain_ends(&mut self, broken: bool);
 
-    /// Ends a chain that was only tried, and rolls it back. The caller discards the digest.
+    /// Ends a chain that was executed as a dry run, and rolls it back. The caller discards the digest
+    /// that the dry run has updated.
     fn trial_ends(&mut self) {
         self.chain_ends(true);
     }
@@ -105,7 +106,7 @@ pub(crate) trait Creation {
     fn refused(&mut self, event: &Self::Event, status: Self::Status, at: u64);
 }
 
-/// The state of the linked chain that the event loop is currently executing.
+/// The state of the linked chain that is currently being executed.
 #[derive(Clone, Copy)]
 enum Chain {
     None,

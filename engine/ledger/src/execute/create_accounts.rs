@@ -17,9 +17,9 @@ pub(crate) struct AccountCreation<'a> {
     digest: &'a mut Digest,
     /// The number of accounts that the current chain has created, or `None` outside a chain.
     chain: Option<usize>,
-    /// True once an imported account was refused because the client lacks the right. Later imported
-    /// accounts then fail too. If they were stored, the refused account's timestamp would be too
-    /// old for a retry.
+    /// True once an imported account was refused because the client may not open accounts in its
+    /// ledger. Later imported accounts then fail too. If they were stored, the refused account's
+    /// timestamp would be too old for a retry.
     is_import_stopped: bool,
 }
 
@@ -57,8 +57,8 @@ impl Creation for AccountCreation<'_> {
         if !self.books.rules.allows(Right::Open, ledger) {
             self.is_import_stopped =
                 event.flags().has(AccountFlags::IMPORTED) && self.books.features.strict_rules;
-            // TigerBeetle has no status for a forbidden ledger, and this is its only one for an
-            // invalid ledger.
+            // TigerBeetle has no status for a forbidden ledger, so the client gets its only status for
+            // an invalid ledger.
             let (facts, status) = (
                 account_facts(id, id, ledger, 0),
                 CreateAccountStatus::LedgerMustNotBeZero,
@@ -142,7 +142,8 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
         return refuse(status);
     }
     let id = event.id.get();
-    // Requests of a session never get this status, because they wait (`StateMachine::is_held`).
+    // Refuse an account that conflicts with an open cross-group transaction. Requests of a session
+    // never get this status, because they wait for that transaction (`StateMachine::is_held`).
     if books.holds_account(event) {
         return refuse(S::AccountsFull);
     }

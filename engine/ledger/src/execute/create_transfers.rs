@@ -9,10 +9,10 @@
 //! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetching
 //!    all rows at once would fill the processor's queue of cache misses, and stall the processor.
 //!
-//! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
-//! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too, and the buckets of
-//! such ids are loaded for [`WARMED`] events at a time. The loop does not log or lock, and allocates only
-//! when an index needs room.
+//! An id that is not greater than all earlier ids must also be looked up in the chapters (files of past
+//! transfers), unless the [`Sieve`] has shown that none has it. Stages 1 and 2 prefetch for that lookup
+//! too, and the buckets of such ids are loaded for [`WARMED`] events at a time. The loop does not log
+//! or lock, and allocates only when an index needs room.
 //!
 //! - Guesses stay valid because this command does not change the account index. Reads from the
 //!   transfer indexes in stages 1 and 2 are only hints.
@@ -55,8 +55,9 @@ const RING_SLOTS: usize = 64;
 
 const _: () = assert!(RING_SLOTS.is_power_of_two() && RING_SLOTS >= 3 * AHEAD);
 
-/// The status of an event whose outcome depends on an open transaction. It does not use up the id.
-/// Requests of a session never get it, because they wait (`StateMachine::is_held`).
+/// The status of an event whose outcome depends on an open cross-group transaction. The event's id
+/// stays usable. Requests of a session never get this status, because they wait for the transaction
+/// (`StateMachine::is_held`).
 const TRY_AGAIN: CreateTransferStatus = CreateTransferStatus::PendingsFull;
 
 pub(crate) struct TransferCreation<'a> {
@@ -68,7 +69,8 @@ pub(crate) struct TransferCreation<'a> {
     sieve: Sieve,
     /// True if the events are the reservations of a cross-group transaction.
     promises: bool,
-    /// The indexes of the events that must wait for an intent, in ascending order.
+    /// The indexes of the events that must wait for an intent (a prepared part of a two-phase commit),
+    /// in ascending order.
     held: &'a [usize],
     /// True if the group has rules, in which case the command names the client that sent it.
     has_rules: bool,
@@ -153,7 +155,8 @@ impl<'a> TransferCreation<'a> {
         });
     }
 
-    /// Prefetches the accounts that were guessed for the event at this index, and a later event.
+    /// Prefetches the accounts that were guessed for the event at this index. It also prefetches the
+    /// bytes of a later event.
     #[inline(always)]
     fn prefetch_for(&self, index: usize) {
         let ahead = &self.ahead[index % RING_SLOTS];
@@ -473,8 +476,9 @@ impl TransferCreation<'_> {
     fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
         use CreateTransferStatus as S;
         let existing = &self.books.transfers.row(row);
-        // The chain may have been executed as a cross-group transaction, and then retried as an
-        // ordinary chain by a node with a different region map.
+        // The event's chain may have been executed as a cross-group transaction, and then retried as an
+        // ordinary chain by a node with a different map of regions. The flags, the pending id and the
+        // timeout are then not compared.
         let is_plain = !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
             && event.pending_id.get() == 0
             && event.timeout.get() == 0;
@@ -498,8 +502,9 @@ impl TransferCreation<'_> {
         }
         let transfers = &self.books.transfers;
         let pending = transfers.find_transfer(existing.pending_id.get());
-        // The pending transfer is missing only if the leader failed to put its old row into the
-        // log. A panic here would stop every replica at this entry.
+        // The pending transfer is missing only if it is in old history and the leader failed to put its
+        // row into the log ahead of this entry. Fall back to `existing`, because a panic here would
+        // stop every replica at this entry.
         let pending = pending.map_or(*existing, |row| transfers.row(row));
         resolution::compare(event, existing, &pending)
     }

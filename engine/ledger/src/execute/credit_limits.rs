@@ -5,7 +5,8 @@
 //! - Each change is a row in the transfer table under its own id. It links to the previous change
 //!   of the same account.
 //! - Lowering a limit below an account's current overdraft undoes nothing. It only refuses further
-//!   overdrafts. From level 6 on, it waits for the intents that need more credit than it leaves.
+//!   overdrafts. From format level 6 on, the change waits for any intent (a prepared part of a
+//!   two-phase commit) that needs more credit than the new limit allows.
 
 use raft::state_machine::RestoreError;
 use rules::rights::Right;
@@ -77,8 +78,8 @@ impl Books {
                 (S::AccountNotFound, at)
             }
             Err((status, _)) => (status, at),
-            // Only a request without a session gets here, because a session would have waited. This status
-            // leaves the id usable, so the client can retry.
+            // The change must wait for an intent. Only a request without a session gets here, because a
+            // session would have waited. This status leaves the id usable, so the client can retry.
             Ok(_) if self.holds_limit(event) => (S::TransfersFull, at),
             Ok(row) => {
                 self.change_limit(digest, event, row, at);
@@ -196,7 +197,8 @@ impl Books {
         }
     }
 
-    /// Returns an account's row in the table of credit limits and marks, which it adds if necessary.
+    /// Returns an account's row in the table of credit limits and marks (labels such as `frozen`), and
+    /// adds the row if necessary.
     pub(super) fn limit_state_mut(&mut self, row: AccountRow) -> &mut LimitState {
         if self.accounts.row(row).credit_limit == 0 {
             self.credit_limits.rows.push(LimitState {

@@ -1,7 +1,8 @@
-//! Evaluates events against the active version of the rules, and keeps the totals and the explanations of refusals.
+//! Evaluates events against the active version of the rules. It also keeps the explanations of
+//! refusals, and the *totals*, which are the running sums that rules limit.
 //!
 //! - Rules come after all of the ledger's own checks, so they see the amount that would move.
-//! - A client that lacks the right in a ledger is told that an account or a pending transfer there
+//! - A client that is not authorized for a ledger is told that an account or a pending transfer there
 //!   does not exist.
 //! - A refusal's audit record directly follows a row whose id is the key for looking it up. A
 //!   refused transfer whose id stays usable has no such row.
@@ -76,7 +77,7 @@ impl Books {
         facts
     }
 
-    /// Subtracts a pending transfer that ends from the rules' totals, except for the amount that is
+    /// When a pending transfer ends, subtracts it from the rules' totals, except for the amount that is
     /// `posted`.
     #[inline]
     pub(crate) fn give_back(
@@ -116,8 +117,8 @@ impl Books {
     /// Returns whether a key row must be added so that this refusal's audit record can be looked
     /// up. That requires that no row or open transaction uses the key yet.
     pub(crate) fn is_new_key(&self, refusal: &Refusal) -> bool {
-        // For these subjects, a key row would use up a transfer's id. Only `keeps_id` may decide
-        // that.
+        // These refusals get no key row, because that row would use up the transfer's id. Only
+        // `keeps_id` decides whether an id is used up.
         let is_without_row = match refusal.subject {
             Subject::Transfer | Subject::Resolution => true,
             Subject::Outgoing => refusal.rule.is_none(),
@@ -220,9 +221,9 @@ impl Books {
 }
 
 impl ActiveRules {
-    /// Judges a single-phase, pending or outgoing transfer at the time `at`, and adds it to its totals
-    /// if it is allowed. The caller must pass the verdict on to [`Self::note_verdict`], unless the
-    /// transfer is allowed, single-phase and not part of a rehearsal.
+    /// Judges a single-phase, pending or outgoing transfer at the time `at`, and adds it to the rules'
+    /// totals if it is allowed. The caller must pass the verdict on to [`Self::note_verdict`], unless
+    /// the transfer is allowed, single-phase and not part of a dry run.
     #[inline(always)]
     pub(crate) fn judge_transfer(
         &mut self,
@@ -249,8 +250,8 @@ impl ActiveRules {
         Ok(allowed)
     }
 
-    /// Returns whether an intent's events are being validated in a dry run, whose verdicts are
-    /// collected in a `RuleDecision`.
+    /// Returns whether the events of an intent (a group's part of a two-phase commit) are being
+    /// validated in a dry run, whose verdicts are collected in a `RuleDecision`.
     #[inline(always)]
     pub(crate) fn is_rehearsing(&self) -> bool {
         (self.acting.as_ref()).is_some_and(|acting| acting.rule_decision.is_some())

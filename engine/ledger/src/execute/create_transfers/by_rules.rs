@@ -17,8 +17,9 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::totals::Counted;
 
-/// The number of events between the steps that prefetch a customer's sums. Both steps need the row of
-/// an account, so they must fit into the pipeline's last stage.
+/// The number of events between the two steps that prefetch a customer's sums, which are the running
+/// totals that rules limit. Both steps need the row of an account, so they must fit into the pipeline's
+/// last stage.
 pub(super) const SUMS_AHEAD: usize = AHEAD / 2;
 
 impl TransferCreation<'_> {
@@ -95,8 +96,8 @@ impl TransferCreation<'_> {
         Ok(movement.timestamp)
     }
 
-    /// If the transfer that was just stored is pending, records in which totals of the rules it was
-    /// counted.
+    /// If the transfer that was just stored is pending, records to which of the rules' running totals
+    /// it was added.
     #[inline(always)]
     pub(super) fn note_totals(&mut self, event: &Transfer, ahead: &Ahead, counted: Counted) {
         if !counted.is_empty() && event.flags().has(TransferFlags::PENDING) {

@@ -1,7 +1,9 @@
 //! The transfers of cross-group transactions (two-phase commit).
 //!
-//! Reservations are created and resolved like other pending transfers, but their ids are derived
-//! from the transaction's number. The transfers of an intent are stored without a second validation.
+//! A group prepares its part either as reservations or as an *intent*, whose transfers are validated
+//! but not yet executed. Reservations are created and resolved like other pending transfers, but their
+//! ids are derived from the transaction's number. On commit, the transfers of an intent are stored
+//! without a second validation.
 
 use rules::facts::Facts;
 
