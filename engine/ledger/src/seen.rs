@@ -1,12 +1,13 @@
-//! Limits the timestamps that a request claims to have seen, because the ledger advances its time
-//! past them, and so expires other clients' pending transfers.
+//! Limits the timestamps that a request claims to have seen. The ledger advances its time past them, so
+//! a false claim could expire other clients' pending transfers.
 //!
 //! - A client cannot have seen a later timestamp than the fastest clock of the cluster can give.
 //! - A sender that only reads does not advance the time at all.
-//! - A `close_time` request whose timestamp is slightly beyond those limits waits. Lowering its
-//!   timestamp would end its query before writes that were acknowledged.
-//! - From level 5 on, a request to reserve or resolve waits too. Lowering its timestamp could put a
-//!   post before its decision, and a restore could then include only part of the chain.
+//! - A `close_time` request whose timestamp is slightly beyond those limits waits. If its timestamp
+//!   were lowered, the query that it serves could miss acknowledged writes.
+//! - From format level 5 on, a request to reserve or resolve waits too. Lowering its timestamp could
+//!   date a post before the decision to commit, and a restore could then include only part of the
+//!   chain.
 
 use raft::sender::Sender;
 use zerocopy::IntoBytes;
@@ -58,8 +59,8 @@ pub(crate) fn would_lose_order(
 }
 
 /// Returns the body with its timestamps limited to what the sender can have seen, or `None` if the
-/// request has no such timestamps or is not for this sender. A request to reserve is large, so it is
-/// returned only if it changes.
+/// request has no such timestamps or the sender may not send it. A request to reserve is large, so it
+/// is returned only if it changes.
 pub(crate) fn confine(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> Option<Vec<u8>> {
     let latest = sender.latest_time.saturating_add(lane.lead());
     let mut confined = Vec::new();

@@ -1,4 +1,5 @@
-//! The history below the horizon, which is neither mapped nor listed anywhere in memory.
+//! The index of old history, whose *chapters* (immutable files of rows) are neither mapped nor listed
+//! anywhere in memory.
 //!
 //! Eight consecutive tier-0 chapters form a *volume* of height 1, and eight volumes form one of the
 //! next height. A volume has a *head*, which describes its eight children, and two *tables*, which

@@ -1,12 +1,15 @@
-//! The records with which an operator learns of old rows of which no copy is left, and accepts their loss.
+//! The records with which an operator learns that every copy of some old rows is gone, and accepts
+//! their loss.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The maximum number of records in `accept_loss` (235), and of those that a group can accept in all.
+/// The maximum number of records in one `accept_loss` (235) request, which is also the most that a
+/// group can accept in total.
 pub const LOSSES_MAX: usize = 4_096;
 
-/// Consecutive chapters that are lost. It is the element of `accept_loss` (235).
+/// A range of consecutive chapters (immutable files of history) that are lost. The body of
+/// `accept_loss` (235) is an array of these.
 #[derive(
     Clone,
     Copy,
@@ -35,8 +38,9 @@ pub struct LostRows {
     pub id_min: U128,
     /// No lost row has a higher id.
     pub id_max: U128,
-    /// If whole index volumes are lost, the footer checksums of the chapter before them and of
-    /// their last chapter, which bridge the gap in the hash chain. Otherwise they are 0.
+    /// If whole index volumes are lost, these are the footer checksums of the chapter before the gap
+    /// and of the last chapter in it. They keep the chapters' hash chain verifiable. Otherwise they
+    /// are 0.
     pub(crate) seals: [U128; 2],
     /// The last lost index volume's `Summary::reach` (its highest increasing ids), which is needed
     /// to build the next volume.

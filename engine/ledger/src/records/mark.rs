@@ -39,7 +39,7 @@ pub struct Marks {
     /// The first timestamp of the first change after the newest barrier, if there is such a change.
     /// It is 0 if that change took no timestamp.
     pub first_change: U64,
-    /// The group's level.
+    /// The group's format level.
     pub level: U64,
     /// The ledger's last timestamp after the newest barrier.
     pub marked_time: U64,

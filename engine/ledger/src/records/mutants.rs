@@ -41,7 +41,7 @@ pub enum Mutant {
     DecidedAgain,
     /// A posted transaction is reported as voided.
     PostForgotten,
-    /// All groups assign timestamps from the same set, instead of from disjoint lanes.
+    /// All groups assign timestamps from the same set, instead of from disjoint sets (lanes).
     LanesShared,
     /// The ids of a snapshot's rows are not indexed during a restore.
     IdsNotRestored,
@@ -51,32 +51,38 @@ pub enum Mutant {
     RecordAnswersForAll,
     /// An account can be closed although an open transaction has a reservation on it.
     ClosesDespiteReservation,
-    /// A home group lets a transaction be withdrawn after it was delegated to the decider.
+    /// A transaction can still be withdrawn in the client's region after its outcome was delegated to a
+    /// decision cluster.
     WithdrawsAfterDelegation,
     /// A payment that a partner region has lost is not marked as missing.
     MissingPaymentIgnored,
-    /// A transfer that is repeated after an import differs from the stored one by its flags.
+    /// The retry of an imported transfer counts as a different transfer, because the import has changed
+    /// the stored flags.
     ImportedFlagCompared,
-    /// A read in slices overlooks the writes between them, and so mixes the states of several instants.
+    /// A read that takes several time slices overlooks the writes between them, and so mixes the states
+    /// of several instants.
     SlicesMixMoments,
-    /// A transfer may spend what an open intent needs.
+    /// A transfer may spend money that an open intent (a prepared part of a two-phase commit) needs.
     IntentTakesNothing,
     /// A transfer is judged without waiting for an intent that would pay the amount in.
     RefusedForAnIntent,
-    /// Every group in which an event of a chain fails uses up that event's id, and not only the first.
+    /// If a chain's events fail in several groups, each of them uses up its id, although only the first
+    /// should.
     EveryObjectionSpends,
     /// A search of the old history skips the oldest top-level index volume.
     RootSkipped,
     /// A write is proposed without a new search for old rows, although more rows have become old
     /// history while it waited.
     OldHorizonAccepted,
-    /// The outcome of a pending transfer is dropped before the row that ended it is old.
+    /// The outcome of a pending transfer is dropped from memory before the row that ended the transfer
+    /// has become old history.
     OutcomeDroppedEarly,
-    /// Old history leaves the disk before the store has it.
+    /// Old history is evicted from the disk before the object store has it.
     EvictsUnstored,
-    /// Old history leaves the disk because the store had it once, without being read from there.
+    /// Old history is evicted from the disk because it was once uploaded, without reading it back from
+    /// the object store.
     EvictsOnTrust,
-    /// The store's old history is not scrubbed, and counts as readable.
+    /// The old history in the object store is not scrubbed, and counts as readable.
     StoreUnscrubbed,
     /// Evicted files are not fetched back, although the disk has no limit.
     EvictedStayAway,
@@ -88,22 +94,24 @@ pub enum Mutant {
     RightsIgnored,
     /// A version of the rules is accepted with too few signatures.
     SignaturesIgnored,
-    /// Each new version of the rules begins its totals at zero.
+    /// Each new version of the rules resets the customers' running totals to zero.
     VersionResetsTotals,
     /// The post of a pending transfer is not judged by the rules.
     PostsNotJudged,
     /// The transfers that a chain sends to other regions are not judged in the local region.
     OutgoingNotJudged,
-    /// An answer that confirms an earlier event does not wait for the sites that the rules demand.
+    /// An answer that confirms an earlier event does not wait for replication to as many sites as the
+    /// rules demand.
     RepeatsSkipSites,
     /// New intents overtake an event that waits for their account.
     WaitersOvertaken,
-    /// The marks of an owner do not cover its accounts.
+    /// The marks of an owner, such as `frozen`, do not apply to the owner's accounts.
     OwnerMarksIgnored,
     /// A rolling total uses only the first of a customer's rows, of which there is one per time
     /// step.
     RingCutShort,
-    /// A deciding group executes its events at once, although they take what an intent needs.
+    /// A deciding group executes its events at once, although they spend money that another prepared
+    /// transaction needs.
     LastAgentIgnoresIntents,
     /// A group still executes writes in the ledgers that it has given away.
     MovedLedgerServed,

@@ -13,7 +13,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::records::limits::EVENTS_MAX;
 use crate::records::transaction::{Framed, State, number_of};
 
-/// A filter that selects one page of a group's posted parts, newest first.
+/// A filter that selects one page of the payments whose part in this group is posted, newest first.
 #[derive(
     Clone,
     Copy,
@@ -64,7 +64,7 @@ pub struct PaymentPart {
     /// The hash of the chain's events, or 0.
     pub fingerprint: U64,
     /// The timestamp of the part's post or void, or the time since which it is open. A part that was
-    /// never reserved has no events, and has a timestamp only from level 5 on.
+    /// never reserved has no events, and has a timestamp only from format level 5 on.
     pub timestamp: U64,
     /// In the entry that ends a page, the value for [`PostedFilter::page`].
     pub next_page: U64,
@@ -72,7 +72,7 @@ pub struct PaymentPart {
     pub state: U32,
     /// The number of the chain's transfers in this group.
     pub events: U32,
-    /// The number of groups that have transfers of the chain. It is 0 below level 5.
+    /// The number of groups that have transfers of the chain. It is 0 below format level 5.
     pub groups: U32,
     reserved: U32,
 }

@@ -30,9 +30,9 @@ pub struct Moment {
 const _: () = assert!(size_of::<Moment>() == 32);
 
 impl Moment {
-    /// The value of `reserved` that permits a result whose field `changed` is 0. The balances of an
-    /// account that has not changed since the requested time then need no old history. A node of
-    /// level 5 or below leaves such an element out of its reply.
+    /// The value of `reserved` that lets the result leave its field `changed` at 0. If the account has
+    /// not changed since the requested time, no old history must then be read. A node of format level 5
+    /// or below leaves such an element out of its reply.
     #[doc(hidden)]
     pub const WITHOUT_CHANGED: u64 = 1;
 }

@@ -75,9 +75,9 @@ impl TrailFilter {
     }
 }
 
-/// Returns the id under which the audit record of a refusal is found. A refused transfer uses its
-/// own id, which is spent. Other events get a hash of their id, because that id stays usable or
-/// belongs to another table or region.
+/// Returns the id under which the audit record of a refusal is found. A refused transfer uses its own
+/// id, which can never be used again. Other events get a hash of their id, because that id stays usable
+/// or belongs to another table or region.
 pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
     let seed = match subject {
         Subject::Transfer | Subject::Resolution => return id,
@@ -100,7 +100,8 @@ pub(crate) const KEYED_SUBJECTS: [Subject; 4] = [
 
 /// The body of `put_rules` and `adopt_rules`, which is the encoding of a version.
 pub(crate) type Signed<'a> = &'a [u8];
-/// The body of `get_rules`: the lowest number of the version to return, or 0 for none.
+/// The body of `get_rules`. It requests the oldest version with at least this number, or no version if
+/// it is 0.
 pub(crate) type VersionNumber<'a> = &'a U64;
 /// The body of `get_trail`.
 pub(crate) type Trail<'a> = &'a TrailFilter;

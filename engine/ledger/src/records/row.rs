@@ -35,8 +35,8 @@ pub(crate) struct Record {
     pub(crate) first_group: u64,
     /// The number of the transaction's events in this group.
     pub(crate) events: u32,
-    /// The chain's fingerprint, home group, partner and number of groups from the request's
-    /// `Context`. They are zero unless the transaction has had an intent.
+    /// This field and the next three are copied from the request's `Context`. They are zero unless the
+    /// group has prepared the transaction as an intent (see `tables::intents`).
     pub(crate) fingerprint: u64,
     pub(crate) gate: u64,
     pub(crate) partner: u64,
@@ -44,12 +44,12 @@ pub(crate) struct Record {
     /// The hash of the group's events, if the transaction has had an intent, and otherwise 0. After a
     /// void, it is the fingerprint of the chain's failed event, or 1 if no event is to blame.
     pub(crate) events_hash: u64,
-    /// The end of the transaction's intent. It is `None` if the transaction has reservations, whose
-    /// rows show its state.
+    /// The timestamps of the transaction's ended intent. It is `None` if the transaction uses
+    /// reservations, whose rows show its state.
     pub(crate) ending: Option<Ending>,
 }
 
-/// The times that the answers about an ended intent report.
+/// The timestamps that a group reports for a transaction after its intent was posted or voided.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ending {
     /// The timestamp of the group's first event, or of the failed event's result.

@@ -15,16 +15,16 @@
 //!
 //! - A transaction's number is its idempotency key. A repeated request returns the current state
 //!   and changes nothing.
-//! - Without a [`Context`], or below level 5, a group stores *reservations*. A reservation is a
-//!   pending transfer whose id is derived from that number. It never expires, and only `resolve`
-//!   ends it. Its `pending_id` is the id that the posted transfer will have, and no other transfer
-//!   can use that id in the meantime.
+//! - Without a [`Context`], or below format level 5, a group stores *reservations*. A reservation is a
+//!   pending transfer whose id is derived from the transaction's number. It never expires, and only
+//!   `resolve` ends it. Its `pending_id` is the id that the posted transfer will have, and no other
+//!   transfer can use that id in the meantime.
 //! - Resolving a reserved transaction cannot fail.
-//! - A group stores `first_group` and returns it unchanged. Only coordinators and resolvers
-//!   interpret it.
+//! - A group stores `first_group` and returns it unchanged. It is interpreted only by coordinators, and
+//!   by the *resolvers* that finish abandoned transactions.
 //!
-//! From level 5 on, a group answers a request with a [`Context`] by an *intent*, which holds
-//! the events without executing them. These rules then apply:
+//! From format level 5 on, a request with a [`Context`] creates an *intent*, which holds the events
+//! without executing them. These rules then apply:
 //!
 //! - The events may have any flags, and are stored exactly as they were sent.
 //! - If an event violates a rule, the state is still "reserved", and the answer has the event's
@@ -33,10 +33,10 @@
 //!   the same number get [`NUMBER_TAKEN`].
 //! - If the result depends on another open transaction, the group answers "busy" with the status
 //!   [`HELD`].
-//! - If another cluster decides, the chain's first group in the client's region is the *home
-//!   group*. The transaction can be withdrawn there ([`WITHDRAW`]) until it is delegated to the
-//!   decider ([`DELEGATE`]), and no post is sent to the decider before that. A decider that is down
-//!   therefore blocks only the transactions that were delegated to it.
+//! - If the deciding group (the *decider*) is in another cluster, the chain's first group in the
+//!   client's region is the *home group*. The transaction can be aborted there ([`WITHDRAW`]) until its
+//!   outcome is delegated to the decider ([`DELEGATE`]), and no post is sent to the decider before
+//!   that. A decider that is down therefore blocks only the transactions that were delegated to it.
 
 use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::little_endian::{U16, U32, U64, U128};
@@ -66,7 +66,7 @@ pub(crate) enum Part {
 }
 
 /// Returns the transaction number for chain `chain` of a session's request, as it is computed below
-/// level 5.
+/// format level 5.
 ///
 /// A cluster that is restored from a backup reuses such numbers. From level 5 on,
 /// `transaction::numbers` computes them in a way that avoids this.
@@ -129,16 +129,17 @@ pub(crate) const fn is_first(reservation: u128) -> bool {
 pub struct Reserve {
     /// The transaction's number, whose lowest 19 bits are zero.
     pub number: U128,
-    /// The latest timestamp that the client has seen. The reservations get later timestamps. While
-    /// it is more than a second ahead of the leader's clock, the answer is "busy"; below level 5
-    /// they get earlier timestamps instead.
+    /// The latest timestamp that the client has seen. The reservations get later timestamps. If this
+    /// one is more than a second ahead of the leader's clock, the answer is "busy" or, below format
+    /// level 5, the reservations get earlier timestamps.
     pub after: U64,
     /// The address of the group that decides the transaction's outcome.
     pub first_group: U64,
-    /// The number of the group's own events, which follow this header. From level 5 on, the upper 16
-    /// bits may count further events after those; see [`Self::with_outgoing`].
+    /// The number of the group's own events, which follow this header. From format level 5 on, the
+    /// upper 16 bits may count transfers for other regions, which follow those; see
+    /// [`Self::with_outgoing`].
     pub events: U32,
-    /// The bytes of a [`Context`]. Groups below level 5 ignore them.
+    /// The bytes of a [`Context`]. Groups below format level 5 ignore them.
     pub reserved: [u8; 28],
 }
 
@@ -186,21 +187,22 @@ const TICKS: u64 = (1 << 10) - 1;
 impl Context {
     /// This group is the home group, and another cluster decides.
     pub const GATE: u16 = 1;
-    /// The group is in the client's region. Below level 5 it refuses the request, whereas a group
-    /// in another region falls back to reservations. Only with this flag may events have flags
-    /// other than `linked`, because the region map grants other regions only the right to debit.
+    /// The group is in the client's region. Below format level 5 such a group refuses the request,
+    /// whereas a group in another region falls back to reservations. Only with this flag may events
+    /// have flags other than `linked`, because the map of regions grants other regions only the right
+    /// to debit.
     pub const AT_HOME: u16 = 1 << 1;
     /// The events are accounts.
     pub const ACCOUNTS: u16 = 1 << 2;
     /// The first event of the client's batch has the flag `imported`, so all events need it.
     pub const IMPORTS: u16 = 1 << 3;
-    /// The previous part in the request comes earlier in the client's batch. If that part must
-    /// wait, this one is answered "busy" too, so that it cannot overtake it. From level 6 on, that also
-    /// holds if that part was voided, or its ledger has moved.
+    /// The previous part in the request comes earlier in the client's batch, and must not be overtaken.
+    /// This part is therefore answered "busy" if that one must wait or, from format level 6 on, if that
+    /// one was voided or its ledger has moved.
     pub const FOLLOWS: u16 = 1 << 4;
 
-    /// All other groups have reserved, and this one decides. From level 6 on, it may then post its
-    /// events at once. The flag counts only together with [`Self::AT_HOME`].
+    /// All other groups have reserved, and this one decides. From format level 6 on, it may then post
+    /// its events at once. The flag counts only together with [`Self::AT_HOME`].
     #[doc(hidden)]
     pub const LAST_AGENT: u16 = 1 << 15;
 
@@ -287,8 +289,8 @@ pub struct Resolve {
     pub event: U32,
     /// For a void, the status of the event that failed.
     pub status: U32,
-    /// Eight bytes with a fingerprint, or zeros if none is given. A post has that of the chain which
-    /// the decider has posted, and a void has that of the failed event. The next byte has the flags,
+    /// Eight bytes with a fingerprint, or zeros if none is given. In a post it identifies the chain
+    /// that the deciding group has posted, and in a void the failed event. The next byte has the flags,
     /// and the last three bytes are zero.
     pub reserved: [u8; 12],
 }
@@ -301,8 +303,9 @@ impl Resolve {
     /// still running. The flag takes effect only with the action [`TELL`].
     pub const RENEWS: u8 = 1 << 1;
     /// The earlier elements of this request come earlier in the client's batch, and must not be
-    /// overtaken. This element is deferred if one of them is deferred, or may be retried because it
-    /// was voided for a different reason than it states.
+    /// overtaken. This element is deferred if an earlier one is deferred. It is also deferred if an
+    /// earlier one was voided with a status other than the requested one, because that chain may be
+    /// retried.
     pub const FOLLOWS: u8 = 1 << 2;
 
     /// Returns the request with exactly these flags, which only intents heed.
@@ -371,8 +374,9 @@ pub struct Answer {
     pub event: U32,
     /// The status of the event that failed.
     pub status: U32,
-    /// If the transaction was posted, one less than the nanoseconds between two consecutive events of this group,
-    /// which leaves the timestamps between them to other groups. Otherwise it is zero, or the value that [`Self::is_deferred`] tests.
+    /// If the transaction was posted, the number of timestamps that this group skips between two
+    /// consecutive events, because they belong to other groups. Otherwise it is zero, or the value that
+    /// [`Self::is_deferred`] tests.
     pub skipped: U32,
     /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
     /// time of the void or of this answer. If an intent was voided because its event failed with
@@ -502,21 +506,22 @@ const _: () = assert!(size_of::<OpenTransaction>() == 32);
 /// The value of [`Resolve::posts`] that only returns the state and changes nothing.
 pub const TELL: u32 = 2;
 
-/// The value of [`Resolve::posts`] that makes the home group hand the outcome over to the decider.
-/// It requires level 5.
+/// The value of [`Resolve::posts`] that makes the home group hand the outcome over to the decider. It
+/// requires format level 5.
 pub const DELEGATE: u32 = 3;
 
-/// The value of [`Resolve::posts`] that makes the home group void the transaction, unless it was
-/// delegated. It requires level 5. A group that does not know the transaction also voids it, and
-/// any other group only returns the state.
+/// The value of [`Resolve::posts`] that makes the home group void the transaction, unless the outcome
+/// was delegated to the decider. It requires format level 5. A group that does not know the transaction
+/// also voids it, and any other group only returns the state.
 pub const WITHDRAW: u32 = 4;
 
 /// The value of [`OpenFilter::reserved`] that lists only transactions whose home group differs from
 /// their decider. The results then have the home group in `first_group`.
 pub const BY_GATE: u32 = 1;
 
-/// The status of a [`State::Busy`] answer if the result depends on another open transaction. From level 6
-/// on, its `event` is the chain's position in a queue that advances, counted from 1, and otherwise 0.
+/// The status of a [`State::Busy`] answer if the result depends on another open transaction. From
+/// format level 6 on, if the chain is in a wait queue that is making progress, the answer's `event` is
+/// its position there, counted from 1. Otherwise `event` is 0.
 pub const HELD: u32 = 1101;
 
 /// The status of a [`State::Refused`] answer if the record under this number is for other events.
@@ -529,12 +534,13 @@ pub const RESTARTED: u32 = 1103;
 /// The status of a [`State::Busy`] answer if an earlier part must wait; see [`Context::FOLLOWS`].
 pub const QUEUED: u32 = 1104;
 
-/// The status in a void, or in the state of a transaction, that replaces a cause which another region
-/// must not learn. The group whose event has failed recognises that event by its fingerprint.
+/// The status that replaces the real cause of a failure if another region must not learn that cause. It
+/// occurs in a void or in the state of a transaction. The group whose event has failed recognises that
+/// event by its fingerprint.
 pub const CONCEALED: u32 = 1106;
 
-/// The failure of an intent whose events need a ledger that the group has given away. The chain's next
-/// attempt is routed by a later version of the directory.
+/// The status of an intent whose events need a ledger that has moved to another group. The chain's next
+/// attempt is routed by a later version of the directory of ledgers.
 #[doc(hidden)]
 pub const MOVED: u32 = 1108;
 
@@ -570,8 +576,8 @@ pub(crate) trait Framed<'a>: Sized {
     fn parse(body: &'a [u8]) -> Option<Self>;
 }
 
-/// The body of `reserve` (204): one header for each transaction, followed by the group's own events
-/// and the outgoing ones.
+/// The body of `reserve` (204): one header for each transaction, followed by the group's own events and
+/// the transfers for other regions.
 pub(crate) type Reserves<'a> = Vec<(&'a Reserve, &'a [Transfer])>;
 /// The body of `resolve` (205).
 pub(crate) type Resolves<'a> = &'a [Resolve];

@@ -35,12 +35,13 @@ const LEDGERS_LISTED: usize = 256;
 pub(crate) struct AccountTable {
     rows: Freezing<AccountState>,
     rows_max: usize,
-    /// The number of rows that are set aside for open intents.
+    /// The number of rows that open transactions have reserved.
     pub(crate) kept: usize,
     index: IdIndex,
     hasher: IdHasher,
     blocks: AccountBlocks,
-    /// The ledgers that have had accounts, up to one more than [`LEDGERS_LISTED`].
+    /// The ledgers that have had accounts. The set stops growing once its size exceeds
+    /// [`LEDGERS_LISTED`].
     ledgers: BTreeSet<u32>,
     /// The pages that were used recently and are probably resident. It is `Some` only if rows may
     /// be in spill files.
@@ -128,7 +129,8 @@ impl AccountTable {
         !self.has_room(1)
     }
 
-    /// Returns whether this many more accounts fit, besides the rows that are set aside.
+    /// Returns whether this many more accounts fit, besides the rows that open transactions have
+    /// reserved.
     pub(crate) fn has_room(&self, accounts: usize) -> bool {
         self.rows.len() + self.kept + accounts <= self.rows_max
     }
@@ -147,7 +149,8 @@ impl AccountTable {
         (0..self.rows.len()).map(|row| self.rows.get(row))
     }
 
-    /// Returns at least the ledgers that have accounts, unless they are many.
+    /// Returns a superset of the ledgers that have accounts, or `None` if there are more than
+    /// `LEDGERS_LISTED`.
     pub(crate) fn ledgers(&self) -> Option<&BTreeSet<u32>> {
         Some(&self.ledgers).filter(|all| all.len() <= LEDGERS_LISTED)
     }
@@ -278,7 +281,8 @@ impl AccountTable {
         Ok(())
     }
 
-    /// Removes the accounts for which `keep` is false, which renumbers the others. Parked reads must begin again.
+    /// Removes the accounts for which `keep` is false, which renumbers the others. Paused reads of this
+    /// table must begin again.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&AccountState) -> bool) {
         (self.index, self.blocks, self.parked) = (
             IdIndex::new(self.rows_max),

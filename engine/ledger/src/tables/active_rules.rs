@@ -1,5 +1,5 @@
 //! The active rules of a group: the version in force, the one that waits for its activation time,
-//! their totals, and the end of the audit trail.
+//! their *totals* (the running sums per customer that rules limit), and the end of the audit trail.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -127,7 +127,8 @@ pub(crate) struct Acting {
     pub(crate) memo: Memo,
     /// The explanation for the event that has just been refused, if a rule or a right was the cause.
     pub(crate) refusal: Option<Box<Refusal>>,
-    /// The verdicts collected so far, while an intent's events are validated in a dry run.
+    /// The verdicts collected so far, while a dry run validates the events of an intent (a prepared
+    /// part of a two-phase commit).
     pub(crate) rule_decision: Option<Box<RuleDecision>>,
     /// True if the chain in that dry run pays another region.
     pub(crate) pays_remote: bool,
@@ -153,14 +154,14 @@ pub(crate) struct RuleDecision {
     /// True if the id under which the audit trail will index `refusal` was unused. That can be
     /// checked only during the reserve request.
     pub(crate) has_new_key: bool,
-    /// The intent's posts of transfers that a rule held. A snapshot stores them outside this
-    /// struct's encoding, which keeps its format of level 5.
+    /// The intent's *releases*, which are its posts of transfers that a rule held. A snapshot stores
+    /// them separately, so that this struct is encoded as at format level 5.
     #[rkyv(with = rkyv::with::Skip)]
     pub(crate) releases: Vec<Change>,
 }
 
-/// The bit in the size of an encoded rule decision which says that it is a pair of the rule
-/// decision and its releases.
+/// A flag in `IntentHead::decision_bytes`. If it is set, the encoded value is a pair of the
+/// `RuleDecision` and its releases.
 const HAS_RELEASES: u32 = 1 << 31;
 
 impl RuleDecision {
@@ -200,7 +201,7 @@ impl RuleDecision {
 pub(crate) struct ActiveRules {
     pub(crate) in_force: Option<Arc<Edition>>,
     pub(crate) waiting: Option<Arc<Edition>>,
-    /// The name of each bit of an account's marks.
+    /// The name of the mark, such as `frozen`, that each bit of an account's marks stands for.
     pub(crate) marks: Vec<String>,
     pub(crate) owner_marks: OwnerMarks,
     pub(crate) totals: Totals,
@@ -208,10 +209,11 @@ pub(crate) struct ActiveRules {
     /// The caller and the temporary state of the current command. It is `None` between commands,
     /// and so is not replicated.
     pub(crate) acting: Option<Acting>,
-    /// The held transfers that the command has released, and that the audit trail does not have yet.
+    /// The command's posts of transfers that a rule held, as far as they are not in the audit trail
+    /// yet.
     pub(crate) releases: Vec<Change>,
-    /// The number of sites that must have the log before the answers since the last `take_sites`
-    /// are sent.
+    /// The number of sites to which the log must be replicated before any answer produced since the
+    /// last `take_sites` is sent.
     pub(crate) sites: u8,
 }
 
@@ -319,7 +321,8 @@ impl ActiveRules {
         }
     }
 
-    /// Returns the highest number of sites that a rule demands, also in the version that waits.
+    /// Returns the highest number of sites to which any rule demands replication, including the rules
+    /// that await activation.
     pub(crate) fn sites_max(&self) -> u8 {
         self.editions()
             .map(|edition| edition.sites_max)

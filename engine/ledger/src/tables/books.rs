@@ -49,7 +49,7 @@ pub(crate) struct Books {
     pub(crate) ownership: OwnershipTable,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
-    /// The features of the group's level.
+    /// The features of the group's format level.
     pub(crate) features: Features,
 }
 
@@ -71,7 +71,8 @@ impl Books {
         }
     }
 
-    /// Returns an account that the group has, or else the constant fields of one that it has given away.
+    /// Returns an account that the group has, or else the constant fields of one that a split has moved
+    /// to another group.
     #[inline]
     pub(crate) fn present_or_former(&self, id: u128) -> Option<AccountState> {
         let present = self.accounts.find(id).map(|row| *self.accounts.row(row));
@@ -120,8 +121,9 @@ impl Books {
         self.accounts.fetch(reservation.credit);
     }
 
-    /// Returns the time at which the next pending transfer expires. None expires while an intent
-    /// has imported events, because the expiry's row would come before theirs.
+    /// Returns the time at which the next pending transfer expires. None expires while a prepared
+    /// transaction has imported events, because their past timestamps must not follow that of an
+    /// expiry's row.
     pub(crate) fn next_expiry(&self) -> Option<u64> {
         let next = self.pendings.next_expiry();
         next.filter(|_| !self.transactions.intents.has_imports)
@@ -151,8 +153,9 @@ impl Books {
         let rows = self.transfers.len();
         let (chapters, old) = self.transfers.rows_mut().chapters_and_old();
         if old.rows() == 0 {
-            // The point at which upper-tier indexes end is derived from the row count, because
-            // replicas differ in how many chapters they have attached.
+            // With the first horizon, the group stops writing upper-tier index chapters. The cut-off is
+            // derived from the row count, because replicas differ in how many chapters they have
+            // attached.
             chapters.end_indexes_after((rows >> chapters.row_bits().unwrap_or(0)) as u64);
             old.promised_at = rows as u64;
             self.pendings.outcomes_mut().date_all(rows);
@@ -241,7 +244,7 @@ impl Books {
         }
     }
 
-    /// Returns the rows that a search for the key finds through the same index as `row`.
+    /// Returns the range of rows that is covered by the same index as `row`, in a search for this key.
     pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
         let rows = self.transfers.rows();
         if row < rows.attached() {

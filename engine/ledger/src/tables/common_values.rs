@@ -1,9 +1,9 @@
 //! A block-level index that finds transfers by ledger, code and the magnitude of the amount.
 //!
-//! These fields have few distinct values. Half of all transfers may share one code, so an index
-//! entry per transfer would cost more than it saves. A chapter's index therefore has one entry per
-//! value and block, which points to the block's first row. A search reads the blocks that have an
-//! entry for each of its conditions.
+//! These fields have few distinct values. Half of all transfers may share one code, so an index entry
+//! per transfer would cost more than it saves. The index of a chapter (an immutable file of history)
+//! therefore has one entry per value and block, which points to the block's first row. A search reads
+//! the blocks that have an entry for each of its conditions.
 //!
 //! - A matching block only contains candidates, so the caller compares the rows.
 //! - Older chapters have no such entries and are scanned completely.

@@ -1,4 +1,5 @@
-//! The cursor of a read that runs in slices, and the way in which a table keeps it consistent.
+//! The cursor of a read that runs in time slices, and the way in which a table keeps the read
+//! consistent.
 //!
 //! Commands are applied between a read's slices. Rows of the history never change, so most cursors
 //! only remember how many rows there were at first. A cursor over accounts or open transactions is
@@ -57,8 +58,8 @@ pub(crate) trait Cursor: Send {
         View::History
     }
 
-    /// Returns a copy, from which the read continues if this cursor misses a page of old history.
-    /// A cursor that reads no history needs none.
+    /// Returns a copy, from which the read continues if this cursor has a cache miss in old history. A
+    /// cursor that reads no history needs none.
     fn fork(&self) -> Option<Box<dyn Cursor>> {
         None
     }

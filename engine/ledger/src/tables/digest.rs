@@ -124,7 +124,7 @@ impl Digest {
         self.fold(xxh3_64(hash));
     }
 
-    /// Adds the new sums of a transfer's totals to the digest.
+    /// Adds to the digest the new values of the rules' running totals in which a transfer counts.
     #[inline]
     pub(crate) fn counted(&mut self, sums: u128) {
         self.fold(pair(sums, 10));

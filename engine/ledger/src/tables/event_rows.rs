@@ -1,8 +1,9 @@
 //! The history of a group: its transfers, expiries and spent ids in time order, each with the
 //! balances after it.
 //!
-//! The newest rows are in memory, older ones in mapped chapters, and the oldest in volumes. No reply
-//! depends on where these boundaries are.
+//! The newest rows are in memory, and older ones are in memory-mapped *chapters* (immutable files). The
+//! oldest chapters are not mapped, and are found through index volumes. No reply depends on where these
+//! boundaries are.
 //!
 //! - A row never changes after its command has finished. A failed chain removes the rows that it
 //!   added.

@@ -1,6 +1,7 @@
-//! The constant fields of the accounts that a group has given to other groups.
+//! The constant fields of the accounts that splits have moved from this group to others.
 //!
-//! The changes from before a split stay in the old group's stream, and each of them shows these fields.
+//! The original group still needs them, because its change stream keeps the transfers from before the
+//! split, and shows these fields with each.
 
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 //!
 //! - The horizon and the prefetched rows change no reply, timestamp or digest.
 //! - Prefetched rows never become stale, so they may stay until the next prefetch replaces them.
-//! - Reads see the old history itself, through [`Reader`].
+//! - Read requests are not limited to the prefetched rows. They see all old history through [`Reader`].
 
 use core::cell::Cell;
 use std::collections::BTreeMap;
@@ -76,8 +76,8 @@ pub(crate) struct PrefetchedRow {
 /// A group's view of the history below its horizon.
 pub(crate) struct OldRows {
     pub(crate) horizon: Horizon,
-    /// The number of rows when a reservation of a cross-group transaction was last made or ended.
-    /// It counts from the first horizon on.
+    /// The number of rows when a reservation of a cross-group transaction was last made or ended. It is
+    /// meaningful only once the group has a horizon.
     pub(crate) promised_at: u64,
     /// True if this replica has applied the group's whole log, and has seen no reservation in it.
     pub(crate) has_never_promised: bool,

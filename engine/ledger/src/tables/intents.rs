@@ -1,4 +1,5 @@
-//! The table of intents, which are this group's parts of open transactions from level 5 on.
+//! The table of intents, which are this group's prepared parts of two-phase commits from format level 5
+//! on.
 //!
 //! An intent holds events that were validated but not executed. It changes no balance and adds no
 //! row, so no read sees it. It keeps its events executable by holding their ids and by *escrows* on
@@ -15,8 +16,8 @@ use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
 use crate::tables::active_rules::RuleDecision;
 
-/// The facts about an intent. A snapshot stores them as they are, followed by the intent's events
-/// and its rule decision.
+/// The fixed-size header of an intent. A snapshot stores it as it is, followed by the intent's events
+/// and its `RuleDecision`.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct IntentHead {
@@ -92,7 +93,8 @@ pub(crate) struct AccountEscrow {
     pub(crate) intents: u32,
     /// The number of those that need the account to stay exactly as it is.
     pub(crate) exclusive: u32,
-    /// The most by which they can lower what the account's balance limit leaves available.
+    /// The most by which those intents can lower the amount that the account may still spend under its
+    /// balance limit.
     pub(crate) taken: u128,
     /// The most by which they can raise that amount.
     pub(crate) given: u128,
@@ -114,7 +116,7 @@ pub(crate) struct Intents {
     /// The ids that no other event may take or resolve.
     ids: IdMap<()>,
     escrows: IdMap<AccountEscrow>,
-    /// The number of reservations as which all intents together count against the limits.
+    /// The sum of all intents' weights, which counts against the limit on open reservations.
     pub(crate) events: usize,
     /// True while an intent has imported events. Their timestamps are in the past, so no other row
     /// may be added before them.
@@ -213,7 +215,8 @@ impl Intent {
         }
     }
 
-    /// Returns the number of reservations as which the intent counts against the limits.
+    /// Returns how much the intent counts against the limit on open reservations: one for each event,
+    /// and at least one.
     pub(crate) fn weight(&self) -> usize {
         self.events.len().max(1)
     }

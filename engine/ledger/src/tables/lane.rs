@@ -42,8 +42,9 @@ impl Lane {
         Self { remainder, step }
     }
 
-    /// Returns a group's lane in a directory. At its first split, a founding group divides its lane as finely
-    /// as it can, and its descendants take those parts in turn. No other group has to learn of that.
+    /// Returns a group's lane, given the splits in `directory`. When one of the cluster's original
+    /// groups first splits, its lane is divided into as many parts as `LANES_MAX` allows. The group and
+    /// its descendants take those parts round-robin, so no other group's lane changes.
     pub(crate) fn in_directory(group: u64, directory: &Directory) -> Self {
         let root = directory.ancestor_at(group, 0);
         let whole = Self::of(root, directory.founding_groups());

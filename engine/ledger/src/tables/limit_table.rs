@@ -1,4 +1,5 @@
-//! The table of credit limits and marks, with one row for each account that ever had either.
+//! The table of credit limits and marks (labels such as `frozen`), with one row for each account that
+//! ever had either.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -21,7 +22,8 @@ pub(crate) struct LimitState {
 /// The value of [`LimitState::change`] for an account that has only ever had marks.
 pub(crate) const NO_CHANGE: u64 = u64::MAX;
 
-/// The row of an account that has left the group. It stays, because lists of marks are paged by row.
+/// The placeholder row for an account that has left the group. The row is not removed, because
+/// `get_marked` pages by row number.
 pub(crate) const VACANT: LimitState = LimitState {
     amount: 0,
     change: NO_CHANGE,

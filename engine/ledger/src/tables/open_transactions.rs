@@ -1,4 +1,5 @@
-//! The index of a group's open cross-group transactions, which have intents or reservations.
+//! The index of a group's open cross-group transactions. Each is prepared either as an *intent*
+//! (validated but unexecuted events) or as *reservations* (pending transfers).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +23,8 @@ pub(crate) struct OpenTransactions {
     counts: BTreeMap<u32, u64>,
     /// The number of open reservations that debit or credit an account, keyed by account id.
     accounts: BTreeMap<u128, u64>,
-    /// The transactions for which this group is the home group, and which it has not yet delegated
-    /// to their decider.
+    /// The transactions that this group may still abort on its own, because it has not yet delegated
+    /// their outcome to the deciding cluster. It is their first group in the client's region.
     pub(crate) undelegated: BTreeSet<u128>,
     /// The reads in progress that must learn of each change to `since`.
     pub(crate) parked: Parked,
@@ -135,7 +136,8 @@ impl OpenTransactions {
         intent
     }
 
-    /// Notifies the waiters on an open intent's accounts that it ends, or is still being worked on.
+    /// Tells the events that wait for an open intent's accounts that the intent is ending, or is still
+    /// being worked on.
     pub(crate) fn note_progress(&mut self, number: u128, now: u64) {
         if self.waiters.is_empty() {
             return;
@@ -144,8 +146,8 @@ impl OpenTransactions {
             return;
         };
         let accounts = intent.escrows.iter().map(|(account, _)| *account);
-        // Waiters stop blocking younger chains while a payment is stuck. The time 0 makes this
-        // payment's progress restore the priority of all of them.
+        // Waiters stop blocking younger chains while a payment is stuck. Passing 0 as the opening time
+        // restores the priority of every waiter when that payment makes progress.
         let opened_at = if is_stuck(intent, now) {
             0
         } else {

@@ -3,8 +3,8 @@
 //! A page of the bitmap exists only if a pending transfer in its range has ended.
 //!
 //! - A row without an outcome is either not a pending transfer or still open.
-//! - A line is dropped once the horizon has passed every row that set one of its outcomes. Those
-//!   rows are then found through the volumes.
+//! - A 64-byte line of the bitmap is dropped once every row that set one of its outcomes has become old
+//!   history. Those rows are then found through the index volumes.
 //! - An outcome is set once. Only the rollback of a failed chain clears it again.
 
 use std::collections::BTreeMap;
@@ -128,8 +128,8 @@ impl ReservationOutcomes {
         };
     }
 
-    /// Marks all lines as last changed at this row count. Snapshots from before the group's first
-    /// horizon do not store that count.
+    /// Marks all lines as last changed at this row count. Snapshots from before the group had any old
+    /// history do not store that count.
     pub(crate) fn date_all(&mut self, rows: usize) {
         let lines = self.lines.pages.values_mut().flat_map(Arc::make_mut);
         lines.for_each(|(line, date)| *date = if *line == EMPTY { 0 } else { rows as u64 });

@@ -1,4 +1,5 @@
-//! The marks of owners. Every group has all of them, because an owner may open an account in any group.
+//! The marks (labels such as `frozen`) of account owners. Every group has all of them, because an owner
+//! may open an account in any group.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 

@@ -16,7 +16,8 @@ pub(crate) struct OwnLedgers {
     pub(crate) group: u64,
     pub(crate) directory: Directory,
     pub(crate) lane: Lane,
-    /// The ledgers that a founding group lacks, or those that a later group has, in ascending order.
+    /// For a founding group (one that the cluster was formatted with), the ledgers that it has given
+    /// away. For any other group, the ledgers that it has. They are in ascending order.
     exceptions: Vec<u32>,
     is_founding: bool,
 }
@@ -24,7 +25,7 @@ pub(crate) struct OwnLedgers {
 impl OwnLedgers {
     pub(crate) fn new(group: u64, directory: Directory) -> Arc<Self> {
         // A founding group accepts any ledger that it has not given away, because a program that
-        // addresses groups itself need not follow the formula.
+        // addresses groups itself need not route by `ledger mod groups`.
         let is_founding = group < directory.founding_groups();
         let own = directory
             .reassignments()
@@ -63,9 +64,10 @@ pub(crate) struct Inherited {
 
 #[derive(Default)]
 pub(crate) struct OwnershipTable {
-    /// The group's ledgers, unless no reassignment has concerned it.
+    /// The group's ledgers, or `None` if no ledger was ever reassigned to or from it.
     pub(crate) own: Option<Arc<OwnLedgers>>,
-    /// The ledgers that the group will keep, while a split waits for the open transactions of the others.
+    /// The ledgers that the group will keep. It is set while a split waits for the open transactions in
+    /// the ledgers that leave.
     pub(crate) staying: Option<Arc<OwnLedgers>>,
     /// The ledgers that the group will keep, while a split waits for open payments with other regions.
     /// Only these ledgers may begin such payments meanwhile.
@@ -75,7 +77,8 @@ pub(crate) struct OwnershipTable {
     pub(crate) inherited: Inherited,
     /// True from a split until the next write, which removes the other group's accounts.
     pub(crate) has_foreign_accounts: bool,
-    /// The timestamp of the newest account at the last split. Imported accounts must be later, wherever that one is now.
+    /// The timestamp of the newest account at the last split. Imported accounts must have later
+    /// timestamps, even if that account has moved to another group.
     pub(crate) last_account: u64,
     /// The number of times that this instance has renumbered its accounts. No snapshot has it.
     pub(crate) renumberings: u32,

@@ -5,13 +5,13 @@
 //! or formatted again. To detect that, each node queries the partners about these payments
 //! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
 //!
-//! - That a partner has one payment proves nothing about another, because the two regions work on
-//!   payments in different orders, and a retry can repeat a payment after the restore. The table
-//!   therefore keeps all payments of the last 256 tenths of a second that had any.
-//! - If these are too many, the busiest period drops one. A burst of payments after a restore thus
-//!   displaces its own payments, and not the lost ones.
+//! - If a partner has one payment, it may still have lost another: the two regions work on payments in
+//!   different orders, and a retry can repeat a payment after the restore. The table therefore divides
+//!   time into *periods* of 100 ms, and keeps all payments of the last 256 periods that had any.
+//! - If there are too many payments, one is dropped from the busiest period. A burst of payments after
+//!   a restore thus displaces its own payments, and not the lost ones.
 //! - A missing payment stays in the table until an operator dismisses it.
-//! - The table is replicated state from level 5 on, and snapshots contain it.
+//! - The table is replicated state from format level 5 on, and snapshots contain it.
 
 use std::collections::{BTreeMap, VecDeque};
 

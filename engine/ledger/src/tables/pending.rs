@@ -9,8 +9,8 @@
 //! - A pending transfer is resolved once: it is posted, voided or expired. Only the rollback of a
 //!   failed chain reopens it.
 //! - A small hash index finds a slot by the transfer's id. Callers supply the hash.
-//! - A min-heap holds the open transfers that have a timeout, except those that an intent resolves.
-//!   Row numbers break ties, so expiry is deterministic.
+//! - A min-heap holds the open transfers that have a timeout, except those that a prepared transaction
+//!   is about to post or void. Row numbers break ties, so expiry is deterministic.
 //! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
 
 use raft::state_machine::RestoreError;
@@ -121,7 +121,7 @@ pub(crate) struct Pendings {
     outcomes: ReservationOutcomes,
     open: usize,
     open_max: usize,
-    /// The number of slots that are set aside for open intents.
+    /// The number of slots that open transactions have reserved.
     pub(crate) kept: usize,
 }
 
@@ -171,8 +171,8 @@ impl Pendings {
         transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
     }
 
-    /// Returns how the pending transfer at this row ended, or `None` if it has not, or if it did
-    /// so below the horizon.
+    /// Returns how the pending transfer at this row ended, or `None` if it is open or the row that
+    /// ended it is old history.
     pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
         self.outcomes.get(row)
     }

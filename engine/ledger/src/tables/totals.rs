@@ -1,10 +1,12 @@
-//! The sums that rules keep for each customer, and what each open pending transfer has added to them.
+//! The rules' *totals*, which are running sums for each customer, and what each open pending transfer
+//! has added to them.
 //!
-//! - A row has only the sum of the newest period in which its customer was counted. An amount that
-//!   is given back after its period has ended therefore changes nothing.
-//! - A rolling total has a ring of consecutive rows for each customer, with one row for each step.
+//! - A row has only the sum of the newest period in which its customer was counted. Subtracting an
+//!   amount after its period has ended, as for a late void, therefore changes nothing.
+//! - A total over a rolling window has a ring of consecutive rows for each customer, with one row for
+//!   each time step of the window.
 //! - Every customer has an account, so no table has more customers than there are accounts.
-//! - A table is known by its serial number, which is never used again.
+//! - Each total has a table of sums, which is identified by a serial number that is never reused.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -221,16 +223,18 @@ enum Undo {
 }
 
 pub(crate) struct Totals {
-    /// The tables of the version in force and of the one that waits, ordered by serial number.
+    /// The tables for the rules in force and for those that await activation, ordered by serial number.
     tables: Vec<SumTable>,
     /// The tables that were dropped during a snapshot, which still needs them.
     dropped: Vec<SumTable>,
     /// The serial numbers of the tables that a snapshot has yet to write, the next one last.
     frozen: Vec<u32>,
     pub(crate) serial_last: u32,
-    /// The totals of the open pending transfer in each slot, up to the highest slot that had any.
+    /// For each slot of the table of pending transfers, the totals in which its transfer counts. The
+    /// list ends at the highest slot that had any.
     pendings: Freezing<Counted>,
-    /// The number of open intents that change each sum, keyed by serial number and customer.
+    /// The number of prepared transactions (intents) that change each sum, keyed by serial number and
+    /// customer.
     pub(crate) of_intents: BTreeMap<(u32, u128), u64>,
     /// The debit and the credit account of the transfer that was judged last. They only speed up
     /// finding the sums, so no result depends on them.
@@ -269,7 +273,8 @@ impl Totals {
         }
     }
 
-    /// Returns what the customer of a transfer has used of a total of the version in force.
+    /// Returns how much a transfer's customer has used of a total, which must belong to the rules in
+    /// force.
     #[inline(always)]
     pub(crate) fn used(&self, serial: u32, facts: &Facts, at: u64) -> u128 {
         let table = self.table(serial).expect("the version in force has it");
@@ -437,7 +442,7 @@ impl Totals {
         })
     }
 
-    /// Ends a chain, and undoes its changes if it is broken.
+    /// Ends a linked chain, and undoes its changes if it has failed.
     #[inline]
     pub(crate) fn end_chain(&mut self, is_broken: bool) {
         self.is_in_chain = false;
@@ -452,7 +457,8 @@ impl Totals {
         self.undo.clear();
     }
 
-    /// Returns the serial number and the number of rows of each table, and the number of slots.
+    /// Returns the serial number and the number of rows of each table, and the number of slots in
+    /// `pendings`.
     pub(crate) fn sizes(&self) -> (Vec<(u32, u64)>, u64) {
         let tables = self
             .tables

@@ -20,7 +20,7 @@ pub(crate) struct TrailEnd {
     pub(crate) hash: Hash,
     /// The position of the newest record, or 0.
     pub(crate) position: u64,
-    /// The position of the newest record that has a version, or 0.
+    /// The position of the newest record that contains a version of the rules, or 0.
     pub(crate) version_position: u64,
     /// The time of the newest record.
     time: u64,

@@ -7,8 +7,9 @@
 //!
 //! - A row never changes once it is written. A failed chain removes the rows that it added.
 //! - An id occurs at most once, either as a transfer or as a spent id.
-//! - The in-memory indexes keep the id of a row on disk until a chapter above tier 0 indexes it or
-//!   the horizon passes it. Its entry has then expired, and searches ignore it.
+//! - Older rows are on disk in *chapters* (immutable files). The in-memory indexes keep such a row's id
+//!   until an upper-tier chapter indexes it, or the row falls below the *horizon* (the end of old
+//!   history). Its entry has then expired, and searches ignore it.
 //! - The number of transfers plus spent ids never exceeds the limit. Neither does the number of
 //!   expiries, because each ends one transfer.
 
@@ -53,8 +54,8 @@ pub(crate) struct Counts {
     pub(crate) transfers: u64,
     pub(crate) spent: u64,
     pub(crate) expiries: u64,
-    /// The rows of the audit trail that have no id. Its key rows, which have one, count as spent
-    /// ids.
+    /// The number of the audit trail's rows that have no id. Those that have an id as a lookup key
+    /// count as spent ids.
     pub(crate) trail: u64,
     /// The sum of the hashes of all transfer ids, with which a client can verify that each transfer
     /// is stored exactly once.
@@ -65,7 +66,7 @@ pub(crate) struct TransferTable {
     rows: EventRows,
     counts: Counts,
     rows_max: usize,
-    /// The highest value to which `rows_max` may be raised at the group's level.
+    /// The highest value to which `rows_max` may be raised at the group's format level.
     ceiling: usize,
     /// The number of rows that are set aside for resolving the reservations of open transactions.
     kept: u64,
@@ -84,8 +85,8 @@ pub(crate) struct TransferTable {
     pub(crate) pinned: usize,
 }
 
-/// The number of out-of-order ids for which the hash index is sized if chapters take over old ids.
-/// It keeps the list of partitions small enough for the CPU cache.
+/// The number of out-of-order ids for which the hash index is sized if older ids are indexed in
+/// chapters. This value keeps the index's list of partitions small enough for the CPU cache.
 const STRAYS_EXPECTED: usize = 1 << 23;
 
 /// Chapters of old history stay mapped until their index volume is built, but for at most this many
@@ -131,7 +132,8 @@ impl TransferTable {
         !self.has_room(1)
     }
 
-    /// Returns whether this many more rows fit within the limit, besides those that are set aside.
+    /// Returns whether this many more rows fit within the limit, besides those that open transactions
+    /// have reserved.
     #[inline]
     pub(crate) fn has_room(&self, rows: usize) -> bool {
         let taken = self.counts.transfers + self.counts.spent + self.kept;
@@ -200,8 +202,9 @@ impl TransferTable {
         })
     }
 
-    /// Returns the row of a transfer id or a spent id. An entry that is being applied finds a row below
-    /// the horizon only if it was prefetched, whether or not this replica still has it mapped.
+    /// Returns the row of a transfer id or a spent id. While a log entry is applied, a row below the
+    /// horizon is found only if the leader has prefetched it into the log, even if this replica still
+    /// has its chapter mapped.
     #[inline]
     fn find_row(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
         let (found, old) = (self.find_above(id, hash, sifted), self.rows.old());
@@ -220,8 +223,8 @@ impl TransferTable {
         self.find_above(id, self.hasher.hash(id), Sifted::Maybe)
     }
 
-    /// Returns the row up to which an id is searched in mapped chapters. Applying an entry skips them
-    /// if they all lie below the horizon, because it would ignore what they have.
+    /// Returns the row up to which an id is searched in mapped chapters. While a log entry is applied,
+    /// chapters that all lie below the horizon are skipped, because a match there would be ignored.
     #[inline]
     fn searched_end(&self) -> usize {
         let old = self.rows.old();
@@ -468,7 +471,7 @@ impl TransferTable {
         self.strays
             .insert_expiring(hash, row as u32, self.liveness());
         for row in self.runs.dissolve() {
-            // Expired rows are found through the chapters.
+            // Rows whose in-memory index entries have expired are found through the chapters.
             if row as usize >= self.forgotten {
                 let hash = self.hasher.hash(id_of(&self.rows)(row));
                 self.strays
@@ -490,8 +493,8 @@ impl TransferTable {
         self.rows.thin_out_from(ordinal);
     }
 
-    /// Switches to the rules of level 2: row numbers may have 64 bits, and top-tier indexes after
-    /// the first `whole` are written in parts.
+    /// Switches to format level 2: row numbers may have 64 bits, and top-tier indexes after the first
+    /// `whole` are written in parts.
     pub(crate) fn lengthen(&mut self, whole: u64) {
         self.rows.split_after(whole);
         if self.rows_max == ROWS_MAX {
@@ -499,7 +502,7 @@ impl TransferTable {
         }
     }
 
-    /// Switches to the limit on transfers of level 5.
+    /// Switches to the higher limit on transfers that format level 5 allows.
     pub(crate) fn raise_ceiling(&mut self) {
         if core::mem::replace(&mut self.ceiling, TRANSFERS_MAX_WITH_HORIZON) == self.rows_max {
             self.raise_limit(TRANSFERS_MAX_WITH_HORIZON);
@@ -589,9 +592,9 @@ impl TransferTable {
         self.last_timestamp = last.map_or(0, |row| self.event(row).fields().timestamp.get());
     }
 
-    /// Lets the in-memory entries of those rows expire that a chapter above tier 0 indexes or the
-    /// horizon has passed. Newer rows stay, because the in-memory lookup is faster than searching up to
-    /// 31 tier-0 chapters.
+    /// Expires the in-memory index entries of rows that an upper-tier chapter indexes or that lie below
+    /// the horizon. Newer rows stay, because the in-memory lookup is faster than searching up to 31
+    /// tier-0 chapters.
     pub(crate) fn forget(&mut self) {
         let merged = self
             .rows

@@ -1,19 +1,21 @@
-//! The queues in which events wait for accounts, from level 6 on.
+//! The queues in which events wait for accounts, from format level 6 on.
 //!
-//! An event that depends on open intents could wait for ever if new intents kept arriving. It
-//! therefore joins the queue of its account, and no younger chain gets an intent there.
+//! An event that depends on open intents (prepared parts of two-phase commits) could wait for ever if
+//! new intents kept arriving. It therefore joins the queue of its account, and no younger chain gets an
+//! intent on that account.
 //!
 //! - The queues are ordered by the time at which the events began to wait. A chain states that time itself, so
 //!   that all its groups agree on the order and two chains cannot block each other. Ids break ties.
-//! - A waiter blocks others only while the account's intents keep ending. If one is stuck, as behind a dead
-//!   region, the chains that do not depend on it go on, and the waiter blocks them again when it ends.
-//! - A plain payment between regions that waits only because others are ahead of it is *passive*,
-//!   and blocks no other plain chain. Such payments would otherwise get their turns one by one,
-//!   each after a round trip.
-//! - Only intents are blocked, because other writes end at once.
-//! - A payment from another region that has not waited yet overtakes those that have waited for
-//!   less than a second, because it holds its payer's money, and each new try costs a round trip.
-//!   Once it has waited, it is queued like any other chain.
+//! - A waiter blocks others only while the account's intents keep ending. If an intent is stuck, for
+//!   example because a region is down, chains that do not depend on it may overtake the waiter until
+//!   that intent ends.
+//! - A chain is *plain* if it can share its accounts with other intents. A plain payment between
+//!   regions that waits only because others are ahead of it is *passive*, and blocks no other plain
+//!   chain. Such payments would otherwise proceed one by one, each after a round trip.
+//! - Waiters block only new intents, because other writes end at once.
+//! - On its first try, a payment from another region overtakes waiters that are less than a second old,
+//!   because the payer's money is already held and each retry costs a round trip. Once it has waited,
+//!   it is queued like any other chain.
 
 use core::ops::Range;
 
@@ -27,7 +29,8 @@ pub(crate) const TURN_NS: u64 = 1_000_000_000;
 /// The number of waiters that a group keeps. Further events wait without being queued.
 pub(crate) const WAITERS_MAX: usize = 4_096;
 
-/// The account of the queue for events that need the whole group. No account has this id.
+/// The pseudo account id of the queue for events that need exclusive access to the whole group. No
+/// account has this id.
 pub(crate) const WHOLE_GROUP: u128 = 0;
 
 /// Returns the id under which a chain is queued. All its attempts and coordinators share that entry.

@@ -1,8 +1,8 @@
-//! Finds the *band* of a volume, which is the range in which its ids rise with time.
+//! Finds the *band* of an index volume, which is the range in which its ids increase with time.
 //!
-//! Ids within the band need no entries in the table, because the ranges in the heads lead to their
-//! chapters. All other ids get entries, so a stray id costs only its own entry. No answer depends on
-//! the choice of the band.
+//! Ids within the band need no entries in the volume's id table, because the id ranges in the volumes'
+//! head files lead to their chapters. All other ids get entries, so an out-of-order id costs only its
+//! own entry. No answer depends on the choice of the band.
 
 use crate::volumes::head::IdRange;
 

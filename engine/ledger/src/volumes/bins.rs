@@ -1,4 +1,5 @@
-//! Sorts the entries of a table's piece, by a radix sort on the leading bits of their keys.
+//! Sorts the entries of one piece (file) of an index volume's table, by a radix sort on the leading
+//! bits of their keys.
 //!
 //! The keys are hashes, so they spread evenly over the bins, and each bin fits into the processor's
 //! cache. Keys that a client has made to crowd together fall back to a comparison sort.
@@ -11,7 +12,8 @@ const BIN_BITS: u32 = 8;
 /// The most entries with equal leading bits that are left to an insertion sort.
 const INSERTED_MAX: u32 = 64;
 
-/// The entries of one piece, divided by the bits of their keys that follow the piece's number.
+/// The entries of one piece, divided into bins. A key's leading bits select the piece, and the next
+/// bits select the bin.
 #[derive(Default)]
 pub(super) struct Bins {
     bins: Vec<Vec<Entry>>,

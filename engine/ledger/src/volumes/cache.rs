@@ -54,7 +54,7 @@ pub(super) type FileKey = (u64, u64);
 /// The cached parts of one file.
 #[derive(Default)]
 pub(super) struct File {
-    /// The runs of pages as they were read, so that the core copies none.
+    /// The buffers of consecutive pages (runs), kept as they were read so that no page is copied.
     runs: Vec<Vec<u8>>,
     /// For each page of the file, its run and its position in that run.
     pages: Vec<Option<(u32, u32)>>,

@@ -1,4 +1,5 @@
-//! The head of a volume, which describes the volume and its eight children.
+//! The head file of an index volume, which describes the volume and its eight children. The children
+//! are lower volumes or, at height 1, chapters (immutable files of history).
 //!
 //! ```text
 //! summary      of the volume itself
@@ -65,11 +66,12 @@ pub(super) struct Summary {
     /// The seed with which ids are hashed, so that no client can choose ids that collide.
     pub(super) seed: U64,
     pub(super) timestamp_last: U64,
-    /// The range of the rising ids, which have no entries in the table.
+    /// The range of the increasing ids, which have no entries in the volume's id table.
     pub(super) band: IdRange,
-    /// The highest id in any `band` so far: without the last volume of height 1, and with it.
+    /// The highest id in the `band` of any volume so far. The first value excludes the last volume of
+    /// height 1, and the second includes it.
     pub(super) reach: [U128; 2],
-    /// The range of the ids that have entries in the table.
+    /// The range of the ids that have entries in the volume's id table.
     pub(super) listed: IdRange,
     /// 1 if the table of fields covers the ledger, the code and the amount of all rows.
     pub(super) has_common_values: U64,

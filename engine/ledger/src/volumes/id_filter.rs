@@ -1,5 +1,5 @@
-//! A Bloom filter in memory over the keys in all tables of ids. It proves most new random ids
-//! absent with one access, instead of one for each top-level index volume.
+//! A Bloom filter in memory over the keys in the id tables of all index volumes. It proves most new
+//! random ids absent with one access, instead of one for each top-level volume.
 //!
 //! The filter is split into blocks of 256 bits, and a key sets one bit in each word of one block.
 //! It is never stored, and no answer depends on its size.
@@ -23,8 +23,9 @@ pub(super) struct IdFilter {
     pub(super) chapters: u64,
 }
 
-/// Returns the bits that a key sets. Its leading bits select the block, so these use the others.
-/// Each word multiplies them by an odd constant of its own, which one vector instruction does for all.
+/// Returns the bits that a key sets in its block. They are derived from the key's low bits, because the
+/// leading ones select the block. Each word has its own odd multiplier, and one vector instruction does
+/// all multiplications.
 #[inline(always)]
 fn bits_of(key: u64) -> Block {
     const FACTORS: Block = [
@@ -59,12 +60,13 @@ impl IdFilter {
         })
     }
 
-    /// Returns the number of ids from which a larger filter pays off.
+    /// Returns the number of ids at which the filter is full, and worth replacing by a larger one.
     pub(super) fn capacity(&self) -> u64 {
         (self.blocks.len() / size_of::<Block>()) as u64 * IDS_PER_BLOCK
     }
 
-    /// Returns the offset of a key's block. It rises with the key, so a table is added in one sweep.
+    /// Returns the offset of a key's block. It increases with the key, so adding a sorted id table
+    /// writes the filter sequentially.
     #[inline(always)]
     fn offset(&self, key: u64) -> usize {
         let blocks = (self.blocks.len() / size_of::<Block>()) as u128;

@@ -1,5 +1,6 @@
-//! The facts with which the files of a group's old history are listed and verified in a store,
-//! without running volume maintenance.
+//! The facts needed to list and verify a group's old history in an object store, without running its
+//! maintenance tasks. The history consists of *chapters* (immutable files of rows) and of the *volumes*
+//! that index them.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub const VOLUME_CHILDREN: u64 = CHILDREN as u64;
 /// The bytes at the end of a chapter from which [`Link::at_end_of`] reads.
 pub const LINK_BYTES: usize = FOOTER_BYTES;
 
-/// The most top-tier indexes that a group is assumed to have written before level 2.
+/// The most top-tier indexes that a group is assumed to have written before format level 2.
 const WHOLE_INDEXES_MAX: u64 = 1 << 10;
 
 /// A chapter's link in the chain of checksums that covers a group's history.
@@ -30,7 +31,8 @@ pub struct Link {
     pub checksum: u128,
     /// The checksum of the chapter with the previous number.
     pub previous: u128,
-    /// The ordinal of the volume of height 1 that has the chapter, unless it holds only an index.
+    /// The ordinal of the volume of height 1 that covers the chapter, or `None` if the chapter holds
+    /// only an index.
     pub volume: Option<u64>,
 }
 
@@ -80,7 +82,7 @@ impl ChapterOrder {
         orders.any(|shape| Self::new(shape, Arc::default()).is_index(number))
     }
 
-    /// Returns whether the group has a horizon, after which the order does not change.
+    /// Returns whether the group has begun to keep old history, after which the order does not change.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         self.shape.indexed != u64::MAX

@@ -1,4 +1,4 @@
-//! Brings the pages that readers have missed into the cache.
+//! Loads pages of old history into the cache after readers have had cache misses.
 //!
 //! - Each page is requested from the disk, the stores and the peers in turn, until a copy passes its check.
 //! - Reads from the disk never queue behind those from elsewhere, so an unreachable store delays
@@ -95,9 +95,9 @@ pub(super) struct Loader {
     /// The part and the source of each request in flight, by token.
     in_flight: BTreeMap<u64, (Part, Source)>,
     remote_in_flight: usize,
-    /// A volume of which the disk has failed to provide a page.
+    /// An index volume for which a page could not be read from the disk.
     pub(super) suspect: Option<Volume>,
-    /// The files of which the store has failed to provide a page.
+    /// The files for which a page could not be read from the object store.
     pub(super) store_suspects: Vec<u64>,
     pub(super) disk_reads: u64,
     pub(super) remote_reads: u64,
@@ -129,7 +129,8 @@ impl Loader {
         });
     }
 
-    /// Returns whether a reader must still wait. `chapters` is the number that the volumes cover.
+    /// Returns whether a reader must still wait. `chapters` is the number of chapters that the index
+    /// volumes cover.
     pub(super) fn wait_of(&self, missed: &Missed, chapters: u64, waited: u64) -> Wait {
         let loads = missed.parts.iter().filter_map(|part| self.loads.get(part));
         let waits = loads.clone().next().is_some() || missed.chapters > Some(chapters);

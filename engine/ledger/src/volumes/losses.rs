@@ -1,8 +1,9 @@
-//! A set of lost chapters, such as those whose loss an operator has accepted.
+//! A set of lost chapters (immutable files of history), such as those whose loss an operator has
+//! accepted.
 //!
-//! A chapter can be lost alone, and the files of its volume then go on describing it. If they are
-//! lost too, the whole volume is a *gap*. A volume above a gap has no files, and searches begin at
-//! its highest descendants that contain no gap.
+//! If only a chapter is lost, the files of its index volume still describe it. If those files are lost
+//! too, the whole volume is a *gap*. An ancestor of a gap has no files, so searches begin at its
+//! highest descendants that contain no gap.
 
 use core::ops::Range;
 
@@ -50,7 +51,7 @@ impl LostRows {
         self.seals[1].get() != 0
     }
 
-    /// Returns the record of these chapters and those that follow directly.
+    /// Merges this record with `next`, whose chapters follow directly.
     fn followed_by(self, next: Self) -> Self {
         Self {
             first: self.first,
@@ -161,7 +162,7 @@ impl Losses {
         overlapping(&self.gaps, chapters).is_some()
     }
 
-    /// Returns the end of the record that has this chapter, if it is lost.
+    /// If this chapter is lost, returns the end of the range of lost chapters around it.
     pub(crate) fn end_around(&self, chapter: u64) -> Option<u64> {
         let around = |list| overlapping(list, &(chapter..chapter + 1)).map(|one| one.end.get());
         around(&self.gaps).or_else(|| around(&self.singles))

@@ -10,8 +10,8 @@
 //! | [`store_scrub`] | looks for files that the store has lost |
 //! | [`repairing`] | uploads such files again, and finds out which rows nobody has |
 //!
-//! Nothing here is replicated state. A replica learns from the store itself what the store has, and
-//! reads each file from there before it drops it. It uses a volume only if the volume's *seal*, the
+//! Nothing here is replicated state. A replica asks the object store which files are there, and reads
+//! each one back before it deletes the local copy. It uses a volume only if the volume's *seal*, the
 //! checksum of its last chapter, matches the replica's own history.
 
 mod building;
@@ -55,8 +55,8 @@ pub(crate) type Seal = (u64, u128);
 struct View {
     shape: Option<Shape>,
     row_bits: u32,
-    /// The number of volumes of height 1 whose chapters are attached, and the number that lie below
-    /// the horizon.
+    /// The number of volumes of height 1 whose chapters are attached, and the number that lie within
+    /// old history.
     attached: u64,
     horizon: u64,
     /// The ordinal and the chapters of the next volume to make, if they are mapped.
@@ -74,7 +74,7 @@ struct State {
     view: View,
     /// The progress of the maintenance, or `None` until it has been read from the disk.
     progress: Option<Progress>,
-    /// The volumes that the progress on the disk counts as built.
+    /// The volumes that are built according to the progress file on the disk.
     saved: Counts,
     /// The volumes that the store has. It is `None` until the store has answered.
     stored: Option<Counts>,
@@ -122,8 +122,8 @@ impl State {
             && volume.chapters().end <= self.trusted << CHILD_BITS
     }
 
-    /// Returns whether a snapshot needs a chapter of this volume of height 1. Such chapters are
-    /// looked after with the snapshot.
+    /// Returns whether a snapshot needs a chapter of this volume of height 1. Such chapters are managed
+    /// together with the snapshot, and not by these tasks.
     fn is_needed(&self, ordinal: u64) -> bool {
         self.chapter_file((ordinal + 1) << CHILD_BITS) > self.conditions.needed_chapter
     }

@@ -1,4 +1,4 @@
-//! The work that produces the files of a volume. It runs on another thread, in small steps.
+//! The work that produces the files of an index volume. It runs on another thread, in small steps.
 //!
 //! The same chapters always yield the same bytes.
 
@@ -17,7 +17,7 @@ use crate::volumes::pages::{PAGE_BYTES, chapter_checksum};
 use crate::volumes::reader::ends_pending;
 use crate::volumes::table::{self, Layout, PieceWriter};
 
-/// Turns a function that appends the next piece of a file into work.
+/// Implements `ChapterWork` for a function that appends the next piece of a file.
 pub(super) struct Steps<F>(pub(super) F);
 
 impl<F: FnMut(usize, &mut Vec<u8>) -> bool + Send> ChapterWork for Steps<F> {
@@ -103,7 +103,8 @@ pub(super) struct FirstVolume {
     /// The chapters that have not been read yet, each with the number of its file, last first.
     chapters: Vec<(u64, Chapter)>,
     head: Head,
-    /// The range within which ids get no entries. The head gets the range that they really use.
+    /// The range of increasing ids, which get no entries in the id table. The volume's head records
+    /// only the part of this range that ids really occupy.
     band: IdRange,
     pub(super) pieces: [Piece; 2],
     /// The number of a chapter whose content does not match its checksum.
@@ -214,7 +215,7 @@ impl FirstVolume {
         });
     }
 
-    /// Makes entries for the ids outside the band, and returns the range of the others.
+    /// Makes table entries for the ids outside `band`, and returns the range of the ids inside it.
     fn read_ids(&mut self, chapter: &Chapter, child: u8) -> IdRange {
         let (least, largest) = (chapter.footer().id_min.get(), chapter.footer().id_max.get());
         if self.band.contains(least) && self.band.contains(largest) {
@@ -245,7 +246,8 @@ impl FirstVolume {
 fn sample(chapter: &Chapter) -> Vec<u128> {
     let rows = chapter.rows().len();
     let step = (rows / SAMPLES).max(1);
-    // The offset varies, so that the samples do not all have the same position in their chains.
+    // The offset varies, so that the samples do not all have the same position within linked chains of
+    // transfers.
     let positions = (0..rows / step).map(|nth| nth * step + nth % step);
     Vec::from_iter(positions.map(|position| chapter.row(position).fields().id.get()))
 }

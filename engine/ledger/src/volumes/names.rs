@@ -48,7 +48,7 @@ impl Volume {
         Self::new(self.height - 1, (self.ordinal << CHILD_BITS) + child as u64)
     }
 
-    /// Returns the most leading bits of a key that may select a piece of a table.
+    /// Returns the maximum number of a key's leading bits that select the piece (file) of a table.
     pub(crate) const fn piece_bits_max(self) -> u32 {
         CHILD_BITS * self.height as u32 + 6
     }

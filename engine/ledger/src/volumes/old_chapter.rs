@@ -21,7 +21,8 @@ use crate::volumes::loader::Wanted;
 use crate::volumes::pages::{Check, PAGE_BYTES};
 use crate::volumes::reader::Reader;
 
-/// The number of pages that are loaded together. A store and an encrypted disk read as many anyway.
+/// The number of pages that are loaded together. An object store and an encrypted disk read this many
+/// at once anyway.
 const WINDOW: usize = 16;
 
 /// The number of windows that are read ahead when rows are read in order.
@@ -39,7 +40,7 @@ const BALANCE_STARTS: usize = 2;
 const IDS: usize = 3;
 const FIELDS: usize = 4;
 
-/// A chapter below the horizon.
+/// A chapter (an immutable file of rows) that belongs to old history.
 pub(crate) struct OldChapter<'a> {
     reader: &'a Reader,
     pub(super) head: Arc<Head>,
@@ -228,7 +229,7 @@ impl<'a> OldChapter<'a> {
         Some(listed)
     }
 
-    /// Returns the blocks that may have a key of each list, in order.
+    /// Returns, in order, the blocks that may contain at least one key from each list in `conditions`.
     pub(crate) fn blocks_with(&self, conditions: &[Vec<Key>]) -> Vec<Range<usize>> {
         let size = block_rows(self.reader.row_bits);
         let mut blocks = Vec::from_iter(self.rows().step_by(size).map(|row| row..row + size));

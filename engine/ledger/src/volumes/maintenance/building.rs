@@ -19,11 +19,12 @@ use crate::volumes::names::{self, CHILD_BITS, CHILDREN, HEIGHTS, Table, Volume};
 use crate::volumes::pages::{Check, PAGE_BYTES};
 use crate::volumes::table::{self, Layout, SLOTS};
 
-/// The nanoseconds for which a start waits for the log to replay an accepted loss.
+/// The nanoseconds for which a starting replica waits for the log to replay an operator's acceptance of
+/// lost rows.
 const REPLAY_NS: u64 = 30_000_000_000;
 
 impl State {
-    /// Adds a volume that was made to the roots, in place of its children.
+    /// Adds a newly built volume to the top-level volumes, in place of its children.
     fn add_root(&mut self, head: Arc<Head>) {
         let chapters = head.volume.chapters();
         self.progress().built[head.volume.height] += 1;
@@ -34,7 +35,7 @@ impl State {
     }
 }
 
-/// Returns whether each of these volumes follows the one before it in the same timeline.
+/// Returns whether these volumes form an unbroken hash chain.
 fn are_consecutive<'a>(summaries: impl Iterator<Item = &'a Summary>) -> bool {
     summaries.is_sorted_by(|one, next| next.previous == one.seal)
 }
@@ -138,7 +139,8 @@ impl Tasks {
         }
     }
 
-    /// Counts a volume as built if it has no files, and returns whether that was so.
+    /// Counts a volume as built if it is or covers a lost volume, and so has no files. Returns whether
+    /// that was so.
     async fn skip_gap(&self, volume: Volume) -> bool {
         let has_gap = self.look(|state| state.has_gap(volume));
         if has_gap {
@@ -253,7 +255,7 @@ impl Tasks {
         let file = |ordinal| self.look(|state| state.chapter_file(ordinal));
         let first = volume.chapters().start;
         let chapters = Vec::from_iter((first..).map(file).zip(chapters));
-        // In older histories, an index chapter may stand between two volumes in the chain.
+        // In older histories, the hash chain may have an index-only chapter between two volumes.
         let mut before = previous.map(|previous| (file(first - 1), previous.seal));
         for (file, chapter) in &chapters {
             let before = before.replace((*file, chapter.footer().checksum));
@@ -331,8 +333,8 @@ impl Tasks {
         }
     }
 
-    /// Frees the cached ids of a volume's children, because the parent's table directs only
-    /// searches for existing ids to them.
+    /// Drops the id tables of a volume's children from the cache. With the parent's table in place,
+    /// they are read only for ids that exist.
     async fn forget_ids(&self, volume: Volume, children: &[Summary]) {
         for (at, child) in children.iter().enumerate() {
             for piece in 0..child.layout(Table::Ids).pieces() {

@@ -1,7 +1,8 @@
-//! Fetches the files that the disk should have, and scrubs them.
+//! Fetches the files of old history that the disk should have, and scrubs them.
 //!
-//! - For each height and part, the disk has one range of consecutive volumes.
-//! - Without a limit on the disk, that range is everything, also on a replica that joined late or
+//! - An index volume's files form two *parts* (see `Part`), which are fetched and evicted separately.
+//!   For each height and part, the disk has one range of consecutive volumes.
+//! - Without a limit on disk use, that range covers all volumes, even on a replica that joined late or
 //!   that had a limit before.
 
 use core::convert::Infallible;
@@ -29,8 +30,8 @@ enum Depth {
 }
 
 impl State {
-    /// Resets the progress so that the evicted files are fetched again, like those that another
-    /// replica built. Returns the new progress if there were any.
+    /// Resets the progress so that the evicted files are fetched again, as if another replica had built
+    /// them. Returns the new progress, or `None` if nothing was evicted.
     fn call_back_evicted(&mut self) -> Option<Progress> {
         let (unsaved, none) = (
             core::mem::take(&mut self.evicted_unsaved),
@@ -53,7 +54,7 @@ impl State {
         self.conditions.has_store && self.conditions.disk_bytes_max.is_some()
     }
 
-    /// Returns the next volume of which the disk is not known to have this part.
+    /// Returns the next volume for which this part may be missing from the disk.
     fn unfilled(&mut self, height: usize, part: Part) -> Option<Volume> {
         let volume = Volume::new(height, self.progress().kept(part, height).end);
         let may_skip = self.is_bounded() && self.stored.is_none();
@@ -227,8 +228,8 @@ impl Tasks {
         read.is_ok_and(|bytes| check.passes(file, page, &bytes))
     }
 
-    /// Fetches the heads and id tables of the volumes that became top-level because a sibling was
-    /// lost. Without them, the replica could not tell what it has lost if the store is lost later.
+    /// Fetches the heads and id tables of the volumes that became top-level because a sibling was lost.
+    /// If the object store fails later, the replica needs them to tell which rows are gone.
     pub(super) async fn fetch_roots(&self) -> Result<Infallible, Restart> {
         let roots = self.look(|state| state.roots.clone());
         for root in roots {
@@ -297,7 +298,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the number of bytes that were read.
+    /// Verifies and repairs a volume's files on the disk, and returns the number of bytes that were
+    /// read.
     async fn scrub_volume(&self, volume: Volume) -> Result<u64, Lack> {
         if self.look(|state| state.has_gap(volume)) {
             return Ok(0);
@@ -309,7 +311,8 @@ impl Tasks {
                 bytes += bytes_of(&head, part);
                 match self.look(|state| state.has(volume, part)) {
                     true => self.change(|state| state.files_repaired += repaired),
-                    // The part was evicted meanwhile, so the files that came back must go again.
+                    // The part was evicted meanwhile, so remove the files that the scrub has just
+                    // fetched.
                     false => self.remove(&head, part).await?,
                 }
             }

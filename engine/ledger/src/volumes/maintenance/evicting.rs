@@ -1,4 +1,5 @@
-//! Removes the files from the disk that the store has, while the disk is above its limit.
+//! Evicts files of old history from the disk while it is above its limit, provided that the object
+//! store has them.
 //!
 //! - A file is removed directly after its copy in the store was read and verified.
 //! - No chapter is removed while there is any doubt about the store, or while a snapshot needs it.
@@ -26,7 +27,7 @@ fn trusts_store() -> bool {
 }
 
 impl State {
-    /// Returns the number of volumes of this height of which a part need not be on the disk.
+    /// Returns for how many index volumes of this height this part of their files may be evicted.
     pub(super) fn removable(&self, height: usize, part: Part) -> u64 {
         let stored = match is_planted(Mutant::EvictsUnstored) {
             true => self.progress.unwrap_or_default().built,
@@ -41,7 +42,7 @@ impl State {
         (doubts || self.confirmed < evicted) && !trusts_store()
     }
 
-    /// Returns the oldest part that should leave the disk now.
+    /// Returns the oldest volume that has files to evict now, and which part of its files they are.
     fn surplus(&mut self) -> Option<(Volume, Part)> {
         let progress = *self.progress();
         let most = (self.conditions.disk_bytes_max).filter(|_| self.is_bounded())?;
@@ -157,7 +158,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Removes the files of a volume that were made again after their eviction, if that is possible.
+    /// Evicts a volume's files again, if possible, when they were rebuilt after their eviction.
     pub(super) async fn remove_strays(&self, head: &Arc<Head>) {
         for part in Part::ALL {
             if self.look(|state| state.is_evicted(head.volume, part)) {

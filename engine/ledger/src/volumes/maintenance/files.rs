@@ -113,7 +113,8 @@ impl Tasks {
         size.ok_or(Lack::Lost(file))
     }
 
-    /// Notes that a source has not provided a file, and returns the reason for all sources so far.
+    /// Notes that a source has not provided a file, and returns the combined reason why all sources so
+    /// far have failed.
     fn failed(&self, source: Source, file: u64, [so_far, own]: [Lack; 2]) -> Lack {
         if source == Source::Store && own.is_final() {
             self.change(|state| state.suspect_if_stored(file));
@@ -121,8 +122,8 @@ impl Tasks {
         so_far.or(own)
     }
 
-    /// Returns the sources in the order in which they are tried. A disk that had volumes of another
-    /// timeline comes last.
+    /// Returns the sources in the order in which they are tried. The disk comes last if it had volumes
+    /// from a different fork of the history.
     pub(super) fn sources(&self) -> Vec<Source> {
         self.look(|state| {
             let mut sources = Vec::from_iter(loader::sources(&state.conditions));

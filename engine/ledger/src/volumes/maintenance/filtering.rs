@@ -1,7 +1,8 @@
 //! Adds the ids of the top-level index volumes to the Bloom filter, and replaces the filter by a
 //! larger one when it is full.
 //!
-//! A filter that cannot grow stays in use, and lets more ids through to the tables.
+//! A filter that cannot grow stays in use. It has more false positives, which are then looked up in the
+//! volumes' id tables.
 
 use core::convert::Infallible;
 use std::sync::Arc;
@@ -22,13 +23,13 @@ use crate::volumes::table;
 const READS_AT_ONCE: usize = 10;
 
 impl State {
-    /// Returns the number of ids that have entries in the tables of the roots.
+    /// Returns the number of ids that have entries in the id tables of the top-level volumes.
     pub(super) fn listed_ids(&self) -> u64 {
         let entries = |root: &Arc<Head>| root.summary.tables[0].entries.get();
         self.roots.iter().map(entries).sum()
     }
 
-    /// Returns the first root that a filter does not cover completely.
+    /// Returns the first top-level volume that a filter does not cover completely.
     fn unfiltered(&self, filter: &Shared<IdFilter>) -> Option<Arc<Head>> {
         let covered = filter.lock().chapters;
         let root = (self.roots.iter()).find(|root| root.volume.chapters().end > covered)?;

@@ -1,4 +1,4 @@
-//! The record of how far a replica's work on its volumes has come.
+//! The record of a replica's progress in building, fetching, evicting and scrubbing its index volumes.
 //!
 //! It is saved after the work that it describes, so an old or a missing record only repeats work.
 //! An old record may also list files that were evicted since, so the replica checks for those at
@@ -20,9 +20,11 @@ const SAVE_EVERY_NS: u64 = 1_000_000_000;
 /// A set of a volume's files that are fetched and evicted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
-    /// The table of fields and, at height 1, the chapters. They may go once the store has them.
+    /// The table of fields and, at height 1, the chapters. They may be evicted once the object store
+    /// has them.
     Rows = 0,
-    /// The head and the table of ids. New payments need them until the volume has a stored parent.
+    /// The head file and the table of ids. They are needed to check new payments' ids until the
+    /// volume's parent is in the object store.
     Ids = 1,
 }
 
@@ -75,7 +77,8 @@ impl Progress {
             .iter_mut()
             .chain(&mut self.filled)
             .chain([&mut self.built]);
-        // No volume has the height 0, so the first two of those slots hold other numbers.
+        // No volume has the height 0, so that slot is free in each array of counts. The first two
+        // arrays use it for `store_scrub` and `lost_chapters`.
         let mut guests = [&mut self.store_scrub, &mut self.lost_chapters].into_iter();
         let counts = counts.flat_map(move |[unused, counts @ ..]| {
             core::iter::once(guests.next().unwrap_or(unused)).chain(counts)

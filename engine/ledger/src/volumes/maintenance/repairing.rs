@@ -1,4 +1,5 @@
-//! Examines the files that are suspected to be lost, and repairs the store where that is possible.
+//! Examines the files of old history that are suspected to be lost, and repairs the object store where
+//! that is possible.
 //!
 //! ```text
 //! the store has it ──────────────────────────────────────► no flaw
@@ -41,8 +42,9 @@ enum Finding {
     Unreachable,
     /// The object store lacks the file, and uploading it failed or is not allowed.
     Unrepaired,
-    /// No source has this file, which is the examined one or one that is needed to make it again.
-    /// The record is `None` for the table of an upper volume, whose rows belong to a lower one.
+    /// No source has the file with this number. It is the examined file, or one that is needed to
+    /// rebuild it. The lost rows are `None` for the table of a volume above height 1, because the rows
+    /// belong to a lower volume.
     Lost(u64, Option<LostRows>),
 }
 
@@ -61,7 +63,7 @@ pub(super) struct Flaws {
     files: BTreeMap<u64, Flaw>,
     /// The rows that the examinations have found to be lost.
     losses: Losses,
-    /// The time at which the last examination ended that an operator has waited for.
+    /// The end time of the last examination for which an operator waited.
     refreshed_at: Option<u64>,
 }
 

@@ -1,7 +1,8 @@
-//! The scrub of the store, which looks for lost files and leaves them to [`super::repairing`].
+//! The scrub of the object store, which looks for lost chapters (immutable files of history) and index
+//! volumes, and leaves them to [`super::repairing`].
 //!
 //! - A listing finds missing chapters at the cost of one request for a thousand of them. A replica
-//!   lists all chapters after its start, and again in each period.
+//!   lists all chapters after its start, and again in each scrub period.
 //! - A listing shows neither that a chapter is whole, nor that it can be decrypted. So the last
 //!   page of some chapters is read after a start, and that of every chapter while the cluster moves
 //!   to another store.
@@ -22,7 +23,7 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::volumes::losses::Losses;
 use crate::volumes::names::{CHILD_BITS, HEIGHTS, Volume};
 
-/// The number of listings, and of files that are read, in one period at most.
+/// The maximum number of listings in one scrub period, and also of files that are read in it.
 const REQUESTS_PER_PERIOD: u64 = 360;
 
 /// The number of chapters, spread over the whole history, whose ends are read after a start.
@@ -70,8 +71,8 @@ impl State {
         let evicted = self.progress.unwrap_or_default().kept(Part::Rows, 1).start;
         let is_unconfirmed = match self.conditions.has_store {
             true => has_doubts || Part::with_heights().any(is_unstored),
-            // Without a store, evicted files are missing. They are reported as not yet fetched only
-            // after the top-level volumes are read, so report them here.
+            // Without an object store, evicted files are missing. Report that here, because they show
+            // up as not yet fetched only after the top-level volumes are read.
             false => evicted.max(self.evicted_unsaved) > 0,
         };
         is_unconfirmed && !is_planted(Mutant::StoreUnscrubbed)

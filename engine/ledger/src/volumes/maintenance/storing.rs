@@ -34,8 +34,8 @@ impl State {
 }
 
 impl Tasks {
-    /// Queries the store for the volumes that it is not known to have. A leader does so only when
-    /// it begins to upload.
+    /// Asks the object store whether it has the volumes that are not known to be uploaded. A leader
+    /// does so only when it begins to upload.
     pub(super) async fn survey_store(&self) -> Result<Infallible, Restart> {
         let mut has_uploaded = false;
         loop {
