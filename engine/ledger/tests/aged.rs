@@ -50,7 +50,7 @@ pub(crate) struct Aged {
     pub(crate) disk: BTreeMap<u64, Vec<u8>>,
     pub(crate) store: BTreeMap<u64, Vec<u8>>,
     pub(crate) is_store_away: bool,
-    /// True if the store may have other bytes than a replica uploads.
+    /// True if files in the object store may differ from those that a replica uploads.
     pub(crate) is_store_damaged: bool,
     /// True once the ledger may answer differently from the one that has lost no rows.
     pub(crate) has_lost_rows: bool,
@@ -62,7 +62,8 @@ pub(crate) struct Aged {
 }
 
 impl Aged {
-    /// Creates a replica with a store, which keeps this many bytes of old history on its disk.
+    /// Creates a replica with an object store. `disk` limits the bytes of old history that the replica
+    /// keeps on its disk.
     pub(crate) fn new(limits: Limits, seed: u64, cache_bytes: usize, disk: Option<u64>) -> Self {
         let (cache, mut conditions) = (PageCache::of_exactly(cache_bytes), Conditions::default());
         (conditions.has_store, conditions.may_upload) = (true, true);
@@ -292,7 +293,8 @@ impl Aged {
         }
     }
 
-    /// Checks that a read in random slices gets the reply of the plain ledger, and returns its size.
+    /// Checks that a read in random time slices gets the same reply as from the in-memory ledger, and
+    /// returns the reply's size.
     pub(crate) fn compare_query(&mut self, operation: u8, body: &[u8]) -> Result<usize, Busy> {
         while !self.log.is_empty() {
             self.apply_next();

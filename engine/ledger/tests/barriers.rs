@@ -1,4 +1,5 @@
-//! Tests the barriers of a backup, and the order of timestamps on which a restore relies.
+//! Tests backup barriers (log entries up to which the log is uploaded), and the order of timestamps on
+//! which a restore relies.
 
 use ledger::Ledger;
 use ledger::instruction::operation as op;

@@ -514,11 +514,13 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
     }
     assert_eq!(ledger.digest(), world.ledger.digest());
     assert_eq!(ledger.audit(), world.ledger.audit());
-    // Chapters that are all written at the end must equal those that the twin wrote during the run.
+    // Chapters that are all written at the end must equal those that the second ledger (`twin`) wrote
+    // during the run.
     world.twin.check_bytes(&mut ledger);
 }
 
-/// Replays the recorded commands on a replica with a horizon, and then sends all of them again.
+/// Replays the recorded commands on a replica that keeps old history out of memory, and then sends all
+/// of them again.
 fn check_horizon(seed: u64, limits: Limits, recorded: &[Recorded]) {
     let disk = seed.is_multiple_of(4).then_some(0);
     let mut aged = Aged::new(limits, seed, 1 << 20, disk);

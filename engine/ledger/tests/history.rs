@@ -1,4 +1,5 @@
-//! Tests that chapters and snapshots change no result, and that corruption in them is detected.
+//! Tests that chapters (immutable files of history) and snapshots change no result, and that corruption
+//! in them is detected.
 
 use std::sync::Arc;
 
@@ -279,8 +280,8 @@ fn nothing_shows_of_history_out_of_memory() {
     }
 }
 
-/// Returns a ledger with some history, its chapters and its snapshot. The ledger is at level 2 for
-/// seeds below 5, and at level 1 otherwise.
+/// Returns a ledger with some history, its chapters and its snapshot. The ledger is at format level 2
+/// for seeds below 5, and at level 1 otherwise.
 fn with_snapshot(seed: u64) -> (Ledger, Vec<Vec<u8>>, Vec<u8>) {
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
     let mut past = Past::new(seed, false);

@@ -1,4 +1,5 @@
-//! Tests that history below the horizon changes no answer, and needs bounded room.
+//! Tests that keeping old history (the rows below the *horizon*) out of memory changes no answer, and
+//! needs bounded space.
 
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 use ledger::limits::{HORIZON_LEVEL, Limits, SPARSE_LEVEL};
@@ -10,7 +11,7 @@ use crate::aged::{Aged, Busy};
 use crate::history::{LIMITS, Past, scattered};
 use crate::script::transfer;
 
-/// The rows of a volume of height 1.
+/// The number of rows that an index volume of height 1 covers.
 pub(crate) const VOLUME: u64 = 8 * LIMITS.chapter_rows as u64;
 
 pub(crate) const MIB: usize = 1 << 20;
@@ -95,7 +96,8 @@ const fn rising_with_strays(nth: u128) -> u128 {
     }
 }
 
-/// The history has volumes of three heights, and the disk keeps only what it must.
+/// The history is long enough for three levels of index volumes, and the disk keeps only the files that
+/// cannot be evicted.
 #[test]
 fn answers_reach_back_to_the_first_row_and_the_disk_stays_small() {
     for ids in [rising, scattered, rising_with_strays] {
@@ -148,7 +150,8 @@ fn a_start_directly_after_an_eviction_needs_no_store_for_new_payments() {
     assert!(starts > 10 && life.aged.report().rows_elsewhere > 24 * VOLUME);
 }
 
-/// The twin ledger answers that the pending transfer is already voided.
+/// The post must get the same answer as from the in-memory ledger, namely that the pending transfer is
+/// already voided.
 #[test]
 fn a_long_recall_finds_an_outcome_that_passed_the_horizon_meanwhile() {
     let mut life = Life::new(rising, MIB, Some(0));
@@ -277,7 +280,8 @@ fn lost_indexes_are_made_again_from_the_chapters() {
     );
 }
 
-/// The older levels write index chapters between the others, and pack their rows differently.
+/// The older format levels write index-only chapters between those with rows, and pack their rows
+/// differently.
 #[test]
 fn a_ledger_of_an_older_version_gets_a_horizon_after_its_upgrade() {
     for (level, ids) in [(0, rising as fn(_) -> _), (SPARSE_LEVEL, scattered)] {
@@ -319,8 +323,8 @@ fn an_old_lookup_takes_a_few_reads_from_the_store() {
     life.aged.settle();
     let before = life.aged.store_reads;
     assert_eq!(life.look_up(1), Ok(128));
-    // The five reads are the chapter, plus a head and a page of ids at each of the two lower
-    // heights of index volumes.
+    // One read is for the chapter with the row. The other four are for a head file and a page of ids at
+    // each of the two lower heights of index volumes.
     assert!(
         life.aged.store_reads - before <= 5,
         "{}",

@@ -1,5 +1,6 @@
 //! The check, shared by a property test and a fuzz target, that corrupt files of old history cause no
-//! panic. The heads get valid checksums, so that the damage reaches the code behind them.
+//! panic. The index volumes' head files get valid checksums, so that the damage reaches the code behind
+//! the checksum tests.
 
 use ledger::account::Account;
 use ledger::change::ChangesFilter;
@@ -19,7 +20,8 @@ fn transfers(batch: u128) -> Vec<Transfer> {
     Vec::from_iter((1..=40).map(|nth| Transfer::new(id(nth), 1, 1).between(1, 2).with_amount(nth)))
 }
 
-/// The first byte of the input selects a file, and each three further ones overwrite one of its bytes.
+/// The first byte of the input selects a file. Each further group of three bytes overwrites one byte of
+/// that file.
 pub(crate) fn check_volume(input: &[u8]) {
     let Some((selector, edits)) = input.split_first() else {
         return;

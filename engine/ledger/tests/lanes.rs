@@ -66,8 +66,9 @@ fn transfers_and_expiries_keep_the_lane_also_after_a_restore() {
     }
 }
 
-/// The time that a ledger reports must exclude the nanoseconds that its lane skipped. Otherwise the
-/// leader would continue from that time, and timestamps would outrun the clock under load.
+/// The time that a ledger reports must exclude the nanoseconds that it skipped because they belong to
+/// other groups. Otherwise the leader would continue from that time, and timestamps would outrun the
+/// clock under load.
 #[test]
 fn skipped_nanoseconds_are_not_the_groups_time() {
     let mut ledger = assigned(0, LANES_MAX);

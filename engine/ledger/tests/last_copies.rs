@@ -1,5 +1,5 @@
-//! Tests that no row loses its last copy without verification, that the store is repaired, and that
-//! a loss which cannot be repaired is reported and can be accepted.
+//! Tests that old rows leave the disk only after their copy in the object store is verified, that the
+//! store is repaired, and that a loss which cannot be repaired is reported and can be accepted.
 
 use std::ops::Range;
 
@@ -25,7 +25,8 @@ use crate::script::transfer;
 
 const CHAPTER: u64 = VOLUME / 8;
 
-/// Returns a replica in which the nth row is the transfer with the nth id, up to this many volumes.
+/// Returns a replica whose history fills this many index volumes. Its nth row is the transfer with the
+/// nth id.
 fn with_volumes(ids: fn(u128) -> u128, volumes: u64, disk: Option<u64>) -> Life {
     let mut life = Life::at_level(ORIGINS_LEVEL, Aged::new(LIMITS, 3, MIB, disk), ids);
     pay(&mut life, 0..volumes * VOLUME);
@@ -73,13 +74,14 @@ fn count(life: &mut Life, first: u64, last: u64) -> Result<u64, Busy> {
     Ok((reply.len() / size_of::<Transfer>()) as u64)
 }
 
-/// Lets the search end, and returns the losses that it has found.
+/// Lets the search for lost rows end, and returns the losses that it has found.
 fn found(life: &mut Life) -> Vec<LostRows> {
     life.aged.pass(8_000);
     query_losses(life)
 }
 
-/// Repeats the query until the leader has examined the known losses again, as the command does.
+/// Repeats `get_lost_rows`, as the command-line tool does, until the leader has examined the known
+/// losses again.
 fn query_losses(life: &mut Life) -> Vec<LostRows> {
     for _ in 0..300 {
         let reply = life
@@ -217,7 +219,7 @@ fn a_start_is_healthy_only_once_the_store_has_shown_every_evicted_chapter() {
 
 #[test]
 fn a_start_reads_the_ends_of_some_chapters_and_of_all_during_a_move() {
-    // A start checks every fourth of the 240 chapters, which includes 132 but not 133.
+    // At startup, a replica checks every fourth of the 240 chapters, which includes 132 but not 133.
     for (file, is_moving) in [(132, false), (133, true)] {
         let mut life = with_volumes(rising, 30, Some(0));
         life.aged.store.get_mut(&file).unwrap().truncate(100);
@@ -421,7 +423,8 @@ fn a_reader_of_changes_passes_lost_rows_only_if_it_asks_for_that() {
     );
 }
 
-/// The disk keeps the newest volumes, and the history then grows over volumes of three heights.
+/// The newest index volumes survive on the disk. The history then grows until it has volumes of three
+/// heights.
 #[test]
 fn after_the_loss_of_the_whole_store_a_new_one_gets_everything_that_remains() {
     for (ids, volumes, kept) in [

@@ -1,4 +1,5 @@
-//! Tests that plain transfers, which are executed together, have the effects that they have one by one.
+//! Tests that plain transfers have the same effects on the batched fast path as when they are executed
+//! one by one.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
@@ -60,7 +61,7 @@ fn transfer(id: u128, accounts: u64, random: &mut ChaCha8Rng) -> Transfer {
 #[test]
 fn transfers_have_the_same_effects_together_as_one_by_one() {
     let mut statuses = BTreeSet::new();
-    // The accounts fit into the table's head, into one chunk, and into two chunks.
+    // These counts cover an account table in a small `Vec`, in one memory chunk, and in two chunks.
     for (seed, count) in [(1, 40), (2, 60), (3, 2_000), (4, 70_000)] {
         let limits = Limits {
             transfers_max: 75_000,

@@ -40,7 +40,7 @@ struct State {
     last_expiry: u64,
     /// The change stream, in which each change has the state of both accounts after it.
     changes: Vec<ChangeEvent>,
-    /// True once the rules of level 5 apply.
+    /// True once the rules of format level 5 apply.
     has_safe_retries: bool,
 }
 
@@ -94,7 +94,7 @@ impl Model {
         }
     }
 
-    /// Follows the rules of level 5 from the next command on.
+    /// Follows the rules of format level 5 from the next command on.
     pub(crate) fn use_safe_retries(&mut self) {
         self.state.has_safe_retries = true;
     }
@@ -417,9 +417,9 @@ impl State {
         self.transfers.insert(transfer.id.get(), transfer);
     }
 
-    /// Returns whether this timestamp is unavailable for an imported transfer. It must follow the
-    /// last transfer and the last expiry, which has already changed balances, and no account may
-    /// have it.
+    /// Returns whether this timestamp is unavailable for an imported transfer. The timestamp must
+    /// differ from every account's, and be later than the last transfer. It must also be later than the
+    /// last expiry, which has already changed balances.
     fn transfer_time_regresses(&self, time: u64) -> bool {
         if time <= self.last_expiry {
             return true;

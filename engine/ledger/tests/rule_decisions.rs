@@ -87,7 +87,8 @@ impl SeededRandom {
         all
     }
 
-    /// Returns the total of one of a few kinds. Those from 4 on need level 6.
+    /// Returns a rule's total (a limit on a customer's running sum) of the given kind. The kinds from 4
+    /// on need format level 6.
     fn total(&mut self, kind: u64) -> Total {
         let mut calendar = Calendar::new(Every::Day);
         (calendar.seconds, calendar.offset_seconds) =
@@ -113,7 +114,8 @@ impl SeededRandom {
         Total::new(of, per, calendar, most.into())
     }
 
-    /// Draws the rule at this position in a file. Its total usually has the kind `first_kind` plus that position.
+    /// Generates a random rule for this position in the rules file. Its total usually has the kind
+    /// `first_kind` plus that position.
     fn rule(&mut self, index: u64, first_kind: u64) -> Rule {
         let (mut rule, fields) = (Rule::default(), Field::ALL.map(|(_, field)| field));
         (rule.name, rule.when) = (format!("rule {index}"), self.conditions());
@@ -205,13 +207,13 @@ type Refused = (u128, &'static str, u64, Verdict);
 struct RulesRun {
     random: SeededRandom,
     twin: Twin,
-    /// A replica with a horizon, which gets the same commands.
+    /// A replica that keeps old history out of memory, and gets the same commands.
     aged: Option<Aged>,
     model: Model,
     now: u64,
     last_id: u128,
     versions: u64,
-    /// The kind of the first total in most versions.
+    /// The `kind` of the first rule's total in most versions of the rules.
     first_kind: u64,
     refused: Vec<Refused>,
 }
@@ -360,8 +362,9 @@ impl RulesRun {
             }
             verdicts.extend(self.model.chain(client, &events[first..]));
         }
-        // Loading a snapshot forgets at how many sites the rules want this write to be stored. That number
-        // is therefore checked only if the ledger under test loads none during this command.
+        // Loading a snapshot resets the number of sites at which the rules want this write to be
+        // stored. That number is therefore checked only if the ledger under test loads no snapshot
+        // during this command.
         let restored = (self.twin.ledger.take_sites(), self.twin.restored).1;
         let statuses = self.send(client, CREATE_TRANSFERS, events.as_bytes());
         for ((event, verdict), status) in events.iter().zip(&verdicts).zip(&statuses) {
@@ -369,8 +372,8 @@ impl RulesRun {
                 *status, verdict.status,
                 "{event:?} of {client}: {verdict:?}"
             );
-            // At level 6, a refusal for a missing right leaves the id usable, so its audit record
-            // cannot be looked up by id.
+            // At format level 6, a refusal for a missing right leaves the id usable, so its audit
+            // record cannot be looked up by id.
             let has_key = verdict.rule.is_some() || !self.model.is_at_level_6;
             if has_key
                 && ![CREATED, CreateTransferStatus::LinkedEventFailed.number()].contains(status)
@@ -421,7 +424,8 @@ fn the_ledger_and_the_model_agree() {
     for seed in 0.. {
         println!("seed {seed}");
         let mut run = RulesRun::new(seed, false);
-        // Each run is upgraded on its way, and most then use what level 6 adds.
+        // Each run starts at format level 5 and is upgraded midway. Most runs then use the features of
+        // level 6.
         let at_level_5 = [0, 50, 500][seed as usize % 3];
         events += (0..at_level_5).map(|_| run.step()).sum::<u64>();
         run.raise_to_level_6([4, 3, 0, 4][seed as usize % 4]);
@@ -708,7 +712,8 @@ fn a_chain_records_the_releases_of_its_reservation_whatever_is_marked_since() {
     assert_eq!(released(&run), [1]);
 }
 
-/// Returns the ids of the transfers whose release is in the trail.
+/// Returns the ids in the audit trail's records of releases, which are posts of transfers that a rule
+/// held.
 fn released(run: &RulesRun) -> Vec<u128> {
     let (mut reply, filter) = (Vec::new(), TrailFilter::from_position(0));
     (run.twin.ledger).query(GET_TRAIL, filter.as_bytes(), &mut reply);

@@ -21,13 +21,14 @@ pub(crate) const DAY: u64 = 86_400 * SECOND;
 /// The last day of summer time in Berlin in 2024, counted from the epoch. No other zone occurs.
 pub(crate) const SUMMER_ENDS: u64 = 20_023;
 
-/// A part of a sum: the number of its table, the customer and the time at which it ceases to count.
+/// The key of one contribution to a customer's sum: the number of the rule's table of sums, the
+/// customer, and the time at which the contribution ceases to count.
 type Key = (usize, u128, u64);
 
 #[derive(Clone)]
 struct Edition {
     policy: Policy,
-    /// The number of each rule's table.
+    /// The number of each rule's table of sums.
     tables: Vec<usize>,
 }
 
@@ -48,7 +49,8 @@ struct Money {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) status: u32,
-    /// The index of the rule that refuses it, and what the customer had used if that has a total.
+    /// The index of the rule that refuses the transfer and, if that rule limits a total, how much of it
+    /// the customer had used.
     pub(crate) rule: Option<(u16, Option<u128>)>,
     pub(crate) sites: u8,
 }
@@ -398,7 +400,8 @@ impl Model {
         }
     }
 
-    /// Returns the refusal of a post or a void for the user data that it gives.
+    /// Returns the refusal, if any, of a post or a void whose user data replaces that of the pending
+    /// transfer in a way that a rule forbids.
     fn replacement(&self, client: &str, pending: &Transfer, event: &Transfer) -> Option<Verdict> {
         let posts = event.flags().has(TransferFlags::POST_PENDING_TRANSFER);
         let given = |field: Field| match field {
@@ -419,7 +422,8 @@ impl Model {
         let forbidding = self
             .matching(client, pending)
             .filter(|(_, (rule, _))| forbids(rule));
-        // A total may have counted the pending transfer for any client, also one that no rule names.
+        // Any client may have created the pending transfer, even one that no rule names, so check the
+        // rules' totals for all of them.
         let anybody = ["client/a", "client/b", "local", "other"].into_iter();
         let raised = anybody
             .flat_map(|one| self.matching(one, pending))

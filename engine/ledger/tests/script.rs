@@ -73,7 +73,7 @@ pub(crate) fn check_within(limits: Limits, script: &str) {
     batch.run(&mut world);
 }
 
-/// A ledger, its twin and the reference model, which all receive the same commands.
+/// Two ledgers and the reference model, which all receive the same commands.
 pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) model: Model,
@@ -111,7 +111,7 @@ impl World {
         self.apply(operation::CREATE_TRANSFERS, &transfers_body(lines));
     }
 
-    /// Raises the ledgers and the model to level 5.
+    /// Raises the ledgers and the model to format level 5.
     pub(crate) fn upgrade(&mut self) {
         self.ledger.raise(SAFE_RETRIES_LEVEL);
         self.twin.upgrade();

@@ -1,4 +1,5 @@
-//! Tests that every read can be cut into small slices, and still gives the answer of one instant.
+//! Tests that every read can be cut into small time slices, and still reflects the state at a single
+//! instant.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +66,7 @@ impl Bank {
             accounts: 0,
             ids: 0,
         };
-        // Level 1 has dense indexes, and level 5 has sparse ones.
+        // Format level 1 has dense indexes, and level 5 has sparse ones.
         (bank.ledger).raise([SAFE_RETRIES_LEVEL, 1][seed as usize % 2]);
         bank.open_accounts(accounts);
         bank
@@ -254,8 +255,9 @@ impl Bank {
     }
 }
 
-/// The reads that the next test leaves out. Its bank has no rules or splits, so the reads about them would
-/// find nothing. A trace and a check of ids show the newest states, and promise no single instant.
+/// The reads that the next test leaves out. Its ledger has no rules or splits, so the reads about them
+/// would find nothing. `trace_payment` and `check_account_ids` show the newest states, and need not
+/// reflect a single instant.
 const LEFT_OUT: [u8; 9] = [
     op::GET_DIRECTORY,
     op::GET_RULES,
@@ -270,7 +272,8 @@ const LEFT_OUT: [u8; 9] = [
 
 #[test]
 fn every_read_answers_as_of_one_moment_while_the_books_change() {
-    // For each operation, the number of reads whose answer the changes would have altered.
+    // For each operation, the number of reads whose answer would have been altered by the commands
+    // between their slices.
     let mut disturbed: BTreeMap<u8, usize> = BTreeMap::new();
     let operations = || {
         OPERATIONS

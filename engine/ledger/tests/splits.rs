@@ -1,4 +1,5 @@
-//! Tests that a split divides the accounts, and leaves the old group's stream as it was.
+//! Tests that splitting a group divides the accounts, and leaves the old group's change stream as it
+//! was.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -61,7 +62,8 @@ fn payment(id: u128, payer: u128, amount: u128) -> Transfer {
         .with_amount(amount)
 }
 
-/// Returns a group in which the accounts 11 and 12 each have a credit limit of 10, and a hold of 4 with their own id.
+/// Returns a group in which the accounts 11 and 12 each have a credit limit of 10, and a pending
+/// transfer of 4 whose id equals the account's.
 fn before_the_split() -> Ledger {
     let mut ledger = empty(0);
     let account = |id: u128| Account {

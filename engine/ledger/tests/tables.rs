@@ -118,8 +118,8 @@ fn every_operation_stands_in_its_table() {
 fn a_row_decides_whether_an_operation_enters_the_log() {
     let mut ledger = Ledger::new(Limits::default()).expect("valid limits");
     ledger.raise(u8::MAX);
-    // A version of the rules must be valid to be admitted, which `rule_decisions.rs` tests.
-    // So must a version of the directory, which `splits.rs` tests.
+    // These operations are admitted only with a valid version of the rules or of the directory of
+    // ledgers. `rule_decisions.rs` and `splits.rs` test them.
     let versions = [PUT_RULES, ADOPT_RULES, PROPOSE_REASSIGNMENT, REASSIGN];
     for number in (0..=u8::MAX).filter(|number| !versions.contains(number)) {
         let admitted = |body: &[u8]| ledger.admit(number, body).ok();

@@ -22,11 +22,11 @@ use rand_core::{RngCore, SeedableRng};
 
 use crate::commands::{apply, attach_next, execute};
 
-/// The command time from which a ledger is at level 1 and packs its chapters.
+/// The command time from which a ledger is at format level 1 and packs its chapters.
 const RAISED_AT: u64 = 2_000_000_000;
 
-/// The command time from which a ledger is at level 2. The longest histories reach it after their
-/// first top-tier index.
+/// The command time from which a ledger is at format level 2. The longest histories reach it after
+/// their first top-tier index.
 const LONG_AT: u64 = 8_000_000_000;
 
 /// The command time from which indexes are sparse. The longest histories reach it after their
@@ -107,7 +107,7 @@ impl Twin {
         (self.random.next_u64() % bound) as usize
     }
 
-    /// Raises the ledger to level 5, as the next entry would.
+    /// Raises the ledger to format level 5, as the next log entry would.
     pub(crate) fn upgrade(&mut self) {
         if self.snapshot.take().is_some() {
             self.ledger.abandon_snapshot();

@@ -264,7 +264,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Records that a node has left the cluster, unless it has only left this group.
+    /// Records a removed node's id, so that it is not reused. Does nothing if the node has left only
+    /// this group, and stays in the cluster's pool of nodes.
     pub(crate) fn retire(&mut self, node: NodeId) {
         if self.pool().is_some_and(|pool| pool.has(node)) {
             return;

@@ -114,8 +114,8 @@ impl Configurations {
         self.note_latest();
     }
 
-    /// Returns the last of the entries `first..=last` up to which their configurations fit into one
-    /// `Append`. A configuration that is too large to share one is sent alone.
+    /// Returns the highest index up to `last` such that the configurations from `first` to it fit into
+    /// one `Append`. A configuration that is too large to share an `Append` is sent alone.
     #[inline]
     pub(crate) fn fit(&self, first: Index, last: Index) -> Index {
         if self.latest_index() < first {

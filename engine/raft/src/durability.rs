@@ -194,7 +194,7 @@ mod tests {
         .expect("three voters")
     }
 
-    /// Returns the durable index of the default class with this change.
+    /// Returns the durable index of a default class that `change` has modified.
     fn durable(change: fn(&mut Class), held: [u64; 4]) -> u64 {
         let mut class = Class::default();
         change(&mut class);

@@ -6,7 +6,7 @@ use crate::membership::Membership;
 use crate::message::Message;
 use crate::rare::Rare;
 
-/// The actions that a replica has requested since the last drain.
+/// The actions that a replica has requested since the last call of `Raft::drain`.
 ///
 /// The caller may carry them out in any order, because the replica withholds everything that
 /// depends on durability until `Raft::persisted`. Reuse the value: `clear` keeps its allocations.

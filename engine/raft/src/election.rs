@@ -141,9 +141,9 @@ impl Raft {
         }
     }
 
-    /// Returns when the leader was last heard from, and how much longer than the timeout it may stay
-    /// silent. The heartbeats and the grace period of the leader's node count only if the connection
-    /// has not broken since its last message in this group.
+    /// Returns when the leader was last heard from, and how much longer than the election timeout it
+    /// may stay silent. Node-level heartbeats and the grace period count only if the connection has not
+    /// broken since the leader's last message in this group.
     fn last_leader_contact(&self, liveness: &Liveness) -> (Time, u64) {
         let spoke = self.follower_state.last_message_at;
         let leader = self.leader.filter(|_| !self.follower_state.unconfirmed);

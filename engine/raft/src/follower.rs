@@ -98,8 +98,8 @@ impl Raft {
         }
         if self.role != Role::Follower || self.leader != Some(from) {
             if self.election.resigned == self.term {
-                // The message was sent before the leader resigned. If this replica followed it
-                // again, the heartbeats of its node would suppress elections indefinitely.
+                // The message was sent before the leader resigned. If this replica followed the former
+                // leader again, that node's heartbeats would suppress elections indefinitely.
                 return false;
             }
             self.follow(self.term, Some(from));

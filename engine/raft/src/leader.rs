@@ -207,8 +207,9 @@ impl Raft {
             progress.damaged = false;
         }
         if reply.damaged && !progress.damaged {
-            // A member that has lost data votes again only after it has an entry that was committed after
-            // the loss. A no-op that was proposed for another member is too old, so a new one is due.
+            // A member that has lost data votes again only after it has an entry that was committed
+            // after the loss. A no-op that was proposed for another member's recovery is too old, so a
+            // new one is due.
             leader_state.proof_at = self.now;
         }
         if reply.damaged || progress.damaged {
@@ -421,8 +422,8 @@ impl LeaderState {
     }
 
     /// Probes again, or repeats the snapshot offer, where a live member has not answered for an
-    /// election timeout. A damaged member is probed again too. It may have been notified of its repair
-    /// before it knew of its loss, and an idle group would never repeat that notification.
+    /// election timeout. A member that has lost data is probed again too. It may have been told that
+    /// its log is repaired before it noticed the loss, and an idle group would never tell it again.
     fn retry(&mut self, now: Time, timeout: u64, commit: Index) {
         if !self.retry_at.is_due(now) {
             return;

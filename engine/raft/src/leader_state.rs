@@ -29,13 +29,13 @@ pub(crate) struct Transfer {
 #[derive(Clone, Debug)]
 #[repr(C, align(64))]
 pub(crate) struct LeaderState {
-    /// True if the next drain may have messages to send.
+    /// True if the next call of `Raft::drain` may have messages to send.
     pub(crate) dirty: bool,
     /// True if the committed configuration does not let this node lead. The leader steps down once
     /// its entire log is committed.
     pub(crate) leaving: bool,
-    /// True if a drain set the retry timer. A drain may know only an outdated time, so the first
-    /// expiry restarts the timer and resends nothing.
+    /// True if `Raft::drain` set the retry timer. That call may know only an outdated time, so the
+    /// first expiry restarts the timer and resends nothing.
     pub(crate) retry_fresh: bool,
     /// This node's index in `peers`, or an index past the end if the node is not a member.
     pub(crate) me: u8,
@@ -51,8 +51,8 @@ pub(crate) struct LeaderState {
     pub(crate) tail: Tail,
     pub(crate) reads: Reads,
     pub(crate) since: Time,
-    /// The earliest time at which the leader may append another no-op entry to complete the
-    /// recovery of a damaged voter.
+    /// The earliest time at which the leader may append another no-op entry to complete the recovery of
+    /// a voter that has lost durable state.
     pub(crate) proof_at: Time,
 }
 
@@ -155,10 +155,10 @@ impl LeaderState {
         }
     }
 
-    /// Returns the highest index that a commit quorum stores if damaged voters count, and that a
-    /// majority stores even if they do not. That majority intersects every election quorum, so
-    /// forgotten votes cannot undo the entry. Without this rule, a group whose commit quorum
-    /// exceeds a majority could never commit the entry that ends a repair.
+    /// Returns the highest index that is stored both by a commit quorum, which may include damaged
+    /// voters (those that lost durable state), and by a majority without them. That majority intersects
+    /// every election quorum, so forgotten votes cannot undo the entry. Without this rule, a group
+    /// whose commit quorum exceeds a majority could never commit the entry that ends a repair.
     #[cold]
     fn committed_with_damaged(&self) -> Index {
         let majority = self.reached(|_, progress| progress.held(), |voters, _| voters / 2 + 1);

@@ -15,8 +15,9 @@ use crate::ids::{NodeId, Time};
 pub struct Grace {
     /// The extra time for a silent follower, before its leader steps down for lack of a quorum.
     pub as_follower: u64,
-    /// The extra time for a silent leader, before its followers vote for another. The first fifth of a
-    /// timeout delays no campaign, because a successor of rank 1 waits longer than that anyway.
+    /// The extra time for a silent leader, before its followers vote for another. A value up to a fifth
+    /// of the election timeout delays no campaign, because the follower of campaign rank 1 waits longer
+    /// than that anyway.
     pub as_leader: u64,
 }
 
@@ -120,17 +121,17 @@ impl Liveness {
     }
 
     /// Lets a node that has been heard from stay silent beyond the election timeout, because its link
-    /// often stalls. A leader whose connection has closed gets no grace period. With leases there must
-    /// be none.
+    /// often stalls. A leader whose connection has closed gets no grace period. Grace periods must not
+    /// be used with leader leases.
     pub fn set_grace(&mut self, node: NodeId, grace: Grace) {
         if let Ok(at) = self.find(node) {
             self.nodes[at].grace = grace;
         }
     }
 
-    /// Replaces the time at which a node was last heard from, and its grace period. A shard that
-    /// hears from several cores of a node calls this with the values of the core that runs a group,
-    /// before it passes the table to that group.
+    /// Replaces the time at which a node was last heard from, and its grace period. A shard may hear
+    /// from several cores of that node. Before it passes the table to a group, it sets the values of
+    /// the remote core that runs the group.
     #[doc(hidden)]
     pub fn replace(&mut self, node: NodeId, heard_at: Time, grace: Grace) {
         if let Ok(at) = self.find(node) {

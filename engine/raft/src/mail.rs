@@ -1,6 +1,7 @@
 //! A replica's outbox, and the reads that it has forwarded to the leader.
 //!
-//! Both are usually empty, so a flag for each lets a drain skip them without touching their memory.
+//! Both are usually empty, so a flag for each lets `Raft::drain` skip them without touching their
+//! memory.
 //!
 //! - Code that adds a message or a read result goes through `open`, which sets the outbox's flag.
 //! - A forwarded read is answered once, or fails at its deadline.

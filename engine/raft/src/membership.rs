@@ -88,7 +88,8 @@ impl Member {
     }
 }
 
-/// A group's configuration: its members, quorum sizes, durability classes and target.
+/// A group's configuration: its members, quorum sizes and durability classes, and the target
+/// configuration that an operator has requested.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub(crate) generation: u64,

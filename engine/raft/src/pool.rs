@@ -1,9 +1,10 @@
-//! The pool: the nodes of a cluster in which each group has its voters on only some of them.
+//! The *pool* is the set of all nodes in a cluster that keeps each group on only some of them.
 //!
-//! - Every group's configuration has the pool beside its own target. No group records where the
-//!   others are, so none depends on another.
+//! - Every group's configuration stores the pool beside the group's own *target* (the voters and quorum
+//!   sizes that an operator has requested). No group records where the others are, so none depends on
+//!   another.
 //! - A node that leaves a group but stays in the pool may join that group again.
-//! - A group that has a pool keeps one, and accepts no target without one.
+//! - Once a group has a pool, it refuses any target that comes without one.
 
 mod spread;
 
@@ -51,7 +52,8 @@ impl Pool {
         self.cluster.voters.contains(&node)
     }
 
-    /// Returns the target of a group with these voters. If all of them rest, they lead nevertheless.
+    /// Returns the target of a group with these voters. If all of them are drained of leadership
+    /// (`resting`), that restriction is dropped for the group.
     #[must_use]
     pub fn target_with(&self, voters: &[NodeId]) -> Target {
         let mut resting = voters.to_vec();
@@ -73,7 +75,8 @@ impl Pool {
 pub struct Assignment {
     /// The new pool.
     pub pool: Arc<Pool>,
-    /// The nodes that this change or an earlier one removes. A group may have missed the earlier one.
+    /// The nodes that this change or an earlier one removes. Earlier removals are repeated because a
+    /// group may have missed them.
     pub removed: Vec<NodeId>,
     /// The voters of each group, with its preferred leader first.
     pub voters: Vec<Vec<NodeId>>,
@@ -111,7 +114,8 @@ impl Membership {
         next.generation += 1;
         next.target = Some(Box::new(target.clone()));
         next.pool = Some(Arc::clone(&assignment.pool));
-        // A member is retired only when it has left the group.
+        // A removed node that is still a member is recorded as retired only later, when it leaves the
+        // group.
         for &node in &assignment.removed {
             if self.member(node).is_none() && !next.retired.contains(&node) {
                 next.retire(node);
@@ -181,7 +185,8 @@ mod tests {
         }
     }
 
-    /// Checks that every prefix is refused, and that a changed byte is refused or encoded again as it is.
+    /// Checks that every truncated encoding is refused, and that an encoding with one changed byte is
+    /// either refused or survives a round trip unchanged.
     fn check_codec<T: PartialEq + std::fmt::Debug>(
         value: &T,
         encode: fn(&T, &mut Vec<u8>),

@@ -219,7 +219,7 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// Makes the next drain send an `Append` that demands a reply.
+    /// Makes the next call of `Raft::drain` send an `Append` that demands a reply.
     pub(crate) fn urge(&mut self) {
         self.urge = true;
         self.paused = false;
@@ -332,7 +332,7 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// Makes the next drain offer the snapshot again, in case the offer was lost.
+    /// Makes the next call of `Raft::drain` offer the snapshot again, in case the offer was lost.
     pub(crate) fn offer_again(&mut self) {
         self.mode = Mode::Probe;
         self.next = self.matched.next();

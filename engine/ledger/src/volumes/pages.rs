@@ -1,8 +1,8 @@
-//! The pages in which the files of volumes are read, and the checks that prove them intact.
+//! The pages in which old history is read, and the checks that prove them intact.
 //!
-//! A table's page ends with its own checksum, which also covers its position and its volume's seal
-//! (the checksum of the volume's last chapter). A chapter has no room for that, so the checksums of
-//! its pages are in its volume's head.
+//! A page of an index volume's table ends with its own checksum, which also covers the page's position
+//! and the volume's seal (the checksum of its last chapter). A chapter (an immutable file of rows) has
+//! no room for page checksums, so they are in the volume's head file.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ pub(super) fn table_checksum(seal: u128, file: u64, page: u64, content: &[u8]) -
 pub(super) enum Check {
     /// The file belongs to a table of the volume whose last chapter has this checksum.
     Table(u128),
-    /// The file is this child of the volume with this head.
+    /// The file is a chapter. The values are the head of its volume, and its position among the
+    /// volume's children.
     Chapter(Arc<Head>, usize),
 }
 

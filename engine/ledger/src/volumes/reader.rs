@@ -1,11 +1,11 @@
-//! Searches the volumes for an id, a field's value or a time.
+//! Searches old history for an id, a field's value or a time, by descending through its index volumes.
 //!
-//! A reader never waits. If it misses a page, it requests it, notes that in [`Missed`] and goes on
-//! as if the page were empty, which reveals further pages that can be loaded in parallel. The
-//! caller must discard everything that it has learnt since the first miss.
+//! A reader never waits. If a page is not cached, the reader requests it, notes the miss in [`Missed`]
+//! and goes on as if the page were empty, which reveals further pages that can be loaded in parallel.
+//! The caller must discard everything that it has learnt since the first miss.
 //!
-//! Rows whose loss was accepted do not exist for a search by id or for a write. Any other read that
-//! could need them is refused, because its answer might be wrong without them.
+//! Once an operator has accepted the loss of rows, writes and searches by id treat them as nonexistent.
+//! Any other read that could need them is refused, because its answer might be wrong without them.
 
 use core::cell::{Cell, RefCell};
 use core::ops::{ControlFlow, Range};
@@ -28,7 +28,7 @@ pub(crate) use crate::volumes::old_chapter::OldChapter;
 use crate::volumes::pages::{Check, Page};
 use crate::volumes::table::{self, SLOTS};
 
-/// The maximum number of page ranges that one attempt to read requests.
+/// The maximum number of page ranges that are requested in one read attempt.
 const MISSES_MAX: usize = 256;
 
 /// The cache size required for each page range that one attempt requests. With less, the later
@@ -44,13 +44,15 @@ pub(crate) struct Reader {
     pub(super) roots: Vec<Arc<Head>>,
     pub(super) filter: Option<Shared<IdFilter>>,
     pub(super) losses: Arc<Losses>,
-    /// The number of times that a search has come upon lost rows, and whether it may go on then.
+    /// The number of times that a search has come upon lost rows. `skips_losses` says whether the
+    /// search may then continue.
     losses_met: Cell<u64>,
     skips_losses: Cell<bool>,
     /// The number of chapters whose index volumes are verified to match this replica's history.
     pub(super) trusted: u64,
     pub(super) now: u64,
-    /// The first clock reading that the reader has received. No wait counts from before it.
+    /// The first clock reading that the reader has received. Waiting times are measured from this time
+    /// at the earliest.
     pub(super) began: Option<u64>,
     pub(super) loader: RefCell<Loader>,
     missed: RefCell<Missed>,
@@ -153,7 +155,7 @@ impl Reader {
         missed
     }
 
-    /// Runs a function as if nothing had been missed yet. It must not miss anything itself.
+    /// Runs a function as if there had been no cache miss yet. The function must not cause one itself.
     pub(crate) fn afresh<T>(&self, run: impl FnOnce() -> T) -> T {
         let missed = self.missed.take();
         let result = run();
@@ -169,7 +171,8 @@ impl Reader {
         (self.loader.borrow()).wait_of(missed, self.trusted, waited)
     }
 
-    /// Returns whether the volumes cover the rows before `end`. Otherwise that counts as a miss.
+    /// Returns whether verified index volumes cover the rows before `end`. If not, it records a cache
+    /// miss.
     pub(crate) fn covers(&self, end: usize) -> bool {
         if end > self.trusted_rows() {
             self.misses.update(|misses| misses + 1);
@@ -362,8 +365,9 @@ impl Reader {
         found.filter(|(row, _)| rows.contains(row))
     }
 
-    /// Returns the first chapter in `rows`, forwards or backwards, that may have a key of each list.
-    /// `are_common` says that the keys are ledgers, codes and sizes of amounts.
+    /// Returns the first chapter in `rows`, forwards or backwards, that may contain at least one key
+    /// from each list of keys. `are_common` says that the keys are ledgers, codes and magnitudes of
+    /// amounts.
     pub(crate) fn first_with(
         &self,
         rows: Range<usize>,

@@ -41,7 +41,8 @@ struct Candidate {
     is_suspect: bool,
 }
 
-/// Returns a range that contains all rising ids of these volumes, which no table and no filter has.
+/// Returns a range that contains all increasing ids of these volumes. Such ids are neither in the id
+/// tables nor in the Bloom filter.
 fn band_of(roots: &[Arc<Head>]) -> IdRange {
     (roots.iter()).fold(IdRange::EMPTY, |all, root| all.joined(root.summary.band))
 }
@@ -156,7 +157,7 @@ impl Reader {
 
     fn sift_group(&self, root: &Head, group: &mut [Candidate]) {
         let layout = root.summary.layout(Table::Ids);
-        // The bits of the candidates whose slots are not cached, or are on a later page.
+        // A bitmap of the candidates whose table slots are not cached, or are on a later page.
         let mut left = 0_u64;
         let cache = self.cache.lock();
         let mut locations: [(Option<&Page>, usize); TOGETHER] = [(None, 0); TOGETHER];

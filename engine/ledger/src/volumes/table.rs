@@ -1,4 +1,5 @@
-//! The table of a volume, which maps a 64-bit key to a bitmap of the children that have it.
+//! A table of an index volume. It maps a 64-bit key to a bitmap of the volume's children (lower
+//! volumes, or files of rows) that contain the key.
 //!
 //! The leading bits of a key select a *piece*, which is one file. A piece is a hash table with
 //! ordered linear probing: its entries are sorted, and each lies at or soon after the slot that its
@@ -38,7 +39,7 @@ pub(super) fn id_key(id: u128, seed: u64) -> u64 {
     xxh3_64_with_seed(&id.to_le_bytes(), seed)
 }
 
-/// Returns the key in the table of fields for a hash in a chapter's index.
+/// Converts a hash from a chapter's index to a key of the volume's table of fields.
 pub(super) const fn hash_key(hash: u32) -> u64 {
     (hash as u64) << (u64::BITS - HASH_BITS)
 }
@@ -47,7 +48,7 @@ pub(super) const fn field_key(key: Key) -> u64 {
     hash_key(key.hash())
 }
 
-/// Returns the key in the table of fields for the row that ended this pending transfer.
+/// Returns the key under which the table of fields lists the row that ended this pending transfer.
 pub(super) fn ending_key(pending_id: u128, seed: u64) -> u64 {
     id_key(pending_id, seed)
 }

@@ -35,10 +35,11 @@ impl Caller {
     /// A client that has no certificate.
     pub const LOCAL: Self = Self::new("local").expect("it is a name");
 
-    /// The transaction resolver of a node, which also carries versions of the rules to all groups.
+    /// A node's resolver, which finishes abandoned cross-group transactions, and also copies versions
+    /// of the rules to all groups.
     pub const RESOLVER: Self = Self::new("resolver").expect("it is a name");
 
-    /// The peering port of a node, which sends the requests of other regions.
+    /// A node's peering port, which passes on the requests that arrive from other regions.
     pub const PEERING: Self = Self::new("peering").expect("it is a name");
 
     /// Returns the caller with this name, or `None` unless it has 1 to 54 visible ASCII characters.
@@ -84,7 +85,7 @@ impl Caller {
     }
 }
 
-/// Returns whether a request has no name although its state machine now needs one.
+/// Returns whether a request does not name its caller, although the state machine now requires that.
 #[inline]
 pub fn is_missing(machine: &impl StateMachine, operation: u8) -> bool {
     operation != NAMED && machine.needs_caller(operation)

@@ -29,9 +29,11 @@ pub const SPARSE_LEVEL: u8 = 4;
 /// The first level at which cross-group transactions prepare events as intents, without executing
 /// them. A repeated event also gets its true result, even after a restore.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
-/// The first level at which a group's manifest in the object store may have pages.
+/// The first level at which a group's manifest (its list of files) in the object store may be split
+/// into pages.
 pub const MANIFEST_PAGES_LEVEL: u8 = 5;
-/// The first level at which a group accepts backup barriers.
+/// The first level at which a group accepts backup barriers, which are log entries up to which the log
+/// is uploaded at once.
 pub const BACKUP_LEVEL: u8 = 5;
 /// The first level whose nodes can compare their logs, which accepting a data loss requires.
 pub const COMPARISONS_LEVEL: u8 = 5;
@@ -44,8 +46,8 @@ pub const HORIZON_LEVEL: u8 = 5;
 /// The first level at which a group accepts rules, and its entries may name their callers.
 pub const RULES_LEVEL: u8 = 5;
 
-/// The first level at which a group records which timeline its history belongs to, and an operator can
-/// accept the loss of old rows.
+/// The first level at which a group records which fork (timeline) of the cluster its history belongs
+/// to, and an operator can accept the loss of old rows.
 #[doc(hidden)]
 pub const ORIGINS_LEVEL: u8 = 6;
 
@@ -70,17 +72,18 @@ pub struct Features {
     pub relay: bool,
     /// The limits of tables can be raised, and requests wait at a full table.
     pub growing_tables: bool,
-    /// Each group assigns only the timestamps of its own lane.
+    /// Each of `n` groups assigns only every `n`-th nanosecond as a timestamp (its lane).
     pub lanes: bool,
     /// Indexes above tier 0 are sparse.
     pub sparse_indexes: bool,
-    /// Cross-group transactions have intents instead of reservations.
+    /// Cross-group transactions prepare their events without executing them (intents), and not as
+    /// pending transfers (reservations).
     pub intents: bool,
     /// A repeated event is answered with what really happened to it, also after an import or a restore.
     pub safe_retries: bool,
-    /// A group's manifest in the object store may have pages.
+    /// A group's manifest (its list of files) in the object store may be split into pages.
     pub manifest_pages: bool,
-    /// A group accepts the barriers of a backup.
+    /// A group accepts backup barriers, which are log entries up to which the log is uploaded at once.
     pub backup: bool,
     /// A node can compare its log and its keys with those of a peer.
     pub log_comparison: bool,
@@ -90,8 +93,8 @@ pub struct Features {
     pub horizon: bool,
     /// A group accepts rules, and its entries may name their callers.
     pub rules: bool,
-    /// A group records which timeline its history belongs to, and an operator can accept the loss of
-    /// old rows.
+    /// A group records which fork (timeline) of the cluster its history belongs to, and an operator can
+    /// accept the loss of old rows.
     pub origins: bool,
     /// A node may have another number of cores than the other nodes.
     pub own_cores: bool,
@@ -99,7 +102,8 @@ pub struct Features {
     pub pools: bool,
     /// Ledgers can be reassigned to other groups, and groups can be split.
     pub directory: bool,
-    /// Rules have all kinds of totals, and no operation gets around them.
+    /// Rules can use every kind of limit on a customer's running total, and no operation bypasses the
+    /// rules.
     pub strict_rules: bool,
     /// Events that wait for a transaction are served first come, first served.
     pub fair_waiting: bool,
@@ -107,9 +111,11 @@ pub struct Features {
     pub sessionless_chains: bool,
     /// The id of a new account is checked against all groups of the cluster.
     pub unique_account_ids: bool,
-    /// The deciding group of a transaction can vote last, and post its events without an intent.
+    /// The deciding group of a transaction can vote last, and post its events without preparing them
+    /// first.
     pub last_agent: bool,
-    /// A group does not validate a chain behind one of the same request that may get another attempt.
+    /// A group does not validate a linked chain while an earlier chain of the same request may still be
+    /// retried.
     pub ordered_restarts: bool,
 }
 

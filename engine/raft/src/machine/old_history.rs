@@ -1,13 +1,13 @@
 //! The interface through which a state machine keeps its old history outside of memory.
 //!
-//! *Old history* is the part of the state below the *horizon*, which a log entry moves. Applying an
-//! entry never reads it. The leader looks up what a request may need beforehand, and proposes the
-//! result directly before the request, as entries of *prefetched rows*.
+//! *Old history* is the part of the state below the *horizon*, a boundary that is moved by a log entry.
+//! Applying an entry never reads old history. The leader looks up beforehand what a request may need,
+//! and proposes the result directly before the request, as entries of *prefetched rows*.
 //!
 //! The state machine performs no I/O. It gives file commands ([`FileOrder`]) to its owner, which
-//! executes them and returns the answers. A file is identified by a number. Those below [`INDEX_FILES`]
-//! are the numbers of chapters, and the others belong to files that the state machine derives from
-//! them.
+//! executes them and returns the answers. A file is identified by a number. Numbers below
+//! [`INDEX_FILES`] belong to *chapters* (immutable files of finished state), and the others to files
+//! that the state machine derives from chapters.
 
 use core::fmt;
 
@@ -126,7 +126,8 @@ pub struct Conditions {
     /// The bytes that the store's scrub may read per `store_scrub_every`.
     #[doc(hidden)]
     pub store_scrub_bytes: u64,
-    /// The cluster's number, if this group's history must get a timeline of its own in that cluster.
+    /// The cluster's number, if the group must record that its history begins a new fork (timeline) in
+    /// that cluster.
     #[doc(hidden)]
     pub origin_in: Option<u64>,
 }
@@ -208,10 +209,10 @@ pub struct Report {
     pub files_repaired: u64,
     /// The number of a file of which no source has an intact copy.
     pub lost_file: Option<u64>,
-    /// True while the indexes lag so far behind that their work should have priority.
+    /// True while the indexes of old history lag so far behind that building them should have priority.
     pub is_late: bool,
-    /// True while some old history is neither on this node's disk nor known to be in the store, so that
-    /// the replica cannot replace another.
+    /// True while some old history is neither on this node's disk nor known to be in the object store.
+    /// This replica then cannot take the place of another replica.
     pub lacks_rows: bool,
     /// True if the replica has indexed all of its old history, and its disk has what it should.
     pub is_complete: bool,
@@ -229,8 +230,8 @@ pub struct Report {
     /// The number of rows whose loss an operator has accepted.
     #[doc(hidden)]
     pub rows_given_up: u64,
-    /// The number of the cluster in which the history's timeline began, and the time at which it began.
-    /// That time distinguishes the timeline from every other one of a cluster with the same number.
+    /// The number of the cluster in which this fork (timeline) of the history began, and the time at
+    /// which it began. The time distinguishes it from other forks with the same cluster number.
     #[doc(hidden)]
     pub origin: Option<(u64, u64)>,
 }

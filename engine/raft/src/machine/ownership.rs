@@ -1,8 +1,10 @@
-//! The interface of a state machine whose keys can be reassigned to other groups.
+//! The interface of a state machine whose keys can be reassigned to other groups. The *directory* is
+//! the versioned map from keys to groups.
 
 use crate::ids::Index;
 
-/// The session number that marks a read's request number as a version of the directory. No session has it.
+/// If a read's request number has this value in its upper half, its lower half is a version of the
+/// directory. The upper half is otherwise a session number, and no session has this one.
 const VERSIONED: u64 = 0xFFFF_D1EC;
 
 /// The only operation by which a state machine may split its group.
@@ -40,9 +42,10 @@ pub struct Split {
     pub child: u64,
     /// The timestamp of the parent's entry that has made the split.
     pub time: u64,
-    /// The number of the first chapter that the child stores under its own name.
+    /// The number of the first chapter (immutable file of history) that the child stores under its own
+    /// name, and does not share with its parent.
     pub first_chapter: u64,
-    /// The number of the volumes of height 1 that cover the chapters before that one.
+    /// The number of lowest-level index volumes that cover the chapters before `first_chapter`.
     pub volumes: u64,
 }
 
@@ -52,8 +55,8 @@ pub const fn read_number(version: u32) -> u64 {
     VERSIONED << 32 | version as u64
 }
 
-/// Returns whether a read with this request number was routed by another version than its group has. Its
-/// sender would then miss some keys, or get them from two groups.
+/// Returns whether a read with this request number was routed by a version of the directory that
+/// differs from its group's. Its sender would then miss some keys, or get them from two groups.
 #[must_use]
 pub fn is_misrouted(number: u64, ownership: Option<&dyn Ownership>) -> bool {
     let version = ownership.map_or(0, Ownership::version);

@@ -186,8 +186,8 @@ pub trait StateMachine {
         true
     }
 
-    /// Returns true if these events of an operation have to wait for unfinished work to end. Like
-    /// [`StateMachine::has_room`], it depends on the log alone.
+    /// Returns true if these events of an operation have to wait for unfinished work, such as a
+    /// prepared cross-group transaction. Like [`StateMachine::has_room`], it depends on the log alone.
     fn is_held(&self, operation: u8, events: &[u8]) -> bool {
         let _ = (operation, events);
         false
@@ -213,7 +213,7 @@ pub trait StateMachine {
     /// Returns whether a request with this operation must name its caller; see [`crate::caller`]. The
     /// result must depend only on the log, and never change back to false. A state machine that may
     /// ever need a name must always return true for [`crate::caller::NAMED`], so that no client can
-    /// name itself.
+    /// supply a name of its own choice.
     ///
     /// Applying an entry that needs a name and has none must change nothing. Its client must send the
     /// request again.
@@ -222,8 +222,9 @@ pub trait StateMachine {
         false
     }
 
-    /// Applies a command as [`StateMachine::apply`] does if the command names this caller. A wrapper
-    /// uses it to pass parts of a payload on without copying them.
+    /// Acts as [`StateMachine::apply`] for a command whose caller is passed separately, and not within
+    /// the payload. A wrapping state machine uses it to pass parts of a payload on without copying
+    /// them.
     fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
         let _ = caller;
         self.apply(command, reply);
@@ -312,9 +313,10 @@ pub trait StateMachine {
         false
     }
 
-    /// Returns how far a leader with an object store must upload the group's log without waiting for
-    /// its truncation. The barrier need not survive a restart, because whoever waits for the upload
-    /// sets another. The method is called often and must be as cheap as reading a counter.
+    /// Returns the backup barrier, up to which a leader must upload the group's log to the object store
+    /// without waiting for the log's truncation. The barrier need not survive a restart, because
+    /// whoever waits for the upload sets another. The method is called often and must be as cheap as
+    /// reading a counter.
     fn backup_mark(&self) -> Option<BackupMark> {
         None
     }
@@ -485,7 +487,8 @@ pub trait StateMachine {
         self.fullest_table().into_iter().for_each(each);
     }
 
-    /// Returns what the group has received or given away, unless it still has exactly its first keys.
+    /// Returns the record of the keys that were reassigned to or from this group, or `None` if it still
+    /// has exactly its initial keys.
     #[doc(hidden)]
     fn ownership(&self) -> Option<&dyn Ownership> {
         None

@@ -3,8 +3,8 @@
 //! The aims are, in this order:
 //!
 //! 1. A group's voters are at as many sites as possible, and evenly spread over those.
-//! 2. All nodes have equally many copies.
-//! 3. Few copies move. A result that is passed in again stays as it is.
+//! 2. All nodes hold equally many replicas (copies) of groups.
+//! 3. Few copies move. If a result is used as the next input, nothing moves.
 //! 4. All nodes are the preferred leaders of equally many groups.
 
 use std::collections::BTreeSet;
@@ -22,8 +22,8 @@ pub struct Candidate<'a> {
     pub is_up: bool,
 }
 
-/// Returns `copies` voters for each group, with its preferred leader first. `present` has the voters
-/// until now, which may include nodes that are no candidates. Unless `rebalances` is true, only the
+/// Returns `copies` voters for each group, with its preferred leader first. `present` has the current
+/// voters, which may include nodes that are not in `candidates`. Unless `rebalances` is true, only the
 /// groups with too many or too few voters change.
 ///
 /// # Panics
@@ -52,13 +52,13 @@ pub fn spread(
     plan.voters.iter().map(ids).collect()
 }
 
-/// The voters so far. A node is its position among the candidates.
+/// The voters that have been chosen so far. A node is identified by its index in `candidates`.
 struct Plan<'a> {
     candidates: &'a [Candidate<'a>],
     present: Vec<Vec<usize>>,
     voters: Vec<Vec<usize>>,
-    /// The groups of each node. The flag is true if the node has the group already, so that those
-    /// which it would have to fetch come first.
+    /// The groups that are assigned to each node. The flag is true if the node already stores the
+    /// group. Groups that it would have to fetch thus sort first, and are moved first.
     groups: Vec<BTreeSet<(bool, usize)>>,
     /// The group at which the next search for a move begins, so that the searches do not all pass
     /// over the same groups.
@@ -169,7 +169,8 @@ impl<'a> Plan<'a> {
         found.is_some()
     }
 
-    /// Returns a group whose copy can move between two nodes without joining more voters at one site.
+    /// Returns a group whose copy can move from `from` to `to` without concentrating more of its voters
+    /// at one site.
     fn movable(&self, from: usize, to: usize) -> Option<usize> {
         let (all, cursor) = (&self.groups[from], self.cursor);
         let from_cursor = |is_present| {
