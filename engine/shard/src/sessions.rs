@@ -19,12 +19,12 @@
 //! both from the session's first request.
 //!
 //! - A group executes each request number at most once, and repeats its reply byte for byte.
-//! - An evicted session is never mistaken for a new one. Up to the highest evicted session number
-//!   of a client identity, a group serves only the sessions that it still remembers.
+//! - An evicted session is never mistaken for a new one. A group refuses an unknown session unless its
+//!   number is above the highest one evicted for its client identity.
 //! - A request from a gateway's client is executed only if the tables have capacity for all its
 //!   events, because those clients know no status for a full table.
 //! - A request is not executed while the inner state machine says that its events must wait for
-//!   unfinished work. The client retries it later.
+//!   unfinished work, such as an open cross-group transaction. The client retries it later.
 //! - In a group whose requests carry their callers' names, a session that belongs to a
 //!   certificate's holder cannot be used by any other client.
 //! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
@@ -64,8 +64,8 @@ use crate::sessions::table::{Asked, Found, Table};
 pub struct Once {
     /// The operation's number, which the inner state machine must not use.
     pub operation: u8,
-    /// A second number for the same operation, which is used when the session's client identity
-    /// follows the batches in the body.
+    /// An alternative number for the same operation. It signals that the body ends with the session's
+    /// client identity, after the batches.
     pub told: u8,
     /// The operation that the inner state machine executes for each batch.
     pub inner: u8,
@@ -115,8 +115,8 @@ pub fn number(session: u32, request: u32) -> u64 {
     u64::from(session) << 32 | u64::from(request)
 }
 
-/// Splits a reply into its results, its trailing `Verdict` and the outcome in that. Returns `None`
-/// if the trailer is missing or has another outcome than those of `Outcome`.
+/// Splits a reply into its results, its trailing `Verdict`, and that verdict's outcome. Returns `None`
+/// if the trailer is missing or its outcome is not a value of `Outcome`.
 #[must_use]
 pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
     let (body, verdict) = Verdict::read_from_suffix(reply).ok()?;
@@ -134,8 +134,8 @@ pub fn verdict(reply: &[u8]) -> Option<(&[u8], Verdict, Outcome)> {
 /// nor remembered, and may be retried.
 const NO_ROOM: u32 = 4;
 
-/// The value that replaces an [`Outcome`] when a request needs keys that the group has given away. It
-/// is remembered like a reply, so that no other copy of the request is executed.
+/// The value that replaces an [`Outcome`] when a request needs data that a split has moved to another
+/// group. It is remembered like a reply, so that this group executes no retry of the request.
 const MOVED: u32 = 5;
 
 /// Returns whether this reply to a [`Once`] says that the group will never execute the request.
@@ -282,8 +282,8 @@ impl<M: StateMachine> Sessions<M> {
         Features::of(self.level()).certified_sessions
     }
 
-    /// Returns a session's request with the sender's true client identity in it, or `None` if the
-    /// request has that identity or needs none.
+    /// Rewrites a session's request to carry `origin`, the sender's true client identity. Returns
+    /// `None` if the request already has that identity or needs none.
     fn with_origin(&self, origin: u32, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
         if operation == REGISTER {
             let is_valid = self.admit(operation, payload).is_ok();
@@ -563,9 +563,9 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn take_sites(&mut self) -> u8 {
-        // For a retry it is unknown which rules the original request matched, so demand the most
-        // sites that any rule does. The original entry precedes this one, so a site that has this
-        // entry has the original too.
+        // A rule may demand copies at several sites before the reply. For a retry it is unknown which
+        // rules the original request matched, so demand the most sites that any rule does. The original
+        // entry precedes this one, so a site that has this entry has the original too.
         let repeated = std::mem::take(&mut self.has_repeated).then(|| self.inner.residency());
         let most = repeated.flatten().map_or(0, Residency::sites_max);
         self.inner.take_sites().max(most)

@@ -67,15 +67,15 @@ pub struct Setup {
     pub core: u16,
     /// The number of cores of this node.
     pub cores: u16,
-    /// The cluster's nodes, including this one, in the order of the layout. A running shard updates
-    /// its own copy when the membership changes, and `founders` then counts the nodes that may
-    /// lead.
+    /// The cluster's nodes, including this one, in the order in which the cluster's layout lists them.
+    /// When the membership changes, a running shard updates this list in its own `Setup`, and
+    /// `founders` then counts the nodes that may lead.
     pub nodes: Vec<NodeId>,
     /// The number of nodes at the front of `nodes` that are the initial voters of every group. The
     /// others are spares until a group's configuration names them.
     pub founders: usize,
-    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of this node. A running shard
-    /// raises it in its own copy when it gets a group that was split off another.
+    /// The number of groups in the cluster. Group `g` runs on core `g % cores` of this node. A running
+    /// shard raises the number in its own `Setup` when a split adds a group to the shard.
     pub groups: u64,
     /// The time in nanoseconds without a message from the leader's node after which a follower
     /// starts an election.

@@ -254,7 +254,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             if written.seq != UNASKED {
                 replica.raft.persisted(written.seq, now);
             }
-            // The watermark must be updated before an acknowledgement of the write is sent.
+            // Record the write in the watermarks file beside the log before it is acknowledged.
             replica.mark(written.slot, &mut self.io.wal);
             decide::carry(replica, written.slot, &mut self.shared.turn, now);
         }
@@ -313,8 +313,8 @@ fn decide_all(
         }
         let is_crowded = snapshot_bytes > 0 && replica.is_crowded(snapshot_bytes);
         if is_crowded && leads && !expects_space {
-            // No chapter is making progress that would free memory, so the clients get an error
-            // instead of waiting.
+            // Only writing state to chapter files frees memory, and that makes no progress. So the
+            // clients get an error instead of waiting.
             turn.waiting.forget(&replica.waiting);
             decide::refuse(replica, &mut turn.replies, Status::Busy);
         }

@@ -1,4 +1,5 @@
 //! Writes and verifies the snapshots and chapters of groups, and transfers them between nodes.
+//! A *chapter* is an immutable file with a finished part of a group's state.
 
 pub(crate) mod chapter_scrub;
 pub(crate) mod fetch;

@@ -9,8 +9,9 @@
 //! - Entries that the snapshot covers are not applied again, but stay in the log for lagging
 //!   followers.
 //! - A group that lost a record keeps the entries before the loss, and counts as damaged.
-//! - A log that does not continue from the state is *adrift*. Its entries are dropped, and the
-//!   group counts as damaged until a leader has sent them again. Terms and votes are never dropped.
+//! - A log that does not continue from the state machine's last applied entry is *adrift*. Its entries
+//!   are dropped, and the group counts as damaged until a leader has sent them again. Terms and votes
+//!   are never dropped.
 
 mod ending;
 mod error;
@@ -65,7 +66,7 @@ pub struct Recovering<M> {
     /// The newest configuration among the entries that are ignored because they follow a lost
     /// entry.
     pub(crate) behind_loss: Option<Membership>,
-    /// True if the entries in the log do not continue from the state.
+    /// True if the entries in the log do not continue from the state machine's last applied entry.
     is_adrift: bool,
     /// True if an entry that was already applied appears again later in the log, as after a
     /// snapshot installation. The group's log must then be replayed a second time.
@@ -90,8 +91,8 @@ pub struct Recovering<M> {
     is_void: bool,
     /// True if the group's last record says that the replica has given up its data.
     pub(crate) is_vacant: bool,
-    /// True if the watermarks had a newer term or vote than the log, which must therefore be
-    /// written to the log again.
+    /// True if the watermarks file beside the log had a newer term or vote than the log. The term and
+    /// vote must then be written to the log again.
     pub(crate) is_restated: bool,
     /// The index up to which the log's entries may differ from the committed ones and must be
     /// discarded. Either a snapshot from a peer replaced them, or the entries that superseded them

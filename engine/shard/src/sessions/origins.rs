@@ -1,5 +1,5 @@
-//! The client identities (`origin` in the code) of sessions, among which a group shares its table
-//! of sessions fairly.
+//! Client identities (`origin` in the code), which say whom a session belongs to. A group divides its
+//! session table fairly among them.
 //!
 //! | identity | whom the session belongs to |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | `0xF` and 28 bits of a hash | the holder of a certificate, or a local user, at a gateway |
 //! | any other | the network address of a gateway's client |
 //!
-//! No connection comes from an IPv4 address that begins with `0xE` or `0xF`, because those are
-//! multicast and reserved addresses.
+//! The hashed identities cannot collide with a client's IPv4 address, because addresses that begin with
+//! `0xE` or `0xF` are multicast or reserved.
 
 use std::fmt::Display;
 use std::io::{Cursor, Write};
@@ -47,8 +47,8 @@ pub(crate) const fn is_of_ledger_client(origin: u32) -> bool {
 }
 
 /// Returns whether a session with this client identity certainly belongs to another client than the
-/// caller. A gateway's client identity may also be that of a local user, whose requests come from
-/// [`Caller::LOCAL`].
+/// caller. That is never certain for a gateway's session if the caller is [`Caller::LOCAL`], because
+/// all local users share that name.
 pub(crate) fn is_anothers(origin: u32, caller: &Caller) -> bool {
     let is_named = is_of_ledger_client(origin)
         || origin & !HASH == OF_GATEWAY_CLIENT && *caller != Caller::LOCAL;

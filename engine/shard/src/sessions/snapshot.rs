@@ -5,7 +5,7 @@
 //!
 //! - Two replicas at the same index write the same bytes.
 //! - The older versions can still be read. Version 1 has no client identities, and version 2 has a
-//!   single eviction floor for all client identities.
+//!   single eviction floor (highest evicted session number) for all of them.
 //! - Every length is checked against its limit before memory is allocated for it.
 
 use std::collections::BTreeMap;

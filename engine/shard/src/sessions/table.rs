@@ -377,7 +377,8 @@ impl Table {
         for entry in &self.entries {
             *counts.entry(entry.origin).or_default() += 1;
         }
-        // An index beyond the present one is from the log of the group that this one was split off.
+        // A `used_at` beyond the present index comes from the parent group's log before a split, so
+        // such a session counts as older than the others.
         let rank = |entry: &Entry| {
             (
                 Reverse(counts[&entry.origin]),

@@ -1,7 +1,8 @@
 //! Administrative operations, which transfer leadership, change members or quorums, or stop the
 //! core.
 //!
-//! - They are called between two turns, and the resulting messages are sent in the next turn.
+//! - They are called between two turns of the event loop, and the resulting messages are sent in the
+//!   next turn.
 //! - Raft validates every request. An unsafe request is refused and changes nothing.
 
 use net::transport::Transport;
@@ -69,8 +70,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             .unwrap_or(Err(unknown()))
     }
 
-    /// Proposes a target configuration for a group. Does nothing unless this node leads the group,
-    /// no other change is in progress, and a quorum of the voters supports the target's level.
+    /// Proposes a target configuration for a group. Does nothing unless this node leads the group, no
+    /// other change is in progress, and a quorum of the voters supports the target's format level.
     ///
     /// # Errors
     /// If the target is invalid, so that repeating the call would not help.
@@ -79,7 +80,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             .propose_target(&mut self.shared, group, target, None, now)
     }
 
-    /// Acts as [`Shard::order`] with the group's part of an assignment.
+    /// Acts as [`Shard::order`], but takes the group's target configuration from an assignment of
+    /// groups to nodes.
     ///
     /// # Errors
     /// The same as for [`Shard::order`].

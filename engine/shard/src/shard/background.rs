@@ -1,5 +1,5 @@
-//! Schedules the background work of a turn, such as truncation, serving and fetching files,
-//! snapshots, chapters and sealing.
+//! Schedules the background work in each turn of the event loop, such as truncation, serving and
+//! fetching files, sealing, and writing snapshots and chapters (immutable files of state).
 
 mod prefetches;
 
@@ -68,7 +68,8 @@ impl Background {
         let archived_reads = archived_log.advance_reads(context, &mut slice, now);
         let is_installing = !snapshots.fetches.is_empty();
         if archived_log.is_backing_up() {
-            // A long snapshot would otherwise use up every turn's budget, and delay the backup.
+            // Give sealing for the backup half of the budget first. A long snapshot would otherwise use
+            // up every turn's budget, and delay the backup.
             let mut half = slice.take_half(now());
             archived_log.seal(context, &mut half, is_installing, now);
             slice.bytes += half.bytes;
@@ -97,8 +98,8 @@ impl Background {
         turn.look_at_log || io.wal.segments().0 != self.log_space.seen_segments
     }
 
-    /// Returns this turn's budget for background work, and informs the archive whether its files
-    /// are urgent.
+    /// Returns this turn's budget for background work, and tells the local file archive whether its
+    /// writes are urgent.
     ///
     /// The budget is minimal during a short burst of requests, and is a share of the turn's
     /// duration under sustained load. It is larger when memory or the log is short of space, and when
@@ -111,7 +112,7 @@ impl Background {
         now: Time,
     ) -> Slice {
         let spent = now.since(began);
-        // Chapters get more time as the state that waits for them approaches its memory limit.
+        // Writing chapter files gets more time as the unwritten state approaches its memory limit.
         let snapshot_bytes = context.turn.write_queue.snapshot_bytes;
         let slot = self.snapshots.maintenance.first_in_progress();
         let replica = slot.map(|slot| &context.groups[slot]);

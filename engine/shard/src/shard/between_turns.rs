@@ -1,4 +1,4 @@
-//! The methods with which the driver inspects a shard between two turns.
+//! The methods with which the driver inspects a shard between two turns of its event loop.
 
 use net::transport::Transport;
 use raft::ids::{GroupId, Index, NodeId, Time};
@@ -225,8 +225,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         })
     }
 
-    /// Returns the number of nodes that have each group, if that is fewer than all. It changes only when
-    /// [`Shard::take_nodes`] has news.
+    /// Returns the number of nodes that store each group, if that is fewer than all. It changes only
+    /// when [`Shard::take_nodes`] reports a change.
     #[doc(hidden)]
     #[must_use]
     pub const fn copies(&self) -> Option<u8> {

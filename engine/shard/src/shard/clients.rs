@@ -151,7 +151,7 @@ impl Clients {
         }
     }
 
-    /// Gives the reads their share of the turn that started at `began`.
+    /// Gives the reads their share of the event-loop turn that started at `began`.
     pub(super) fn read(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
@@ -186,8 +186,8 @@ impl Clients {
         NextRun::Again
     }
 
-    /// Frees memory for another report or reply with log entries, by disconnecting the clients that
-    /// have left such replies unread for the longest time.
+    /// Frees memory for the next status report or reply with log entries, by disconnecting the clients
+    /// that have left such replies unread for the longest time.
     pub(super) fn limit_unsent(
         &mut self,
         turn: &mut Turn,

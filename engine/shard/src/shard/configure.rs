@@ -1,4 +1,5 @@
-//! The methods with which the driver configures a shard, before its first turn or between two turns.
+//! The methods with which the driver configures a shard, before the first turn of its event loop or
+//! between two turns.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -36,7 +37,8 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.status_annex = Some(annex);
     }
 
-    /// Sets the callback whose encoded histograms follow the core's own in an inspection.
+    /// Sets the callback that encodes further histograms, which follow the core's own in the reply to a
+    /// request for histograms.
     #[doc(hidden)]
     pub fn set_other_histograms(&mut self, encode: crate::metrics::StatusAnnex) {
         self.shared.metrics.other_histograms = Some(encode);
@@ -122,9 +124,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.disk_loss.comparisons.set_aside = Some(set_aside);
     }
 
-    /// Sets the function that makes a group's empty state machine, which replaces that of a group that
-    /// has moved to other nodes.
-    /// All cores of a node need the same `skipped_splits`, through which they tell each other of the splits that a snapshot has skipped.
+    /// Sets the function that creates an empty state machine, which a replica needs when its group
+    /// moves to other nodes or is new. All cores of a node must share one `skipped_splits`, through
+    /// which they tell each other of group splits that a replica skipped by installing a snapshot.
     #[doc(hidden)]
     pub fn make_machines_with(
         &mut self,
@@ -135,9 +137,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.copies.make_machine = Some(Box::new(make));
     }
 
-    /// Makes the empty replicas vacant, in a cluster whose groups live on some of the nodes. Call it before
-    /// the first turn. On a founder's new disk they would otherwise act on the founding configuration, which
-    /// no leader corrects in a group that the node has left.
+    /// Marks the empty replicas as vacant (not members), in a cluster where only some nodes store each
+    /// group. Call it before the first turn. A founding node with a new disk would otherwise act as a
+    /// voter of the initial configuration, and no leader would correct that in the groups that the node
+    /// has left.
     #[doc(hidden)]
     pub fn await_announcements(&mut self, now: Time) {
         vacating::vacate_empty(&mut self.shared.context(&mut self.io), now);

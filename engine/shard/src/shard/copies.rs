@@ -12,11 +12,12 @@ use self::vacating::Vacating;
 /// Makes the empty state machine of a group.
 pub(crate) type MakeMachine<M> = Box<dyn FnMut(GroupId) -> M>;
 
-/// One shard's state for groups that live on some of the nodes.
+/// One shard's state for a cluster in which only some of the nodes store each group.
 pub(crate) struct Copies<M> {
     pub(super) announcer: Announcer,
     pub(super) vacating: Vacating,
-    /// Without this function, a replica keeps its data when its group has left.
+    /// Creates the empty state machine for a replica whose group has moved to other nodes. If it is
+    /// `None`, such a replica keeps its data.
     pub(super) make_machine: Option<MakeMachine<M>>,
 }
 

@@ -1,4 +1,4 @@
-//! Passes the messages in a peer's envelope to the groups' Raft instances.
+//! Passes the messages in a peer's envelope (a batch of messages) to the groups' Raft instances.
 
 use net::envelope::{Envelope, GroupMessage};
 use net::transport::{ConnectionId, Frame};
@@ -94,7 +94,8 @@ fn step(
     let must_compare = era::is_later(message.term, last_term)
         && !comparisons.may_follow(shared, wal, from, slot, message);
     let replica = &mut shared.groups[slot];
-    // A group that has not received the pool yet is never announced, and has all nodes as members.
+    // A group whose configuration has no pool of nodes yet has all nodes as members, and its leader
+    // sends no announcements. A vacant replica therefore rejoins as soon as that leader sends it data.
     if replica.is_vacant()
         && replica.announced.is_none()
         && matches!(message.body, Body::Append(_) | Body::Snapshot { .. })

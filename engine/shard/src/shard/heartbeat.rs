@@ -185,8 +185,8 @@ fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: b
 /// Evicts applied and durable entries from memory if the transport has run out of receive
 /// buffers.
 ///
-/// An entry in a window pins the entire buffer in which it arrived, which may be many times its
-/// size. With no buffer free, no newer entry could arrive to evict it.
+/// An entry that is kept in memory pins the entire buffer in which it arrived, which may be many times
+/// its size. With no buffer free, no newer entry could arrive to evict it.
 fn free_receive_buffers(
     groups: &mut Groups<impl StateMachine>,
     turn: &mut Turn,

@@ -47,8 +47,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     fn event(&mut self, event: Event, now: Time, clock: &AgreedClock<'_, impl Clock>) {
-        // Envelopes and sent replies alone do not need a full turn. An envelope may be only a
-        // heartbeat, and a sent reply is only measured.
+        // A peer's envelope or the report of a sent reply does not by itself need a full turn of the
+        // event loop. The envelope may hold only a heartbeat, and the sent reply is only measured.
         self.shared.turn.activity.has_news |= match &event {
             Event::Received(_, frame) => frame.kind != Kind::ENVELOPE,
             Event::Opened(..) | Event::Closed(_) => true,
@@ -201,8 +201,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return true;
         }
         if positions.record_reply(shared, comparisons, &mut io.wal, head, bulk, now) {
-            // A founding node learns here that it has its original disk, in time to set the level
-            // of its groups' first entries.
+            // A founding node learns here that it has its original disk, in time to set the format
+            // level of its groups' first entries.
             if !positions.is_sure() {
                 (self.members).look_at_levels(shared, positions, &mut io.as_dyn());
             }

@@ -346,7 +346,8 @@ fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
     targets.max_by_key(|target| target.number)
 }
 
-/// Returns the newest pool that any of these groups has committed.
+/// Returns the newest pool (the nodes over which the groups are spread) that any of these groups has
+/// committed.
 fn newest_pool<M>(replicas: &[Replica<M>]) -> Option<&Pool> {
     let pools = replicas.iter().flat_map(|replica| {
         let announced = replica
@@ -362,7 +363,7 @@ fn newest_pool<M>(replicas: &[Replica<M>]) -> Option<&Pool> {
     pools.max_by_key(|pool| pool.cluster.number)
 }
 
-/// Returns the newest target that lists all nodes of the cluster.
+/// Returns the newest target configuration that lists all nodes of the cluster.
 fn cluster_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
     let of_pool = newest_pool(replicas).map(|pool| &pool.cluster);
     of_pool.or_else(|| newest_target(replicas))

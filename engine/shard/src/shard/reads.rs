@@ -22,20 +22,21 @@ use crate::shard::reads::queues::Reads;
 use crate::shard::shared_state::SharedState;
 use crate::turn::Turn;
 
-/// The group number of a request that queries whether a read is in progress; see [`about`].
+/// The pseudo-group number of a request that asks whether a read is in progress; see [`about`].
 pub const PROBE: u64 = CORE - 1;
-/// The group number of a request that ends a read; see [`about`].
+/// The pseudo-group number of a request that cancels a read; see [`about`].
 pub const CANCEL: u64 = CORE - 2;
-/// The group number of a gateway's request about a read lease; see [`claims`].
+/// The pseudo-group number of a gateway's request about a read lease, which is the right to execute a
+/// read that several gateways received; see [`claims`].
 pub const CLAIM: u64 = CORE - 3;
 /// The body of the reply to [`PROBE`] or [`CANCEL`] if the read was in progress. Otherwise it is empty.
 pub const IN_PROGRESS: &[u8] = &[1];
 
-/// Returns the head of a request with this id to the group [`PROBE`] or [`CANCEL`], which concerns
-/// the request `read` on the same connection. It has no body.
+/// Returns the head of a request that probes or cancels the request `read` on the same connection.
+/// `group` is [`PROBE`] or [`CANCEL`], and `id` is the new request's id. The request has no body.
 ///
-/// It repeats the read's operation, so it needs the same rights. Older versions refuse it because
-/// they do not know the group.
+/// The request repeats the read's operation, so it needs the same rights. Older versions refuse it as
+/// addressed to an unknown group.
 #[must_use]
 pub const fn about(read: &RequestHead, group: u64, id: u64) -> RequestHead {
     RequestHead {

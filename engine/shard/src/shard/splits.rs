@@ -6,8 +6,9 @@
 //! peers report the group, and no offer comes         --> a replica that has lost its votes, and is repaired
 //! ```
 //!
-//! Peers report a group only after it has committed an entry. Otherwise they could turn the replicas that it
-//! needs for its first election into damaged ones. An operator who accepts a loss in the group overrides that.
+//! Peers report a new group only after it has committed an entry. A replica that is created from such a
+//! report cannot vote, so an earlier report could prevent the group's first election. The exception is
+//! a group in which an operator has accepted a loss of data.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,7 +34,8 @@ use crate::shard::shared_state::SharedState;
 use crate::snapshot::{Snapshots, restoring};
 use crate::turn::decide;
 
-/// The time for which a core waits for its own node's offer of a group that runs on other nodes already.
+/// The time for which a core waits for the parent group's local replica to offer its files, once peers
+/// report that the new group is running.
 const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 
 /// Builds the replica of a new group from the founding configuration, an empty state machine and the inherited files.
@@ -42,7 +44,8 @@ type Build<M> = fn(&Setup, &Membership, GroupId, M, Option<Manifest>, usize, Tim
 /// One shard's knowledge of the groups that were added to the cluster.
 pub(crate) struct Splits<M> {
     build: Build<M>,
-    /// The groups whose splits this node has skipped, until their cores take them out. All cores share it.
+    /// The new groups whose split entries this node skipped by installing a snapshot. All cores share
+    /// the set, and each removes the groups that it runs.
     pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
     /// The groups that were added without files since the start, and have received nothing yet.
     empty: BTreeSet<u64>,
@@ -50,7 +53,8 @@ pub(crate) struct Splits<M> {
     pub(crate) accepted: u64,
     /// The number of groups that are known to have committed an entry, with the time at which that last rose.
     running: (u64, Time),
-    /// The numbers that were last sent on each connection to a peer.
+    /// The counts of known groups and of running groups that were last sent on each connection to a
+    /// peer.
     sent: FxHashMap<ConnectionId, (u64, u64)>,
     /// The number of groups that the peer on each connection has reported.
     received: FxHashMap<ConnectionId, u64>,
@@ -119,8 +123,8 @@ impl<M: StateMachine> Splits<M> {
         context.groups.replicas.len() > before
     }
 
-    /// Lets the groups that are being split hand their states down. Returns this core's groups whose splits
-    /// some core has skipped.
+    /// Lets the groups that are being split pass their states to the new groups. Returns this core's
+    /// new groups whose split entries some core has skipped by installing a snapshot.
     fn take_skipped<I: Interfaces>(
         &self,
         context: &mut Context<'_, I>,
@@ -176,7 +180,8 @@ impl<M: StateMachine> Splits<M> {
         }
     }
 
-    /// Handles a peer's report. The peer has dropped all earlier messages for the groups that it has added.
+    /// Handles a peer's report of how many groups it has. Replication restarts for the groups that the
+    /// peer has added, because it has dropped all earlier messages for them.
     pub(super) fn receive(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
@@ -245,7 +250,8 @@ fn add<I: Interfaces>(
     context.turn.timers.add_slot();
     context.turn.pulses.add_slot();
     replica.raft.tick(now, context.cluster.liveness_of(group));
-    // Payments wait for this group, and no earlier leader could be disturbed.
+    // The preferred leader campaigns at once, because payments wait for this group and it has no
+    // earlier leader to disturb.
     if replica
         .preferred_leaders(context.setup)
         .find(|node| replica.raft.membership().is_voter(*node))

@@ -1,4 +1,5 @@
-//! Describes the state of a shard to operators, as a status document, a report and troubles.
+//! Describes the state of a shard to operators, as a status document, a report of metrics, and a list
+//! of current problems (troubles).
 
 pub(super) mod condition;
 #[doc(hidden)]

@@ -1,5 +1,5 @@
-//! The chapter scrub, which rereads the chapters of a running node and replaces a corrupt one by a
-//! copy from a peer.
+//! The chapter scrub, which rereads a running node's chapters (immutable files of state) and replaces a
+//! corrupt one by a copy from a peer.
 //!
 //! ```text
 //! chapter read -> hash differs from the manifest -> reported -> copy fetched and durable
@@ -8,8 +8,8 @@
 //!
 //! - Chapters are verified when they are written or opened, but are then read in place until they
 //!   become old history. The scrub finds corruption that appears later.
-//! - It reads piece by piece on the archive's thread, at the rate of the log's scrub. It does not
-//!   run if that is turned off.
+//! - The scrub reads piece by piece on the file archive's thread, at the same rate as the log's scrub.
+//!   Turning off the log's scrub turns it off too.
 //! - A chapter has the same bytes on every replica, so a copy from any peer is accepted if its
 //!   length and hash match.
 //! - The group keeps running. A corrupt chapter that no peer can supply stays reported, and is

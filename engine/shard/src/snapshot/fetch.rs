@@ -1,5 +1,5 @@
-//! Fetches a snapshot and its chapters from a peer, for a replica that needs entries which its
-//! leader has truncated.
+//! Fetches a snapshot and its chapters (immutable files with finished parts of the state) from a peer,
+//! for a replica that needs entries which its leader has truncated.
 //!
 //! ```text
 //! manifest fetched -> missing files fetched and durable -> manifest durable
@@ -331,7 +331,7 @@ impl Snapshots {
             }
             at += 1;
         }
-        // The fetches that were set aside above go to the end of the queue.
+        // The fetches that have just yielded to other groups go to the end of the queue.
         list.append(&mut self.fetches.list);
         self.fetches.list = list;
         wants

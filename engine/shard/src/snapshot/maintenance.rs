@@ -1,4 +1,6 @@
-//! Writes chapters and snapshots in the background, so that the log can be truncated.
+//! Writes snapshots and chapters (immutable files with finished parts of the state) in the background,
+//! so that the log can be truncated. The files go to the *archive*, which is the core's local file
+//! store.
 //!
 //! ```text
 //! snapshot durable -> manifest durable -> base durable in the log
@@ -6,7 +8,8 @@
 //! ```
 //!
 //! - A crash between any two of these steps leaves either the older or the newer state intact.
-//! - The core writes one file at a time, in pieces, and spends a bounded share of each turn on it.
+//! - The core writes one file at a time, in pieces, and spends a bounded share of each event-loop turn
+//!   on it.
 //! - Chapters that a state machine hands over are written by the archive's thread in parallel, even
 //!   during a long snapshot.
 //! - A file that could not be written is started again from its first piece after a pause.
@@ -36,7 +39,8 @@ use crate::snapshot::shortages::Shortages;
 /// The kind and the metadata of a file that is being written.
 enum Content {
     Chapter(u64),
-    /// The offer to the group that was split off at this index, with the manifest of the offered snapshot.
+    /// The offer of this group's state to the new group that was split off at this index, with the
+    /// manifest of the offered snapshot.
     Inheritance(Index, Option<Manifest>),
     Snapshot {
         last: EntryId,

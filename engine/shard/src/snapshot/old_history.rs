@@ -1,9 +1,10 @@
-//! Carries out the commands with which state machines manage their old history
-//! ([`raft::old_history`]), through the archive, the store client and the peers.
+//! Carries out the commands with which state machines manage their old history ([`raft::old_history`]),
+//! which is the past rows that are not kept in memory. The commands go to the local file archive, the
+//! object store client and the peers.
 //!
 //! - Every command gets one answer, unless its state machine was restored meanwhile.
-//! - The files are named like chapters. Each one that is written is *retired* at once, which keeps
-//!   it readable but omits it from the archive's listing at startup.
+//! - The files are named like the chapter files of a snapshot. Each new file is *retired* at once,
+//!   which keeps it readable but omits it from the archive's listing at startup.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Finds and builds the replicas of the groups that splits have added, which no layout lists.
+//! Finds and builds the replicas of *later groups*, which were split off other groups and are therefore
+//! not in the cluster's initial layout.
 
 use raft::config::Damage;
 use raft::ids::{GroupId, Time};
@@ -25,7 +26,8 @@ pub(super) fn up_to(setup: &Setup, last: u64) -> impl Iterator<Item = GroupId> +
     net::placement::groups_of(setup.core, setup.cores, groups).map(GroupId)
 }
 
-/// Takes the files that were offered before the node stopped, and returns the names of all files.
+/// Adopts the files that split groups offered to their new groups before the node stopped, and returns
+/// the names of all files in the archive.
 pub(super) fn files_with_offers(
     archive: &mut dyn Archive,
 ) -> Result<Vec<(Name, u64)>, ArchiveError> {
@@ -40,8 +42,9 @@ pub(super) fn files_with_offers(
     Ok(files)
 }
 
-/// Returns whether a record can belong to a group that has begun with a snapshot. The first records of a
-/// founding group cannot, so a log of another layout is still noticed.
+/// Returns whether a record can belong to a group that was split off another, and thus began with a
+/// snapshot. A founding group's first records fail this test, so a log that was written under another
+/// cluster layout is still detected.
 pub(super) fn may_have(record: &Record<'_>) -> bool {
     let is_later = |state: HardStateRecord| state.base.is_some() || state.damage != Damage::None;
     match record.kind {
@@ -50,8 +53,9 @@ pub(super) fn may_have(record: &Record<'_>) -> bool {
     }
 }
 
-/// Gives a later group its first hard state, unless its log has one with a snapshot. Without the inherited
-/// snapshot, nothing shows that this node has not voted in the group before.
+/// Gives a split-off group its first hard state, unless the log already has one that names a snapshot.
+/// A replica without the snapshot inherited from the parent group counts as damaged, because this node
+/// may have voted in the group before.
 pub(super) fn found<M>(recovering: &mut Recovering<M>, manifest: Option<&Manifest>) {
     let hard_state = &mut recovering.hard_state;
     match manifest.filter(|manifest| manifest.last == FIRST_ENTRY) {

@@ -36,8 +36,9 @@ impl<M: StateMachine> Recovering<M> {
                 && !self.is_ambiguous
                 && !self.is_adrift
             {
-                // Without a usable watermark, the entries after a loss still show where the log
-                // ended, unless something was written since the loss was found.
+                // Without a usable watermark, the entries found beyond the damage still show where the
+                // log ended. That holds only if nothing has been written since the loss was first
+                // detected.
                 self.lost_end = self.shown_end;
             }
             return;
@@ -137,8 +138,9 @@ impl<M: StateMachine> Recovering<M> {
     /// Applies the operator's options. `is_rejoining` says that the disk may have forgotten votes,
     /// and `is_accepted` that lost entries count as never acknowledged.
     ///
-    /// `is_accepted` ignores the other replicas. A shard therefore passes false, and accepts a loss
-    /// only after it has compared its log with theirs.
+    /// `is_accepted` takes effect without checking whether other replicas still have the lost entries.
+    /// A shard therefore passes false, and accepts a loss only after it has compared its log with
+    /// theirs.
     pub fn is_told(&mut self, is_rejoining: bool, is_accepted: bool) {
         if is_rejoining {
             self.damage = Damage::Votes;

@@ -122,8 +122,8 @@ impl<M: StateMachine> Recovering<M> {
         self.recorded_end = has_end.then_some(EntryId { term, index });
         self.is_vacant = self.hard_state.damage == Damage::Votes && index == VACANT;
         if self.is_vacant {
-            // If the replica has returned since, its log begins again, and only a second replay can skip the
-            // entries up to here.
+            // The replica gave up its data here. If it has rejoined the group since, its log starts
+            // over after this record, and only a second replay can skip the earlier entries.
             self.is_doubtful = true;
             self.cut(self.applied.index.next());
             return Ok(());
@@ -133,8 +133,8 @@ impl<M: StateMachine> Recovering<M> {
                 (self.shown_end, self.shown_terms) = (None, ShownTerms::default());
             }
             if base.last.index > self.applied.index {
-                // The snapshot from a peer is ahead of the state, and the earlier entries in the
-                // log do not lead to it.
+                // The snapshot from a peer is ahead of the state machine, and the earlier entries in
+                // the log do not lead up to that snapshot.
                 self.drift();
                 return Ok(());
             }
@@ -233,7 +233,7 @@ impl<M: StateMachine> Recovering<M> {
     }
 
     /// Appends an entry's term to the replayed log, where it may supersede earlier entries. Returns
-    /// false if the entry does not continue from the state.
+    /// false if the entry does not continue from the state restored so far.
     fn attach(&mut self, id: EntryId) -> bool {
         let (index, begins) = (id.index, self.log.first_index());
         let is_next = index == self.applied.index.next();
@@ -299,7 +299,8 @@ impl<M: StateMachine> Recovering<M> {
         self.log.reset(begins);
     }
 
-    /// Discards the unapplied entries, and records that the log does not continue from the state.
+    /// Discards the unapplied entries, and records that the log does not continue from the last applied
+    /// entry.
     fn drift(&mut self) {
         let applied = self.applied;
         self.configurations.retain(|(at, _)| *at <= applied.index);

@@ -14,8 +14,8 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 
-/// Adds the caller's name to a request if the group requires it. Only a group with rules does, so
-/// this is also where a node refuses the request if those rules forbid the node's site.
+/// Adds the caller's name to a request if the group requires it, which only a group with rules does.
+/// Also refuses the request if those rules forbid this node's site.
 #[inline]
 pub(crate) fn name_caller(
     shared: &SharedState<impl StateMachine>,

@@ -1,4 +1,5 @@
-//! Keeps the requests of clients and auditors with certificates from affecting anybody else.
+//! Keeps the requests of certificate-authenticated clients and auditors (read-only users) from
+//! affecting anybody else.
 //!
 //! The transport has already checked that the holder's role may send the operation. This module
 //! deals with what the permitted operations could do beyond their purpose.
@@ -6,8 +7,8 @@
 //! - The state machine replaces what a request claims about its sender, such as the client identity
 //!   of its session or a timestamp that it has seen ([`StateMachine::confine`]).
 //! - A request gets "busy" while it needs a later timestamp than its sender is allowed to use yet.
-//! - An auditor's write is refused unless the state machine has made it harmless by replacing its
-//!   claims.
+//! - An auditor's write is refused, unless the state machine has made it harmless by replacing what it
+//!   claims about its sender.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.
 //! - A client's registrations and an auditor's writes are rate limited. Further ones get "busy".
 //!
@@ -41,8 +42,9 @@ const REGISTRATIONS: Rate = Rate {
     burst: 1_000,
     per_second: 100,
 };
-/// The entries that an auditor may cause per second on one core. On a core with many groups it is
-/// `ENTRIES_PER_GROUP` for each group instead, which is enough for one query over all of them.
+/// The number of log entries that an auditor's requests may append per second on one core. On a core
+/// with many groups it is `ENTRIES_PER_GROUP` for each group instead, which is enough for one query
+/// over all of them.
 const ENTRIES_PER_SECOND: u64 = 200;
 const ENTRIES_PER_GROUP: u64 = 4;
 /// The number of every auditor's session.

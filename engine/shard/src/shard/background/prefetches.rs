@@ -1,5 +1,5 @@
-//! Prefetches rows of old history in a turn, and wakes the prefetches and the reads that wait for
-//! pages.
+//! Prefetches rows of old history (past transfers that are not kept in memory), and wakes the
+//! prefetches and the reads that wait for its pages.
 
 use net::transport::Transport;
 use raft::ids::Time;

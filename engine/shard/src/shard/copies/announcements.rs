@@ -3,8 +3,8 @@
 //!
 //! - A group is announced once a second, and at the next heartbeat if its leader or its
 //!   configuration has changed. A peer gets each configuration only once on a connection.
-//! - While a group has no leader, its voters announce it, so that the members with new disks can take
-//!   part in accepting a loss.
+//! - While a group has no leader, its voters announce it. Members with new disks thus learn that they
+//!   belong to it, and can take part when an operator accepts a loss of data.
 //! - An announcement may come from a deposed leader or an outdated voter. It therefore never causes a
 //!   deletion by itself; see [`super::vacating`].
 
@@ -167,7 +167,8 @@ impl Announcer {
     }
 }
 
-/// Returns whether the replica leads a group with a pool, and knows which configuration is committed.
+/// Returns whether the replica leads a group that is placed on a pool of nodes, and knows which
+/// configuration is committed.
 fn may_announce<M>(replica: &Replica<M>) -> bool {
     let raft = &replica.raft;
     raft.role() == Role::Leader

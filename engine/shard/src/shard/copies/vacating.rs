@@ -5,10 +5,13 @@
 //! every voter confirms its copy -> vacant hard state durable -> log, state and files discarded
 //! ```
 //!
-//! - All voters must confirm within one round, and each only if it has the state, the old history and
-//!   the archived log. Until then this node may have the last copy of some of them, and serves it.
-//! - After a crash, the files that are left are confirmed and deleted again.
-//! - A replica does not return before its files are gone, because new files have the same names.
+//! - All voters must confirm their copies within one round of requests. A voter confirms only if it has
+//!   the state, the old history and the archived log. Until then this node may have the last copy of
+//!   some of that data, and keeps serving it.
+//! - If a crash leaves files behind, the voters must confirm their copies again before those files are
+//!   deleted.
+//! - A replica does not rejoin its group until its old files are deleted, because the new files would
+//!   have the same names.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +49,8 @@ enum Stage {
         generation: u64,
         awaited: Vec<NodeId>,
     },
-    /// The vacant hard state is being written, and the group's background work is ending.
+    /// The hard state that marks the replica as vacant (without data) is being written, and the group's
+    /// background work is ending.
     Recording,
     /// The files are being deleted.
     Deleting,
@@ -198,7 +202,8 @@ fn follow_announcement<I: Interfaces>(
     }
     let logged = (raft.last_known_id().term, raft.membership().generation());
     let is_outdated = (announced.term, announced.membership.generation()) < logged;
-    // A sole founder whose disk was formatted again has elected itself in a group that lives elsewhere.
+    // If the cluster's only founding node has its disk formatted again, it elects itself even in a
+    // group that has moved to other nodes. Such a leader must give way to the announcement.
     let is_refounded = raft.membership().target().is_none()
         && raft
             .membership()
@@ -210,7 +215,8 @@ fn follow_announcement<I: Interfaces>(
     } else {
         replica.presence = Presence::Outside;
         if raft.is_unconfirmed() || is_refounded {
-            // The members that could confirm this log may have left the cluster.
+            // Count the votes as lost, because the members that could confirm this log as complete may
+            // have left the cluster.
             raft.lose_votes(now);
         }
         // The entries that these reads wait for will not arrive.
@@ -304,7 +310,8 @@ fn record_vacancy<I: Interfaces>(context: &mut Context<'_, I>, slot: u32, now: T
     decide::carry(replica, slot, context.turn, now);
 }
 
-/// Returns whether the vacant hard state is durable, and no background work uses the group's files.
+/// Returns whether the hard state that marks the replica as vacant is durable, and no background work
+/// uses the group's files.
 fn is_quiet<I: Interfaces>(context: &Context<'_, I>, background: &Background, slot: u32) -> bool {
     !context.turn.write_queue.has_writes_of(slot)
         && !background
@@ -342,7 +349,8 @@ fn discard<I: Interfaces>(
     if !is_planted(Mutant::FilesLeftBehind) {
         context.io.archive.remove_group(now.0, group.0);
     }
-    // No such file exists. The completion shows that the group's files are gone.
+    // Delete a file that does not exist. The completion of this request shows that the preceding
+    // deletion of the group's files has finished.
     context.io.remove(manifest_name(group.0, Index(0)), now);
     context.turn.look_at_log = true;
 }

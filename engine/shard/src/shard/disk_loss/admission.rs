@@ -26,8 +26,8 @@ use crate::setup::Setup;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::shared_state::SharedState;
 
-/// The time for which a refused connection is reported as a trouble, in nanoseconds. A refused
-/// process retries about once a second.
+/// The time for which a refused connection is reported as a problem, in nanoseconds. A refused process
+/// retries about once a second.
 const REFUSAL_NS: u64 = 5_000_000_000;
 
 /// The connection attempts of a process that were refused because its node id is already in use.

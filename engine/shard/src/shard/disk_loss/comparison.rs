@@ -60,8 +60,8 @@ struct Comparison {
     /// True if the replica's data folder is a copy, and no member remembers a longer log of this
     /// node than the copy has.
     is_copy: bool,
-    /// A leader that was elected after an accepted loss, and its term. Its entries are dropped
-    /// until it has sent the summary of its log.
+    /// A leader that was elected after an operator accepted a loss of data, and its term. Its entries
+    /// are dropped until it has sent the summary of its log.
     new_leader: Option<(NodeId, Term)>,
     /// The time since which the replica is known to have committed entries that the group
     /// discarded.
@@ -86,7 +86,7 @@ pub(crate) struct Comparisons {
 }
 
 impl Comparisons {
-    /// Records that this node's operator accepts the loss of the replica's group.
+    /// Records that this node's operator accepts a loss of data in the group at `slot`.
     pub(crate) fn accept_loss(&mut self, slot: u32, now: Time) {
         self.open.entry(slot).or_default().acceptance = Some(Acceptance::local(now));
     }

@@ -23,9 +23,10 @@
 //!   reply and compare their logs.
 //! - Nodes send each other their log positions a few times a second, and record them in the
 //!   watermarks beside the log.
-//! - A node that changes its number of cores gets new logs. A peer keeps the positions of the node's
-//!   other logs too, and includes them in its replies. They reveal a folder from before the change,
-//!   and let a new log check its *predecessors*, from which it was copied.
+//! - A node that changes its number of cores gets new logs, copied from the old ones
+//!   (their *predecessors*). A peer remembers the positions of both, and includes them in its replies.
+//!   The node can thus detect a data folder from before the change, and check that the predecessors
+//!   were complete.
 
 mod found_log;
 pub(crate) mod position_marks;
@@ -75,8 +76,8 @@ const IS_YOUNG: u64 = 2;
 struct PeerPosition {
     node: NodeId,
     core: NodeCore,
-    /// The log position that the node last reported. This node's own record has a position only if
-    /// its disk is newer than the cluster.
+    /// The log position that the node last reported. In the record for this node itself, a position
+    /// only signifies that the disk is newer than the cluster.
     reported: Option<Position>,
     /// True once the peer has replied with the position that it remembers of this node's log.
     has_answered: bool,
@@ -122,8 +123,8 @@ impl PeerPosition {
 pub(crate) struct PeerPositions {
     trust: Trust,
     found: FoundLog,
-    /// The records, in the order of their watermarks. The first are those of the layout's nodes, each
-    /// with this core's number.
+    /// The records, in the order in which the watermarks file stores them. The list begins with one
+    /// record for each node of the initial layout, for the core with the same number as this one.
     peers: Vec<PeerPosition>,
     /// True once the replicas of all groups that this node has joined are known to be complete, and
     /// the watermarks were updated to record that.
@@ -309,8 +310,9 @@ impl PeerPositions {
         self.peers[index].reported.is_some()
     }
 
-    /// Rewrites all positions in the watermarks, because their indexes may have changed with the
-    /// restart. The predecessors come first, since they never change and must not be overwritten.
+    /// Rewrites all log positions in the watermarks file, because their indexes in it may have changed
+    /// with the restart. The positions of this log's predecessors come first, since they never change
+    /// and must not be overwritten.
     pub(super) fn store_positions(&self, setup: &Setup, wal: &mut dyn DynWal) {
         for (index, watermark) in self.found.predecessor_marks().enumerate() {
             wal.set_peer_watermark(index, &watermark);

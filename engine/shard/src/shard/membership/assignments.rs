@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::replica::Replica;
 
-/// The bytes that take the place of a target's number in a request with an assignment. No target has
-/// the number 0.
+/// The bytes that mark a request as an assignment of groups to nodes. They stand where other requests
+/// have the number of a target configuration, which is never 0.
 pub(super) const MARKER: [u8; 8] = [0; 8];
 
 /// Encodes the body of a request that applies `assignment` to the groups whose numbers are less than
@@ -22,20 +22,21 @@ pub fn assignment_body(below: u64, assignment: &Assignment) -> Vec<u8> {
     body
 }
 
-/// The voters of a group. Of two reports on one group, the greater is the newer.
+/// A report of a group's voters. Of two reports on one group, the newer one compares as greater.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupVoters {
     /// The generation of the committed configuration.
     pub generation: u64,
     /// The voters of that configuration.
     pub present: Vec<u32>,
-    /// The voters of its target, or the present ones if it has none.
+    /// The voters of the group's target configuration, or the present voters if it has no target.
     pub wanted: Vec<u32>,
     /// The number of voters that are needed both to elect a leader and to commit.
     pub needs: usize,
 }
 
-/// Returns the voters of the groups that have a copy here or no leader, each with the groups that share them.
+/// Returns each distinct set of voters with the groups that have it. Only groups that have a copy on
+/// this core or have no leader are included.
 pub(super) fn group_voters<M>(replicas: &[Replica<M>]) -> Vec<(GroupVoters, Vec<u64>)> {
     let is_reported = |one: &&Replica<M>| match one.announcement() {
         Some(announced) => announced.leader.is_none(),

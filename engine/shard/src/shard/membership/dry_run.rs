@@ -1,7 +1,8 @@
 //! The request that checks a membership change against the residency rules, and changes nothing.
 //!
-//! A leader learns a new node's site only after it has accepted the change and connected to that
-//! node. The command therefore asks the new nodes itself, and sends their answers with this request.
+//! A leader learns a new node's site only after it has accepted the change and connected to that node.
+//! The operator's command-line tool therefore asks the new nodes for their sites, and sends their
+//! answers with this request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ const PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0dry-run:";
 pub struct DryRun {
     /// The voters of the cluster, and each set of voters that some group would have.
     pub voters: BTreeSet<Vec<u32>>,
-    /// The answers of the new nodes that are running.
+    /// The site and other residency facts that each running new node has reported.
     pub newcomers: BTreeMap<u32, Placement>,
 }
 

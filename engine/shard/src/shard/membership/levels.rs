@@ -30,9 +30,9 @@ use crate::shard::membership::Members;
 use crate::shard::shared_state::SharedState;
 use crate::turn::{Turn, decide};
 
-/// The flag in a position report that says that the sender reads packed entries. Versions that
-/// support only format level 1 send and understand no other level information. The flag allows
-/// groups to reach level 1 without an upgrade command.
+/// The flag, in a node's report of its log position, that says that the sender can read packed entries.
+/// Versions that support only format level 1 send and understand no other level information. The flag
+/// allows groups to reach level 1 without an upgrade command.
 const READS_PACKED: u8 = 4;
 
 impl Members {

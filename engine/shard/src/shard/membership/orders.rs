@@ -124,11 +124,13 @@ pub struct Placed {
     /// The facts about the node that data residency rules depend on. An older version reports none.
     #[serde(default)]
     pub placement: Placement,
-    /// The newest committed pool in encoded form. It is empty if there is none.
+    /// The newest committed pool (the nodes over which the groups are spread) in encoded form. It is
+    /// empty if there is none.
     #[doc(hidden)]
     #[serde(default)]
     pub pool: Vec<u8>,
-    /// The voters of the groups that have a copy on this core or no leader, each with the groups that share them.
+    /// Each distinct set of voters with the groups that have it, for the groups that have a copy on
+    /// this core or have no leader.
     #[doc(hidden)]
     #[serde(default)]
     pub group_voters: Vec<(GroupVoters, Vec<u64>)>,
@@ -165,7 +167,8 @@ pub enum OrderError {
     /// that a rule demands.
     #[error("the voters would be at {0} sites, but a rule demands copies at {1}")]
     TooFewSites(usize, u8),
-    /// The target is meant for all groups, but they live on different nodes.
+    /// One target configuration was given for all groups, but the groups live on different sets of
+    /// nodes.
     #[error(
         "the groups live on different nodes, which this command does not know; use the version that the nodes run"
     )]
@@ -215,7 +218,8 @@ impl Members {
         membership.accepts(target)?;
         match assignment {
             None => check_residency(shared, replica, &target.voters, &BTreeMap::new())?,
-            // Group 0 decides for all groups, so that a refusal leaves each of them unchanged.
+            // Only group 0 checks the assignment, on behalf of all groups, so that a refusal leaves all
+            // of them unchanged.
             Some(assignment) if group.0 == 0 => check_assignment(shared, replica, assignment)?,
             Some(_) => {}
         }
@@ -330,7 +334,7 @@ impl Members {
             progress,
             pool,
             checks_dry_runs: leader_of_group_0(shared).is_some(),
-            // The annex is the survey of the regions.
+            // Only a node in a region has a status annex, which holds its findings about the regions.
             is_in_region: shared.metrics.status_annex.is_some(),
             group_voters: group_voters(&shared.groups.replicas),
             peer_sites: sites.map(|(node, site)| (node.0, site.clone())).collect(),
@@ -358,7 +362,8 @@ impl Members {
         progress.votes +=
             u64::from(is_whole && !replica.is_absent() && membership.is_voter(raft.id()));
         progress.leads += u64::from(raft.role() == Role::Leader);
-        // A vacant replica learns its group's level only from the leader.
+        // A vacant replica has no log, so skip it until the leader has announced the group's format
+        // level.
         if !replica.is_vacant() || replica.writes > 0 {
             progress.level = progress.level.min(replica.writes);
         }
@@ -411,7 +416,8 @@ fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
     }
 }
 
-/// Checks the pool and the voters of all groups against the rules and the removed nodes of one group.
+/// Checks that an assignment of groups to nodes uses no removed node and satisfies the residency rules,
+/// as `replica` knows them.
 fn check_assignment<M: StateMachine>(
     shared: &SharedState<M>,
     replica: &Replica<M>,

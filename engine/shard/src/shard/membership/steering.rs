@@ -100,7 +100,8 @@ impl Members {
             !raft.membership().is_at_target()
                 && lag_ns(replica, node).is_some_and(|lag| lag > shared.setup.election_timeout / 4)
         };
-        // The nodes that a change removes may have the only copies of the old history.
+        // A node is unfit until it has fetched the old history (past transfers that are kept only in
+        // files), because the nodes being removed may have the only copies.
         let lacks_history =
             |node| replica.files.chapters.listed().0 > 0 && positions.lacks_history(node);
         let is_fit = |node: NodeId| {

@@ -1,5 +1,5 @@
-//! The read leases, called claims in the public names, by which gateways agree on which of them
-//! executes a read that reaches several.
+//! Read leases, which decide which gateway executes a read that a client has sent to several. The
+//! public names in this module call them claims.
 //!
 //! A gateway requests the lease from the leader of group 0 before it begins. While the read lasts,
 //! the gateway renews the lease at all nodes, so that the next leader knows it too.
@@ -7,8 +7,8 @@
 //! - A lease ends when it is released, when its gateway's connection closes, or when it has not
 //!   been renewed for [`CLAIM_NS`].
 //! - Leases are not replicated. A lost lease costs a second execution, and never a wrong answer.
-//! - A lease names the identity of its client, so a client cannot block another's read by using its
-//!   id.
+//! - A lease includes its client's identity (certificate, user or address), so a client cannot block
+//!   another's read by using the same client id.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,13 @@
-//! Measures the time that reads take in a turn, and decides how much they get.
+//! Measures the time that reads take in each turn of the event loop, and decides how much time they
+//! get.
 //!
 //! - While the core writes, reads get a short slice per turn, or a quarter of a long turn.
-//! - A single step can take much longer than a slice, for example if it waits for a page of a
-//!   chapter. Reads of that kind then pause, so that few such steps delay any one write.
-//! - On a processor that other threads compete for, the core sleeps between slices. A thread that
-//!   never sleeps gets the processor back late, and its writes and heartbeats would wait as well.
-//!   The same happens under a quota of processor time. While such a core writes, reads get no
-//!   slice until the sleep would have ended, even if a request wakes the core earlier.
+//! - A single step can take much longer than a slice, for example if it waits for a page from the disk.
+//!   Reads of that kind then pause, so that few such steps delay any one write.
+//! - If other threads compete for the processor, or a CPU quota applies, the core sleeps between
+//!   slices. Otherwise it would be preempted for longer, which would delay its writes and heartbeats
+//!   too. While such a core handles writes, reads get no slice until the sleep would have ended, even
+//!   if a request wakes the core earlier.
 //! - The rows that a read reports as processed count as time too, so a slice also ends if the clock
 //!   stands still.
 
@@ -167,7 +168,8 @@ mod tests {
         }
     }
 
-    /// Returns the time that reads get in steps of this length, and the pause after them.
+    /// Simulates one turn of reads in steps of `step` nanoseconds. Returns the time that they got, and
+    /// the pause after them.
     fn turn(share: &mut Share, busy: u64, now: u64, written: u64, step: u64) -> (u64, u64) {
         let clock = Set(Cell::new(now));
         let mut meter = share.meter(&clock, Time(now - busy), Time(now), written);

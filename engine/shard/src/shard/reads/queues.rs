@@ -1,4 +1,5 @@
-//! Runs the reads of a core in slices, after a turn has sent its other replies.
+//! Runs the reads of a core in time slices, after each turn of the event loop has sent its other
+//! replies.
 //!
 //! A read arrives here once its replica is fresh enough for it, so it needs no leader from then on.
 //! The reads of one connection form four *queues*: lookups and scans, each with small and with
@@ -6,13 +7,14 @@
 //!
 //! - A read begins only when its largest possible reply fits into the memory of its queue and of
 //!   its kind of queue. That memory is free again once the transport has sent the reply.
-//! - Payments need some reads, which other clients must not hold up. So a session is looked up at
-//!   once, and the bounds of a kind apply neither to nodes nor to a connection's first small lookup.
+//! - Other clients must not hold up the reads that payments depend on. So the lookup of a session is
+//!   never queued, and the memory limits for a kind of queue apply neither to reads from nodes nor to a
+//!   connection's first small lookup.
 //! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
-//! - The queues of roles that only read are four further kinds, which share no bound and no pause
-//!   with those of clients.
-//! - A read that waits for old history takes no slices. It is refused if that history is
-//!   unavailable.
+//! - Read-only roles, such as auditors, have four further kinds of queues, whose memory limits and
+//!   pauses are separate from those of ordinary clients.
+//! - A read that waits for old history (past transfers that are not kept in memory) takes no slices. It
+//!   is refused if that history is unavailable.
 //! - A read is refused if its replica's state is replaced by a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,10 +50,10 @@ const READERS: usize = 4;
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
 /// The largest reply that counts as small, in bytes.
 const SMALL_BYTES: usize = 64 * 1024;
-/// The bytes that a reply counts for at least, which also limits the number of replies.
+/// The minimum number of bytes charged for a reply, which also limits the number of replies.
 const REPLY_BYTES_MIN: usize = 8 * 1024;
-/// The bytes of a queue's replies in the transport from which further replies are held back. The
-/// transport would otherwise disconnect a client that only reads slowly.
+/// Once this many bytes of a queue's replies wait in the transport, further replies are held back. The
+/// transport would otherwise disconnect a client that merely reads slowly.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 /// The bytes that a read takes besides its request's body and its reply.
 const OVERHEAD_BYTES: usize = 512;
@@ -281,7 +283,8 @@ impl Reads {
 
     /// Makes the read with this id end with "unavailable".
     pub(crate) fn cancel(&mut self, id: ReadId) {
-        // Most cancellations without an open read came too late, and would otherwise stay for ever.
+        // Prune the cancellations that match no open read. Most of them came after the reply, and would
+        // otherwise stay for ever.
         if self.cancelled.len() > 2 * self.open.len() + limits::CONNECTION_REQUESTS_MAX as usize {
             self.cancelled.retain(|id| self.open.contains_key(id));
         }
@@ -449,7 +452,8 @@ impl Reads {
                 false if is_misrouted => Status::UnknownGroup,
                 false => Status::Busy,
             };
-            // A refusal without a leader would say that this node lacks the group.
+            // Name some node as the leader, because `UnknownGroup` without a leader would mean that
+            // this node lacks the group.
             let leader = leader.or(is_misrouted.then(|| replica.raft.id()));
             (serving.replies).refuse(connection, &head, status, leader);
             return true;

@@ -4,8 +4,8 @@
 //!
 //! - The senders take turns, and so do the queues of each sender.
 //! - A holder gets more memory only while the amount that stays free is at least the amount that it
-//!   already holds (a dynamic threshold). One holder therefore gets at most half of a bound, the
-//!   next half of the rest, and so on.
+//!   already holds (a dynamic threshold). One holder therefore gets at most half of a limit, a second
+//!   holder half of the rest, and so on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;

@@ -176,8 +176,8 @@ impl Sites {
         }
     }
 
-    /// Returns one trouble for each node or store that the residency rules forbid, and one if
-    /// replies wait for their entries to be copied to more sites.
+    /// Returns a problem report for each node or object store that the residency rules forbid, and one
+    /// if replies wait for their entries to be copied to more sites.
     pub(crate) fn residency_troubles(
         &self,
         setup: &Setup,

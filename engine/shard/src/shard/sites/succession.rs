@@ -34,9 +34,9 @@ pub(crate) fn lose_leader(
 /// Sets this node's rank in a group that another node leads. Call it before the group's election timer
 /// is set.
 ///
-/// The followers' ranks in the order of preference are redistributed among them. Those that are fit
-/// to lead come first. Among these, nodes outside the leader's site come first, because that entire
-/// site may be failing.
+/// The followers are reordered within the ranks that they hold in the group's order of preference.
+/// Those that are fit to lead come first. Among these, nodes outside the leader's site come first,
+/// because that entire site may be failing.
 pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slot: usize) {
     let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
     let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {

@@ -23,7 +23,8 @@ const STALL_CHECKS_MAX: usize = 256;
 /// The minimum time without progress after which a stall is reported, in nanoseconds. Three
 /// election timeouts are used if they take longer.
 const STALL_NS_MIN: u64 = 3_000_000_000;
-/// The nanoseconds for which writes may wait for uploads before the peers are told.
+/// The nanoseconds for which pending uploads to the object store may block writes before the core
+/// reports its log as full to its peers.
 const HELD_UP_NS: u64 = 1_000_000_000;
 
 /// Checks the log's space, the disk and the object store, and reports the changes since the last
@@ -48,8 +49,8 @@ pub(crate) fn check_storage(
         shared.metrics.condition.room_since = now;
         match room {
             SpaceLeft::Enough => shared.turn.notices.tell(Notice::LogHasRoom),
-            // The process lacks a resource, which is reported as its own trouble. The notice
-            // would wrongly blame the disk.
+            // The process lacks a resource such as file descriptors, which is reported separately. A
+            // `LogFull` notice would wrongly blame the disk.
             SpaceLeft::Full if shortage(io.wal.shortage(), &background.snapshots).is_some() => {}
             SpaceLeft::Full => shared.turn.notices.tell(Notice::LogFull),
             SpaceLeft::HeldUp => shared.turn.notices.tell(Notice::StoreHoldsUp),
@@ -70,8 +71,9 @@ pub(crate) fn check_storage(
     }
 }
 
-/// Returns whether this core leads a group, and has long kept the rest of its log for receipts. It must
-/// then report its log as full, because its followers would take the group for idle and stay ready.
+/// Returns whether this core leads a group and has been refusing writes for a while, because its
+/// remaining log space is reserved for upload receipts. It must then report its log as full, or its
+/// followers would take the group for idle and keep reporting themselves as ready.
 pub(crate) fn is_held_up_leader(shared: &SharedState<impl StateMachine>, now: Time) -> bool {
     let condition = &shared.metrics.condition;
     condition.room == SpaceLeft::HeldUp

@@ -14,8 +14,8 @@ use crate::metrics::places::Places;
 use crate::shard::status::renamed;
 use crate::turn::reply::ReplyCounts;
 
-/// One page of a core's status. The writer and the reader each have their own types for a trouble
-/// and for the object store's counters.
+/// One page of a core's status. It is generic because the shard and `quorate status` use different
+/// types for a reported problem and for the object store's counters.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct StatusDocument<Trouble, Store> {
     #[serde(skip_deserializing)]
@@ -50,7 +50,7 @@ pub struct StatusDocument<Trouble, Store> {
     /// object store.
     #[serde(default)]
     pub sealed: SealedTotals,
-    /// The storage locations of the history of this core's groups, and the work of its readers.
+    /// Statistics on where the past transfers of this core's groups are stored, and on reads of them.
     #[serde(default)]
     pub history: Places,
     pub peers: Vec<PeerStatus>,
@@ -203,10 +203,11 @@ pub struct ReplicaStatus {
     /// The bytes of the group's records in the log.
     #[serde(skip_deserializing)]
     pub log_bytes: u64,
-    /// The number of the group's chapters.
+    /// The number of the group's chapters, which are immutable files with finished parts of its state.
     #[serde(skip_deserializing)]
     pub chapters: u64,
-    /// The number of a file of the old history that no node and no store has.
+    /// The number that identifies a lost file of old transfers, which neither a node nor the object
+    /// store has.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub lost_file: Option<u64>,
     /// The kind of data that this replica has lost and not yet recovered: `none`, `entries` or
@@ -216,7 +217,7 @@ pub struct ReplicaStatus {
     /// is complete.
     #[serde(default)]
     pub unconfirmed: bool,
-    /// The level of formats and operations that the group uses.
+    /// The group's format level, which determines the formats and operations that it may use.
     #[serde(skip_deserializing)]
     pub level: u8,
     pub voters: Option<Vec<u32>>,

@@ -1,5 +1,5 @@
-//! The troubles of a core that cannot open files for lack of a resource, cannot load a snapshot
-//! for lack of a chapter, or cannot find old history.
+//! The problems (troubles) that a core reports about its files: it lacks a resource to open them, a
+//! snapshot lacks one of its chapter files, or files of old transfers (old history) are missing.
 
 use raft::ids::Time;
 use raft::state_machine::StateMachine;

@@ -1,4 +1,4 @@
-//! Refreshes a core's report, which the driver does between two turns.
+//! Refreshes a core's report, which the driver does between two turns of the event loop.
 //!
 //! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 
@@ -96,8 +96,9 @@ impl<M: StateMachine> ShardView<'_, M> {
             if new.is_elsewhere {
                 show_announcement(replica, row, &mut new);
             }
-            // A leader's announcement may be ahead of this node's replica, or behind it. The count of
-            // transfers must not fall when the report changes from one to the other.
+            // The report's source can switch between this node's replica and the leader's announcement,
+            // and either may be behind. Keep the earlier values then, so that the reported count of
+            // transfers never falls.
             if replica.announced.is_some()
                 && new.applied < row.applied
                 && !era::is_later(Term(new.term), Term(row.term))
@@ -209,7 +210,8 @@ impl<M: StateMachine> ShardView<'_, M> {
     }
 }
 
-/// Replaces what an absent replica reports of itself by what its group's leader has announced.
+/// Fills the report with what the group's leader has announced, for a replica that is not a voter of
+/// the group.
 fn show_announcement<M>(replica: &Replica<M>, before: &GroupReport, report: &mut GroupReport) {
     report.has_caught_up = before.has_caught_up || report.leader.is_some();
     let Some(announced) = replica.announcement() else {

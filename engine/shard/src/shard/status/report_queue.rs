@@ -1,7 +1,8 @@
 //! Limits the rate of the reports about a core, such as its status or its list of nodes.
 //!
-//! A report's work and size grow with the number of groups. So a turn makes only one, and the
-//! connections take turns. A request waits as a copy, so that it pins no receive buffer.
+//! A report's work and size grow with the number of groups. So each pass of the event loop makes only
+//! one, and serves the connections round-robin. A waiting request is copied, so that it pins no receive
+//! buffer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,8 +16,8 @@ use crate::limits;
 use crate::operations::ORDER;
 use crate::turn::Turn;
 
-/// An upper bound on the bytes of a valid membership change. The largest is an assignment, with one
-/// byte for each copy of a group, and with the lists of nodes and their addresses.
+/// An upper bound on the bytes of a valid membership change. The largest is an assignment of groups to
+/// nodes, which has one byte for each replica, plus the lists of nodes and their addresses.
 const CHANGE_BYTES_MAX: usize = GROUPS_MAX * VOTERS_MAX + 60 * 1024;
 
 const _: () = assert!(CHANGE_BYTES_MAX <= net::limits::CLIENT_BULK_BYTES_MAX);

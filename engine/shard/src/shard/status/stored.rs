@@ -24,7 +24,8 @@ pub(super) struct Store {
     refusing_since: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refusal: Option<String>,
-    /// A text that is equal on all nodes that have the same store, once this node is sure of it.
+    /// The store's identity as text, once this node has verified it. It is equal on all nodes that use
+    /// the same store.
     #[serde(skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! Lists the current problems of a core, each with the time at which it began and its remedy.
+//! Lists the current problems (*troubles*) of a core, each with the time at which it began and its
+//! remedy.
 
 use net::transport::OwnAddress;
 use raft::config::Damage;
@@ -170,7 +171,7 @@ fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
     lacking.into_iter().chain(differing)
 }
 
-/// Reports that the groups' time is ahead of the clocks.
+/// Reports that the groups' latest timestamp is ahead of the nodes' wall clocks.
 fn of_lead(time: &ClusterTime, since: &impl Fn(Time) -> Option<u64>) -> Option<Trouble> {
     let since_ns = since(time.leads_since?);
     let text = format!(

@@ -1,5 +1,5 @@
-//! Lists the groups of a core that have unfinished transactions, so that a resolver outside the
-//! core can finish them.
+//! Lists the groups of a core that have unfinished cross-group transactions. The node's resolver uses
+//! the list to finish those whose coordinator has disappeared.
 //!
 //! The request has the operation [`UNFINISHED`] and no body, and may be addressed to any group of
 //! the core. The reply has two u64 values for each listed group, which are its number and its

@@ -109,8 +109,8 @@ impl Snapshots {
                         fetch.tries = 0;
                     }
                     PartStatus::Busy => {}
-                    // A newer snapshot may need the same chapter, so keep this manifest. The next
-                    // peer is tried after the timeout.
+                    // The peer cannot supply this chapter file. A newer snapshot may need the same
+                    // file, so keep this manifest, and try the next peer after the timeout.
                     _ if inward.name.kind == FileKind::Chapter => {}
                     // The peer has replaced this snapshot by a newer one, so request its newest
                     // manifest.

@@ -185,8 +185,8 @@ impl Snapshots {
         };
         let last = gathering.manifest.last;
         if replica.raft.role() == Role::Leader && replica.raft.commit() < last.index {
-            // A leader's log already contains the snapshot's entries. Wait until its first own
-            // entry has committed them.
+            // This replica leads, so its log already contains the snapshot's entries. Wait until the
+            // first entry of its own term has committed them.
             return FetchStep::Continues(NextRun::Wait(None));
         }
         let manifest = gathering.manifest.clone();

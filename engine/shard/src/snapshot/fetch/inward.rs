@@ -15,8 +15,8 @@ pub(crate) struct Piece {
     pub(crate) got: Option<Bytes>,
 }
 
-/// A file that is being received. Its pieces are requested in order and are passed to the archive
-/// in order.
+/// A file that is being received. Its pieces are requested in order, and are passed in order to the
+/// archive (the core's local file store).
 pub(crate) struct IncomingFile {
     pub(crate) name: Name,
     pub(crate) file: FileId,

@@ -13,7 +13,8 @@ use crate::group::splitting::FIRST_ENTRY;
 use crate::snapshot::maintenance::{Content, InProgress, Maintenance};
 
 impl InProgress {
-    /// Prepares the offer of the replica's snapshot with this manifest, or of nothing.
+    /// Prepares to offer the snapshot with the manifest `own` to the new group `heir`. With `None`, the
+    /// offer has no files.
     pub(super) fn handing_down<M>(
         slot: u32,
         replica: &Replica<M>,
@@ -24,7 +25,8 @@ impl InProgress {
         Self::new(slot, name, Content::Inheritance(replica.applied, own))
     }
 
-    /// Passes the offer to the archive, if this is one that it does not have yet.
+    /// Submits the offer of files for the new group to the local file archive. Does nothing if `self`
+    /// is not an offer, or was already submitted.
     pub(super) fn hand_down(&mut self, archive: &mut dyn Archive, now: Time) {
         let (Content::Inheritance(_, own), false) = (&self.what, self.is_whole) else {
             return;
@@ -50,7 +52,7 @@ impl InProgress {
 }
 
 impl Maintenance {
-    /// Puts the snapshot of a replica that waits to hand it down before all others.
+    /// Moves a replica to the front of the snapshot queue if a new group waits for its state.
     #[inline]
     pub(crate) fn serve_heir<M: StateMachine>(&mut self, slot: u32, replica: &mut Replica<M>) {
         if replica.heir().is_some() && !self.is_writing_snapshot(slot) {
@@ -60,8 +62,9 @@ impl Maintenance {
         }
     }
 
-    /// Returns whether the next snapshot will be handed down, and chapters of its group are still being written.
-    /// It then waits, because their rows are much larger in a snapshot, and the new group would write them again.
+    /// Returns whether the next snapshot is for a new group, and must wait for chapter files that are
+    /// still being written. Their rows would take much more space in the snapshot, and the new group
+    /// would write them again.
     pub(super) fn awaits_chapters<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
         self.snapshots.front().is_some_and(|slot| {
             replicas[*slot as usize].heir().is_some()
@@ -69,7 +72,8 @@ impl Maintenance {
         })
     }
 
-    /// Returns whether a group applies nothing until a snapshot is complete.
+    /// Returns whether the current or the next snapshot is for a split, so that its group applies
+    /// nothing until the snapshot is complete.
     pub(crate) fn stops_a_group<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
         let slots = self.making.iter().map(|making| &making.slot);
         slots

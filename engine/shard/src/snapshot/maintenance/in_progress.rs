@@ -1,4 +1,5 @@
-//! Begins a snapshot or a chapter, and produces its pieces.
+//! Begins a snapshot or a chapter (an immutable file with a finished part of the state), and produces
+//! its pieces.
 
 use super::{Content, InProgress};
 use crate::group::chapter_list::ChapterList;

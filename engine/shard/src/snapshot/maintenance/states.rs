@@ -69,7 +69,8 @@ impl Snapshots {
                     chapters: replica.files.chapters.between(chapters.start, chapters.end),
                     sealed: Vec::new(),
                 };
-                // The offer comes first, because a start that loads this snapshot does not repeat it.
+                // After a split, offer the snapshot to the new group before writing its manifest,
+                // because a restart that loads this snapshot does not repeat the offer.
                 self.maintenance.making = Some(
                     match replica.heir().filter(|_| last.index == replica.applied) {
                         Some(heir) => InProgress::handing_down(slot, replica, heir, Some(manifest)),
@@ -142,8 +143,8 @@ impl Snapshots {
         }
     }
 
-    /// Handles a hard state with a new base that has become durable. The snapshot may now replace
-    /// the entries up to `base`.
+    /// Handles a hard state that has become durable and names a new snapshot as the log's base. That
+    /// snapshot may now replace the entries up to `base`.
     pub(crate) fn base_recorded<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

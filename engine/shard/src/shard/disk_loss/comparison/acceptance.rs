@@ -154,8 +154,8 @@ impl Comparison {
         }
         let have_all_answered = (shared.cluster.peers.running(shared.groups[slot].group))
             .all(|peer| !peer.is_up() || all.contains_key(&peer.node));
-        // While a member is unreachable, only this node's own operator can accept the loss of all
-        // entries.
+        // Continuing from an empty log while a member is unreachable needs the command of this node's
+        // own operator. A peer's request is not enough.
         let may_accept = acceptance.is_local()
             || floor.index > Index(0)
             || (membership.members().iter()).all(|member| all.contains_key(&member.node));

@@ -14,10 +14,11 @@ pub(crate) struct FoundLog {
     pub(crate) birth: u64,
     /// The log sequence number of the last record in the log.
     pub(crate) upto: u64,
-    /// True if this log, or else all its predecessors, were known to be complete at some time, so that
-    /// the node's earlier logs do not matter.
+    /// True if this log, or else all the logs from which it was copied, were known to be complete at
+    /// some time. A peer's memory of a still earlier log then indicates no loss.
     pub(crate) was_settled: bool,
-    /// The logs from which this one was copied, until the peers have confirmed it.
+    /// The logs from which this one was copied when the node's number of cores changed. They are kept
+    /// until the peers have confirmed that this log is complete.
     predecessors: Vec<(NodeCore, Position)>,
 }
 
@@ -115,7 +116,8 @@ mod tests {
             (OLD[0], at(3, 101), true),
             (OLD[1], at(3, 200), false),
             (OLD[1], at(3, 201), true),
-            // This log came from the same predecessors, before the disk was rolled back.
+            // The peer remembers another log that was copied from the same predecessors, before the
+            // disk was rolled back.
             (OWN, at(6, 1), true),
             (OWN, at(9, 2), false),
             (OWN, at(10, 1), true),

@@ -1,4 +1,5 @@
-//! Encodes whose log a position in the watermarks describes.
+//! Encodes the owner of each log position in the watermarks, the file beside the log that records how
+//! far this node's and its peers' logs have reached.
 //!
 //! A watermark's field `node` has two halves. A core is encoded as `cores << 16 | core`.
 //!
@@ -26,7 +27,7 @@ pub(crate) struct Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     Core(NodeId, NodeCore),
-    /// A log of this node that a change of cores has replaced.
+    /// An earlier log of this node, which was replaced when the node's number of cores changed.
     Predecessor {
         core: NodeCore,
         was_settled: bool,
@@ -42,7 +43,7 @@ pub(crate) fn decode_core(encoded: u32) -> Option<NodeCore> {
     (core < cores).then_some(NodeCore { core, cores })
 }
 
-/// Returns the watermark that the core `own` stores.
+/// Encodes a log position and its owner as a watermark, for the core `own` to store.
 pub(crate) fn encode(owner: Owner, position: Position, own: NodeCore) -> PeerMark {
     match owner {
         Owner::Core(node, core) if core == own => watermark(node.0, 0, position),
@@ -63,7 +64,7 @@ fn watermark(lower: u32, upper: u32, position: Position) -> PeerMark {
     }
 }
 
-/// Decodes a watermark of the core `own`. Returns `None` if it names no core.
+/// Decodes a watermark that the core `own` has stored. Returns `None` if the encoded core is invalid.
 pub(crate) fn decode(watermark: &PeerMark, own: NodeCore) -> Option<(Owner, Position)> {
     let (lower, upper) = (watermark.node as u32, (watermark.node >> 32) as u32);
     let owner = match upper {
