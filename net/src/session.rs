@@ -150,8 +150,8 @@ impl Session {
     }
 
     /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty. The
-    /// name is not sent to a node of an older version. Only the ledger's rules need the name, and a
-    /// cluster with such a node cannot have rules.
+    /// name is not sent to a node of an older version. That is safe, because only compliance rules need
+    /// the name, and a cluster with such a node cannot have them.
     pub fn request_for(
         &mut self,
         caller: &str,

@@ -83,8 +83,8 @@ impl<'a> Ledger<'a> {
         Ok(changes)
     }
 
-    /// Returns the balance that each account had at a time, or has now for the time 0. With
-    /// `is_brief`, the field `changed` may be 0, which avoids reading old history to find an idle
+    /// Returns the balance that each account had at `time`, or its current balance if `time` is 0. With
+    /// `is_brief`, the field `changed` may be 0, which avoids reading old transfers to find an idle
     /// account's last change.
     pub(crate) fn balances(
         &self,

@@ -3,8 +3,8 @@
 //!
 //! - Parsing gives a [`TypedTime`]. It becomes a [`TimeSpan`] once the default time zone is known.
 //! - A day or a month means its whole interval, and so do times such as `14:59:59` and `14:29` (the
-//!   last second of a minute, or the last minute of a quarter hour). A period starts at the first
-//!   nanosecond of such an interval, or ends at the last.
+//!   last second of a minute, or the last minute of a quarter hour). As the start of a period, such a
+//!   text means its first nanosecond, and as the end, its last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
 //! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
 

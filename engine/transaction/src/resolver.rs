@@ -283,9 +283,9 @@ impl Resolver {
         requests
     }
 
-    /// Returns the request for the local group that follows from the answers of the decider and the
-    /// home group. If neither knows an outcome and the local group is the home group, the request is a
-    /// withdrawal.
+    /// Returns the request to send to the local group, given the answers of the decider and the home
+    /// group. If neither knows an outcome and the local group is the home group, the request withdraws
+    /// the transaction.
     fn follow_either(
         &self,
         open: &OpenTransaction,

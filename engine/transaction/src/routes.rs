@@ -1,4 +1,4 @@
-//! The choice of a decision cluster and of a path for the payments to each other region.
+//! Chooses a decision cluster and a message path for the payments to each of the other regions.
 //!
 //! ```text
 //! long path:  payer -> payee -> payer -> decider -> payer

@@ -47,7 +47,7 @@ const WINDOW_MIN: usize = 8;
 /// many chains have ended.
 const CHAINS_PER_INTENT: usize = 4;
 /// The number of rounds for which a chain waits for another request before the later chains release
-/// their intents. The other request usually needs no more to end.
+/// their intents. The other request usually ends within that many rounds.
 const STALLS_MAX: u32 = 2;
 /// The interval in nanoseconds at which a long request renews its intents, which a resolver would
 /// otherwise take for abandoned.
@@ -432,7 +432,7 @@ impl IntentCoordinator {
                 (false, _) => {}
             }
         }
-        // Without this, each later wait would visit all the chains that now hold nothing.
+        // Lower `begun`, so that later waits do not visit all the chains that hold no intent.
         let holds = |at: &usize| !self.chains[*at].is_untouched();
         self.begun = (later..self.begun)
             .rfind(holds)
@@ -634,8 +634,9 @@ impl IntentCoordinator {
         true
     }
 
-    /// Returns the notifications that report outcomes to remote regions, renew local intents, or let a
-    /// decider reserve. Send them after each call of `asks`, without waiting for the answers.
+    /// Returns the notifications that report outcomes to remote regions, renew local intents, or
+    /// request a reservation from a decision cluster. Send them after each call of `asks`, without
+    /// waiting for the answers.
     pub fn take_news(&mut self) -> Vec<Ask> {
         std::mem::take(&mut self.news)
     }

@@ -1,4 +1,5 @@
-//! Carries each version of the rules from group 0, which has accepted it, to the other groups.
+//! Copies each version of the compliance rules from group 0, which has accepted it, to the other
+//! groups.
 //!
 //! Every node's resolver does this, and all steps are idempotent. A group checks the signatures itself,
 //! and accepts the versions one by one, because each is signed by the approvers that the previous
@@ -74,8 +75,8 @@ impl VersionCarrier {
         }
     }
 
-    /// Begins a round, and returns its first request. That one may be answered by any replica, and a
-    /// round needs no other unless there is a new version. A round may be abandoned at any time.
+    /// Begins a round, and returns its first request, which any replica may answer. A round needs no
+    /// further request unless there is a new version, and may be abandoned at any time.
     pub fn begin(&mut self) -> Ask {
         self.step = VersionStep::Newest;
         get_rules(0, 0)

@@ -9,7 +9,7 @@
 //!
 //! A vote only gives the port the information that the payee's answer would have given the coordinator.
 //! No group knows of votes, and nothing about them is durable. Without a vote the attempt is voided,
-//! and the next one takes the long path.
+//! and the next attempt does not use the shortcut.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -249,8 +249,9 @@ impl<T> Held<T> {
     /// Turns the elements whose votes have come into posts and voids. Returns whether the request has
     /// nothing more to wait for.
     ///
-    /// An element without a clear vote stays a void, and so do all later ones. Its chain starts again,
-    /// and the later chains of its request must not be posted before it.
+    /// An element without a vote of `YES` or `OBJECTS` stays a void, and so do all later elements. That
+    /// element's chain is retried, and the later chains of the request must not be posted before the
+    /// retry.
     fn settle(&mut self, voters: &BTreeMap<u32, Voter>, now: u64) -> bool {
         while let Some(element) = self.elements.get_mut(self.settled) {
             let subject = subject(element);

@@ -81,8 +81,9 @@ impl Traffic {
         }
     }
 
-    /// Runs payments, and then lets a random cluster lose a random part of them. Returns the
-    /// payments that can still become whole, unless a resolver of that cluster may void them.
+    /// Runs payments, and then restores a random cluster so that it loses a random part of them.
+    /// Returns the payments that can still be completed. If the cluster keeps its number, resolvers may
+    /// void those payments, so the list is empty.
     fn lose(&mut self) -> Vec<Payment> {
         let lost = self.below(self.bank.map.all.len());
         let first = self.bank.log_length(lost);

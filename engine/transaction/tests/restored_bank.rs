@@ -313,7 +313,8 @@ impl Bank {
         }
     }
 
-    /// Runs every group's check of its partners, and returns whether any reports `region_went_back`.
+    /// Lets every group check whether a partner region has lost payments, and returns whether any group
+    /// reports `region_went_back`.
     pub(crate) fn reports_a_loss(&mut self) -> bool {
         let mut is_reported = false;
         for location in self.locations() {

@@ -303,7 +303,8 @@ fn every_partner_notices_a_restore_even_after_later_payments() {
         put_back(&mut world, restored);
         world.now += 1_000_000_000;
         assert_eq!(pay(&mut world, 2, &after), CREATED);
-        // The payee's partners are the payer and the decider, and a decider knows only the payer.
+        // The payee checks the payer and the decider for lost payments. The decider checks only the
+        // payer, so it cannot notice a restore of the payee.
         let noticing = all
             .into_iter()
             .filter(|group| *group != restored && (*group, restored) != (all[2], PAYEE));

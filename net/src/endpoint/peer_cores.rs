@@ -71,9 +71,9 @@ impl Endpoint {
         let (is_first, is_met) = (cores > own.cores, self.dialer.is_met((node, None)));
         let peers = own.peers_among(cores).filter(|_| is_first || is_met);
         let mut further = BTreeSet::from_iter(peers.map(|peer| peer.core));
-        // A node that may not know this one cannot be relied on to dial, and may have no core with this
-        // core's number. So dial its core 0 too, which reports the number of cores even if it refuses
-        // the connection.
+        // A remote node that was added at run time may not know the local node, and so may never dial
+        // it. The remote node may also lack the core that is being dialled. So dial its core 0 too,
+        // which reports the number of cores even if it refuses the connection.
         if is_met
             && self.peer(node).is_none()
             && self.dialer.failures((node, None)) >= FAILURES_BEFORE_CORE_0

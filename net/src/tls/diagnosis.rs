@@ -30,7 +30,8 @@ pub(super) enum Cause {
     KeyNotHeld,
 }
 
-/// A fault, with its holder and exact cause if the fault alone does not identify the cause.
+/// A fault, with the certificate's holder and the exact cause if the fault alone does not identify the
+/// cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Diagnosis {
     pub(super) fault: Fault,

@@ -13,8 +13,8 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage, OtherError};
 use crate::tls::diagnosis::Diagnosis;
 use crate::tls::name::Holder;
 
-/// The reason why TLS failed on a connection. A holder in it is only what the refused certificate
-/// claims.
+/// The reason why TLS failed on a connection. A `Holder` in a variant is the unverified identity that
+/// the refused certificate claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The other side presented no certificate.

@@ -274,8 +274,8 @@ impl<S: Socket> Wire<S> {
         matches!(&self.state, State::Secured(secured) if secured.is_half_closed())
     }
 
-    /// Returns whether the other side has sent `close_notify`, but its socket is not known to be
-    /// closed. The local socket must be non-blocking. Call this again after that socket's next event.
+    /// Returns whether the other side has sent `close_notify` but may still be reading. The local
+    /// socket must be non-blocking. Call this again after the local socket's next readiness event.
     pub fn is_heard(&mut self) -> bool {
         match &mut self.state {
             State::Secured(secured) => {

@@ -138,7 +138,7 @@ impl Trust {
         periods.iter().map(|period| period.until).max()
     }
 
-    /// Keeps a diagnosis for the log, if it says more than its fault.
+    /// Keeps a diagnosis for the log, if it has a more exact cause than its `Fault` gives.
     pub(super) fn note(&self, diagnosis: Diagnosis) {
         if diagnosis.cause.is_some() {
             let kept = self.diagnoses.lock();

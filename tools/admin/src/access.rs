@@ -92,7 +92,8 @@ impl Access {
         self.check(method, target, header).map(Some)
     }
 
-    /// Checks a parsed request. `header` returns the first value of the header with a lowercase name.
+    /// Checks a parsed request. `header` takes a header's name in lowercase, and returns that header's
+    /// first value.
     pub(crate) fn check<'a>(
         &self,
         method: &str,

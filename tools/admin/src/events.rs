@@ -173,8 +173,8 @@ pub fn say(level: Level, event: &'static str, message: String) {
     take(Line::new(level, event, message));
 }
 
-/// Writes the report of an error that ends the process or one of its threads, at once and whatever
-/// the log level is. In JSON it is one event, and otherwise it keeps its lines.
+/// Writes the report of an error that ends the process or one of its threads, at once and whatever the
+/// log level is. In JSON the report is one event, and in other formats its line breaks are kept.
 pub fn say_last(report: &str) {
     let (format, node) = {
         let state = lock(&STATE);

@@ -97,7 +97,8 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
         for _ in 0..BURST {
             reserve = reserve.or_else(|| listener.as_fd().try_clone_to_owned().ok());
             let Ok((stream, _)) = listener.accept().await else {
-                // Free the reserved descriptor and accept without waiting, or a core could take it.
+                // Free the reserved descriptor and accept at once, before a core can take that
+                // descriptor.
                 drop(reserve.take());
                 let waiting = poll_fn(|context| Poll::Ready(listener.poll_accept(context))).await;
                 if let Poll::Ready(Ok((stream, _))) = waiting {

@@ -308,7 +308,8 @@ pub(crate) fn open_files() -> Option<u64> {
     match fs::metadata("/proc/self/fd").ok()?.len() {
         0 => match fs::read_dir("/proc/self/fd") {
             Ok(files) => Some(files.count() as u64),
-            // Listing the folder needs a descriptor itself.
+            // Listing the folder needs a descriptor itself. None is left, so the count equals the
+            // limit.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => {
                 getrlimit(Resource::Nofile).current
             }

@@ -69,8 +69,8 @@ impl Budget {
         self.take_for(holder, amount, None)
     }
 
-    /// Reserves a share for a write. All writes to one set of destinations may together hold at
-    /// most as much as remains free, so a stalled destination leaves room for writes to others.
+    /// Reserves a share for a write. The writes to one set of destinations may together hold no more of
+    /// the budget than they leave free, so a stalled destination leaves room for writes to others.
     pub(crate) fn take_for(
         self: &Arc<Self>,
         holder: Option<Holder>,

@@ -63,8 +63,9 @@ fn digits(description: &str) -> Value {
     json!({ "type": "string", "pattern": "^[0-9]+$", "description": description })
 }
 
-/// Returns the description of the cursor parameter. It also adds the `Next-Cursor` header to
-/// `reply`, or the event stream type for the route of changes.
+/// Returns the description of the cursor parameter, and adds the `Next-Cursor` header to `reply`. For
+/// the route that streams changes, it adds the media type of server-sent events in place of that
+/// header.
 fn cursor(route: &Route, reply: &mut Value) -> Value {
     let schema = json!({ "type": "string" });
     let description = if matches!(route.form, Form::Changes) {

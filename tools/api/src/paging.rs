@@ -98,7 +98,7 @@ impl Page {
     /// Returns the page's part of the rows that were found, and a cursor if further rows may follow.
     pub(crate) fn cut<'a>(&self, row: &Record, found: &'a [u8]) -> (&'a [u8], Option<String>) {
         let cursor = |time: u128, sent: usize| format!("{}{time:x}-{sent}", self.direction());
-        // Sums by period carry their own continuation point, in the field `next`.
+        // Rows that are sums over time periods say in their field `next` where the next page begins.
         if let Some(next) = row.column("next", found).last() {
             return (found, (next != 0).then(|| cursor(next, 0)));
         }

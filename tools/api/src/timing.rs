@@ -26,7 +26,8 @@ impl Timing {
         self.stages.begin("cluster", SystemClock.now());
     }
 
-    /// Records the request, unless it has no route or waits for changes on purpose.
+    /// Records the request's times. Skips a request without a route, and a read of the stream of
+    /// changes, which waits on purpose.
     pub(crate) fn end(self, request: &Parts, front_ends: &FrontEnds) {
         let Some(route) = self.route else {
             return;

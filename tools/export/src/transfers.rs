@@ -166,8 +166,8 @@ pub(crate) fn update(
         source,
         group,
         progress,
-        // Read at least up to the split, because the query for the newest transfer omits the ledgers
-        // that have moved to other groups.
+        // Read at least up to the time at which the group was split, because the query for the newest
+        // transfer omits the ledgers that have moved to other groups.
         newest: newest
             .first()
             .map_or(0, |newest| newest.timestamp.get())

@@ -174,8 +174,8 @@ impl Planner<'_> {
             return Ok(Vec::new());
         }
         let sites = Vec::from_iter(BTreeSet::from_iter(self.request.decider_sites.clone()));
-        // A payment depends only on the leader's site and its commit time, so no other placement of
-        // the same leader can be better than this one.
+        // A payment's latency depends only on the leader's site and the commit time, so only the
+        // fastest placement for each leader is a candidate.
         let best_of = |leader: &usize| {
             around(
                 &self.distances,

@@ -29,7 +29,7 @@ pub struct Site {
 pub enum Loss {
     /// Nothing has to be survived.
     Nothing,
-    /// One site fails, with all sites within [`TOGETHER_KM`] of it or of each other.
+    /// One site fails, with all sites that can be reached from it in hops of at most [`TOGETHER_KM`].
     #[default]
     Site,
     /// All sites of one country fail.

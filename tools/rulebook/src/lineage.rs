@@ -80,8 +80,8 @@ impl Lineage {
             };
             let (tables, mut all) = (lineage.tables_for(version.policy()), marks.clone());
             version.policy().add_marks(&mut all);
-            // Skip a version that exceeds the limit on marks, because the cluster would then not accept
-            // the policy at all.
+            // Skip a version that would raise the number of marks (account labels) above the limit. The
+            // cluster would then not accept the tried policy at all.
             if all.len() <= MARKS_MAX {
                 *marks = all;
                 let (judge, hash) = (Judge::new(version.policy().clone(), marks), version.hash());

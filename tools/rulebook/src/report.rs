@@ -91,8 +91,8 @@ impl Sum {
         }
     }
 
-    /// Returns the sum if it is above its threshold. A rolling sum is exact, and is the highest that one of
-    /// the day's transfers has reached.
+    /// Returns the sum if it is above its threshold. For a rolling sum, that is the highest exact sum
+    /// of any window that ends with one of the day's transfers.
     fn reported(mut self, day: &Day) -> Option<Item> {
         if let Some((length, mut transfers)) = self.rolling {
             transfers.sort_unstable();

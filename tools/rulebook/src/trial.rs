@@ -170,7 +170,8 @@ impl Trying {
         )
     }
 
-    /// Takes the next transfer. Before the trial has begun, every transfer counts as allowed.
+    /// Processes the next transfer. A transfer from before the trial's time range always counts as
+    /// allowed.
     fn take(&mut self, one: &Happening, has_begun: bool) -> Option<Objection> {
         let facts = &one.facts;
         let pending_id = match one.step {
@@ -255,7 +256,7 @@ impl Trying {
         objection
     }
 
-    /// Returns what the customers have used at this time, beyond what the nodes have counted.
+    /// Returns the part of each customer's running sums at this time that the nodes have not counted.
     fn used(&self, time: u64) -> impl Iterator<Item = Used> {
         let customers = BTreeSet::from_iter(self.sums.keys().map(|key| (key.0, key.1)));
         customers.into_iter().filter_map(move |(rule, customer)| {

@@ -22,7 +22,7 @@ pub(crate) fn time(text: &str) -> u64 {
         .as_nanosecond() as u64
 }
 
-/// Reads an example, with real keys in place of its own, and signs it.
+/// Parses an example file of rules, with real keys in place of its placeholder keys, and signs it.
 pub(crate) fn signed(example: &str) -> File {
     let approvers = [1, 2, 3].map(|seed| SigningKey::from_seed(&[seed; 32]));
     let replace = |text: String, (digit, key): (u8, &SigningKey)| {

@@ -54,7 +54,8 @@ impl NodeClock {
     pub fn stood_still(&mut self, since: u64, until: u64) {
         let gone = self.local(until) - self.local(since);
         if gone > self.start_ns {
-            // The reading cannot become negative, so the clock continues as if it had not stopped.
+            // Setting the monotonic clock back this far would make `start_ns` negative, so both clocks
+            // continue as if they had not stopped.
             return;
         }
         self.start_ns -= gone;

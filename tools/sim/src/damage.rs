@@ -1,7 +1,7 @@
 //! Damages the contents of disks, and tracks which nodes are damaged.
 //!
-//! - Only durable data that a later write follows is damaged. Corruption in the very last block
-//!   looks like an incomplete write, and is not injected.
+//! - Durable data is damaged only if a later write follows it. Corruption in the very last block looks
+//!   like an incomplete write, and is not injected.
 //! - The undamaged members of a group always form every quorum and hold a good copy of everything,
 //!   so every failure is a bug. A node whose sectors are readable again counts as damaged until all
 //!   its replicas report that they are complete. A node whose log keeps the damage counts
@@ -260,8 +260,8 @@ impl World {
         self.sealed_judges.excuse(node);
     }
 
-    /// Returns whether only the node's watermarks file records that it lost data. A power failure
-    /// would delete that record too.
+    /// Returns whether the only evidence of the node's data loss is in its watermarks file, which
+    /// records how far the log was durable. A power failure would destroy that evidence too.
     pub(crate) fn depends_on_watermarks(&mut self, node: usize) -> bool {
         if self.remembering.contains(&node) && self.is_whole(node) {
             self.remembering.remove(&node);

@@ -2,8 +2,8 @@
 //! writes succeed.
 //!
 //! - The production code in `admin` computes the reports from the cores' own status pages.
-//! - The writes are those of the clients. A write counts as waiting while its client has unimpaired
-//!   links to all nodes, and until its group applies any command.
+//! - The check watches the clients' writes. A write counts as waiting only while its client has
+//!   unimpaired links to all nodes. Its wait starts again whenever its group applies a command.
 //! - A report cannot react instantly. It may be wrong for twice the time after which a replica
 //!   reports a stall, plus two seconds. That is 8 s, unless the election timeout exceeds a second.
 
@@ -33,8 +33,8 @@ pub(crate) struct HealthJudge {
     ports: BTreeMap<usize, Port>,
     /// The time since which each cluster has been healthy without a break.
     healthy_since: BTreeMap<usize, u64>,
-    /// The writes that wait, by client and group: since when, and the group's progress at that
-    /// time.
+    /// The waiting writes, by client and group. Each has the time at which its wait began, and the
+    /// bytes of commands that the group had applied by then.
     waiting: BTreeMap<(usize, Scope), (u64, u64)>,
 }
 

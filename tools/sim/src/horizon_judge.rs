@@ -44,7 +44,8 @@ fn broken(promise: &str, scope: Scope, how: &str) -> Broken {
     ))
 }
 
-/// Returns the bytes of old history that a node of this run may keep, if there is a limit.
+/// Returns the limit, in bytes, on the old history that a node of this run keeps on its disk, or `None`
+/// if there is no limit.
 pub(crate) fn disk_limit(plan: &Plan, node: usize) -> Option<u64> {
     if plan.has_store_losses() {
         return Some(crate::stack::stores::disk_limit(plan, node));

@@ -295,7 +295,8 @@ impl Judges {
         let keeps = |voter: NodeId| {
             let node = first + voter.0 as usize - 1;
             let kept = self.kept.get(&(node, scope.group));
-            // Nothing is known about a replica with a damaged disk until its next check.
+            // A replica with a damaged disk has no recorded state until its next check, so its vote is
+            // assumed to be durable.
             kept.is_none_or(|kept| {
                 kept.has_lost_votes
                     || kept.term > term

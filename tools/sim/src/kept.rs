@@ -23,8 +23,8 @@ pub(crate) struct Kept {
 impl Kept {
     /// Records the replica's current durable state.
     pub(crate) fn note(&mut self, raft: &Raft, is: Seen) {
-        // A replica that lost its votes does not know whom it voted for. That vote may have been
-        // counted, so the recorded one is kept.
+        // A replica that lost its votes does not know whom it voted for. An election may have counted
+        // that vote, so the checker keeps the vote that it recorded earlier.
         if raft.damage() == Damage::Votes || raft.is_unconfirmed() {
             self.has_lost_votes = true;
         } else if is.keeps_vote {

@@ -18,7 +18,7 @@ pub(crate) fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) ->
 }
 
 /// Returns the ledger's stream of changes from the change number `first` on, without the placeholders,
-/// which only fill a number.
+/// which only fill gaps in the numbering.
 pub(crate) fn changes(ledger: &Ledger, first: u64) -> Vec<Change> {
     changes_with(ledger, first, 0)
 }

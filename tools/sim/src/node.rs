@@ -65,10 +65,11 @@ pub struct Node {
     pub object_store: Option<SimObjectStore>,
     /// The store that the cluster used before, which the node only reads.
     pub(crate) previous_store: Option<SimObjectStore>,
-    /// The kind of object store that the node has found at a store's address, as recorded in its
-    /// data folder.
+    /// An object store, and the ownership (cluster number or identity) that the node has found in that
+    /// store and recorded in its data folder.
     pub(crate) known_store: Option<(SimObjectStore, Found)>,
-    /// The bytes of old history that the node may keep, if there is a limit.
+    /// The limit, in bytes, on the old history (past transfers that have left memory) on the node's
+    /// disks, if there is one.
     pub(crate) disk_limit: Option<u64>,
     /// The cores of the running process. The list is empty while the node is down.
     pub cores: Vec<Core>,

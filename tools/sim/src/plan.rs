@@ -174,8 +174,8 @@ impl Plan {
         self.seed >= crate::stack::FIRST_SEED
     }
 
-    /// Returns whether the clusters stay at format level 4. There, a cross-group chain is prepared with
-    /// visible reservations, and not with intents, which no read sees.
+    /// Returns whether the clusters stay at format level 4, which prepares a cross-group chain with
+    /// reservations that reads can see. Higher levels use intents, which are invisible.
     pub(crate) fn has_reservations(&self) -> bool {
         self.has_stack() && !self.has_stack_seed() && self.seed.is_multiple_of(2)
     }

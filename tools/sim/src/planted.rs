@@ -20,8 +20,8 @@ pub(crate) fn plant(planted: &Planted) {
     });
     ledger::mutants::plant(match planted.mutant {
         Some(Mutant::Books(mutant)) => Some(mutant),
-        // A reused transaction number does harm only if the ledger's record of the transaction does
-        // not compare the events, so that bug is planted too.
+        // A reused transaction number does harm only if the ledger fails to compare the events with
+        // those of the recorded transaction, so that bug is planted too.
         Some(Mutant::Chains(transaction::mutants::Mutant::NumberFromCounter)) => {
             Some(ledger::mutants::Mutant::RecordAnswersForAll)
         }

@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// Requests for a group that was split off the configuration that was last requested for its
+    /// Lets a group that a split has created inherit the configuration that was last requested for its
     /// parent.
     pub(crate) fn inherit_roster(&mut self, scope: Scope) {
         let (parent, rosters) = (

@@ -1,4 +1,4 @@
-//! The cities of [`net::sites`], under the paths that released programs use.
+//! Re-exports the cities of [`net::sites`] under the module path that released programs import.
 
 pub use net::sites::Site;
 

@@ -92,8 +92,8 @@ pub const FIRST_STORE_SEED: u64 = 50_000_000;
 /// seeds.
 pub const FIRST_ROUTING_SEED: u64 = 15_000_000;
 
-/// The first seed whose payers share a ledger client. The same holds two million seeds after the start and
-/// after the middle of each range.
+/// The first seed whose payers share a ledger client. From here up to `FIRST_STORE_SEED`, they do so in
+/// the last three million of every five million seeds.
 #[doc(hidden)]
 pub const FIRST_CLIENT_SEED: u64 = 12_000_000;
 

@@ -80,7 +80,8 @@ impl Regions {
         self.placements.get(&region.cluster).unwrap_or(&NONE)
     }
 
-    /// Returns the decision clusters that a region may use, in its own order or in that of the map.
+    /// Returns the decision clusters that a region may use, in the order of the region's own list, or
+    /// in the order of the map if it has no list.
     #[must_use]
     pub fn deciders_of(&self, region: &Region) -> Vec<&Region> {
         match &self.placement(region).deciders {

@@ -1,4 +1,4 @@
-//! Requests that take long, lose their coordinator, or meet a full table.
+//! Tests requests that take long, lose their coordinator, or find the table of pending transfers full.
 
 use ledger::account::Account;
 use ledger::status::CreateTransferStatus as S;

@@ -167,7 +167,8 @@ fn of_maps(answers: &[Answered]) -> Option<Finding> {
     Some(Finding::new(Some(node), trouble))
 }
 
-/// Reports a site without which a group has no quorum, if the cluster is spread over sites at all.
+/// Reports a site whose outage would leave a group without a quorum, if the cluster spans several
+/// sites.
 fn of_sites(answers: &[Answered]) -> Option<Finding> {
     let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten();
     let mut sites: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();

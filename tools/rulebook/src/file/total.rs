@@ -1,4 +1,5 @@
-//! Reads a `total`, or the sum of a `report`, with its periods.
+//! Reads a rule's `total` (a limited running sum per customer) or the sum in its `report`, including
+//! the periods that the sum covers.
 
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
@@ -32,7 +33,8 @@ const PERIODS: [(&str, Every); 4] = [
 const FUTURE: Timestamp = Timestamp::constant(1_893_456_000, 0);
 
 impl Reader<'_> {
-    /// Reads the table of `total` or `report`, whose bound has the key `bound`.
+    /// Reads the TOML table of `total` or `report`. `bound` is the key that holds the limit or the
+    /// threshold.
     pub(super) fn total(
         &self,
         value: &Value<'_>,

@@ -47,9 +47,9 @@ impl World {
         }
     }
 
-    /// Gives a node that is about to start the number of cores that its operator has set. The setting
-    /// stays, so a folder that is replaced by an older one is changed again. If the change is refused,
-    /// the node starts with the cores that it has.
+    /// Before a node starts, converts its data folder to the number of cores that the operator has set.
+    /// The setting persists, so an older copy of the folder is converted too. If the conversion is
+    /// refused, the node starts with the cores that it has.
     pub(super) fn change_cores(&mut self, number: usize, incarnation: u64) -> Result<(), Broken> {
         let (node, plan) = (&self.nodes[number], &self.plan);
         let from = node.disks.len() as u16;

@@ -220,8 +220,9 @@ impl Chronicle {
         reply: &[u8],
     ) {
         let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());
-        // These two reads differ between replicas. Each knows only the backup barriers that it has
-        // applied since its start, and only the rows that it has found lost itself.
+        // These reads are not compared with the twin. A replica knows only the backup barriers that it
+        // has applied since its start, and only the lost rows that it has detected itself. Its
+        // directory of groups also records on-disk history, which the twin lacks.
         let is_local = matches!(operation, GET_MARKS | GET_LOST_ROWS) || operation == GET_DIRECTORY;
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {

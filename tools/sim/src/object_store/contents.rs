@@ -1,5 +1,5 @@
-//! Determines which files of old history an object store really has, by decoding its objects with
-//! the encryption keys that still exist.
+//! Determines which files of old history (past transfers that have left memory) an object store really
+//! has, by decoding its objects with the encryption keys that still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 

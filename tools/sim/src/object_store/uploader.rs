@@ -84,8 +84,8 @@ impl NodeUploader {
         self.0.borrow().expectation.clone()
     }
 
-    /// Returns the object store and the kind of store that the process has found there, as recorded in
-    /// the node's data folder.
+    /// Returns the object store and the ownership (cluster number or identity) that the process has
+    /// found in it, as the node's data folder records them.
     pub(crate) fn record(&self) -> Option<(SimObjectStore, Found)> {
         let thread = self.0.borrow();
         let found = thread.expectation.remembered();

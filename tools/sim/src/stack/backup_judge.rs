@@ -270,9 +270,9 @@ impl World {
         Ok(())
     }
 
-    /// Returns a lower bound on the simulated time at which a restore point's maker read the idle
-    /// groups. By then, all its barrier entries were applied, and some group's clock had reached
-    /// the restore point's time.
+    /// Returns a lower bound on the simulated time at which the maker of a restore point read the idle
+    /// groups. By then, all log entries that the restore point lists as barriers were applied, and some
+    /// group's clock had reached the restore point's time.
     fn made_at(&self, cluster: usize, restore_point: &StoredMoment) -> u64 {
         let (mut marked_at, mut reached_at) = (0, u64::MAX);
         for (group, barrier) in (0..).zip(restore_point.marks()) {

@@ -17,9 +17,9 @@ use crate::world::World;
 const ATTEMPT_NS: u64 = 700 * MILLISECOND;
 /// The time after which a request is given up, as in production.
 const TIMEOUT_NS: u64 = 5 * SECOND;
-/// The number of consecutive reads of a group's backup barriers that a follower answers before the next
-/// read goes to the leader. The production client switches after one, so the restore point maker sees
-/// more outdated answers here.
+/// The number of consecutive reads of a group's backup barriers (the entries up to which its log is
+/// uploaded) that a follower answers before the next read goes to the leader. The production client
+/// switches after one read, so the restore point maker sees more outdated answers in the simulator.
 const FOLLOWER_READS_MAX: u32 = 8;
 
 struct Call {

@@ -335,7 +335,8 @@ impl Payments {
         (0..self.all.len()).filter(is_complete).collect()
     }
 
-    /// Lets a reader read all changes of the cluster's first group.
+    /// Records all changes of the cluster's first group, as a reader of its stream of changes would see
+    /// them.
     pub(super) fn read_changes(&mut self, world: &World, cluster: usize) {
         let scope = Scope { cluster, group: 0 };
         self.readers.push((scope, world.changes(scope)));
@@ -354,8 +355,8 @@ impl Payments {
             let continues = cursor
                 .zip(seen.last().and_then(|last| from(last.number.get())))
                 .is_some_and(|(cursor, found)| cursor.verify(found, read) != Ok(None));
-            // A cursor does not cover the failed ids that follow the last change with a timestamp,
-            // so they are not compared.
+            // The changes after the last one with a timestamp only record the ids of failed transfers.
+            // A cursor does not cover those changes, so they are not compared.
             let anchor = seen.iter().rposition(|one| one.event.timestamp.get() != 0);
             let is_truthful = if continues {
                 now.starts_with(&seen[..anchor.map_or(0, |at| at + 1)])

@@ -327,8 +327,9 @@ impl World {
         self.nodes_of(cluster)[0].members.iter().all(is_sound)
     }
 
-    /// Returns whether a cluster may be restored. There is no procedure that rolls an object store
-    /// back, and a restore would invalidate the targets of simulated membership changes.
+    /// Returns whether a cluster may be rolled back to a copy of its disks. It must have no object
+    /// store, which cannot be rolled back, and no spare nodes, because a rollback would invalidate the
+    /// requested membership changes.
     fn can_go_back(&self, cluster: usize) -> bool {
         !self.plan.has_store && self.plan.asked.topology.clusters[cluster].spares == 0
     }

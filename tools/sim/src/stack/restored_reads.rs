@@ -21,7 +21,7 @@ pub(super) fn read(
     request: (u8, &[u8]),
 ) -> Option<Vec<u8>> {
     let (mut progress, mut reply, mut commands) = (None, Vec::new(), Vec::new());
-    // The restored files must stay as they are, so indexes that are made again go elsewhere.
+    // The restored files must stay unchanged, so rebuilt indexes are kept in this map.
     let mut written = BTreeMap::new();
     let mut conditions = Conditions::default();
     for _ in 0..ROUNDS_MAX {

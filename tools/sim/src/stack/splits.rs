@@ -148,7 +148,8 @@ impl World {
                 .fold(node.groups, u64::max)
     }
 
-    /// Returns the group that at present has the ledger which the splits will leave in `scope`.
+    /// Returns the group that currently holds the ledger of `scope`. That is an ancestor of `scope`
+    /// until a split has created that group.
     pub(super) fn holder(&self, scope: Scope) -> Scope {
         let has_begun = |one: &Scope| {
             self.plan.parent_of(one.group).is_none()

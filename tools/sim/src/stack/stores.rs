@@ -81,7 +81,8 @@ pub(crate) fn first_store(plan: &Plan) -> SimObjectStore {
     store
 }
 
-/// Returns the bytes of old history that a node keeps on its disk, while it has a limit.
+/// Returns the limit, in bytes, on the old history that a node keeps on its disk. It applies unless the
+/// operator starts the node without a limit.
 pub(crate) fn disk_limit(plan: &Plan, node: usize) -> u64 {
     Chance::named(plan.seed ^ (node as u64) << 32, "old history").pick(&[0, 0, 0, 64 << 10])
 }

@@ -3,9 +3,9 @@
 //! - A restore leaves no payment within one cluster partial.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
-//! - No part of a posted payment is voided, unless the group that decides it or its home group (its
-//!   first group in the client's region) has lost its own transfers. A second restore can then bring
-//!   back a reservation, which is voided because that group has recorded an abort.
+//! - No part of a posted payment is voided, unless its deciding group or its home group (its first
+//!   group in the client's region) has lost its own transfers. A second restore can then bring back a
+//!   reservation, which is voided because the group with the loss has recorded an abort.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -33,7 +33,8 @@ impl StoreRun<'_> {
         self.losses_in(file.0, file.1).next().is_some()
     }
 
-    /// Returns whether a file is an index of height 1 whose volume has lost some of its eight chapters.
+    /// Returns whether a file is an index over eight chapters (a volume of height 1) of which some, but
+    /// not all, are lost.
     pub(super) fn is_irreplaceable(&self, file: File) -> bool {
         let is_gap = |loss: &LostRows| (loss.first.get() | loss.end.get()).is_multiple_of(8);
         let mut losses = self.losses_in(file.0, file.1);

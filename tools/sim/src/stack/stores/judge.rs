@@ -57,7 +57,8 @@ impl World {
 }
 
 impl StoreRun<'_> {
-    /// Returns the chapters of old history, except those whose loss was accepted.
+    /// Returns the chapters (immutable files) of old history, except those whose loss the operator has
+    /// accepted.
     pub(super) fn old_chapters(&self) -> Vec<File> {
         let of_group = |Scope { group, .. }| {
             let end = self.world.horizon_of(group) / SMALL_CHAPTER_ROWS as u64;
@@ -240,8 +241,9 @@ impl StoreRun<'_> {
         Ok(())
     }
 
-    /// Checks that the store gets back an index file that a disk still has, if only some of the
-    /// chapters that it covers are lost. A restore cannot rebuild such an index.
+    /// Checks that an index file which the store has lost is uploaded again from a disk that still has
+    /// it. This applies to an index that covers both lost and surviving chapters, because a restore
+    /// cannot rebuild it.
     fn judge_irreplaceable_indexes(&self) -> Result<(), Broken> {
         let stored = self.store.readable();
         let mut missing = self.copies.stored.difference(&stored);

@@ -57,7 +57,8 @@ impl Procedure {
         Self::JumpClocks,
     ];
 
-    /// Returns the procedure of a run's first round, so that a few consecutive seeds have them all.
+    /// Returns the procedure of a run's first round. It rotates with the seed, so that a few
+    /// consecutive seeds cover all procedures.
     pub(super) const fn first_of(seed: u64) -> Self {
         Self::ALL[(seed % Self::ALL.len() as u64) as usize]
     }
