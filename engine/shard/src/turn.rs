@@ -71,7 +71,8 @@ pub struct Turn {
     pub(crate) scratch: Vec<u8>,
     /// A scratch buffer into which a packed payload is unpacked.
     pub(crate) unpacked: Vec<u8>,
-    /// The transport's count of reads without a free receive buffer, as of the last heartbeat.
+    /// The transport's count of socket reads that found no free receive buffer, as of the last
+    /// heartbeat.
     pub(crate) starved: u64,
     /// The time at which the next heartbeat is due.
     pub(crate) next_heartbeat: Time,

@@ -202,8 +202,8 @@ impl Replication {
         };
         let (group, term) = (replica.group, waiting.message.term);
         if replica.raft.role() != Role::Leader || replica.raft.term() != term {
-            // This node no longer leads in the message's term, and a peer that knows this must not
-            // receive the message.
+            // Drop the message, because this node no longer leads in the message's term. A peer that
+            // knows that this node has stepped down must not receive it.
             return;
         }
         let last = entries.last().map(|entry| EntryId {

@@ -85,7 +85,7 @@ impl<M: StateMachine> Splits<M> {
         let mut unvoted = self.take_skipped(context, snapshots);
         for group in context.io.archive.heirs_now() {
             let is_new = context.groups.slot_of(group).is_none();
-            // After an error, the offer is found again at the next heartbeat.
+            // After an error, the next heartbeat finds the parent group's offer of files again.
             if context.io.archive.inherit_now(group, is_new).is_err() {
                 break;
             }

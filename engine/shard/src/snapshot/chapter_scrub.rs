@@ -6,8 +6,9 @@
 //!     -> state machine switches to the copy
 //! ```
 //!
-//! - Chapters are verified when they are written or opened, but are then read in place until they
-//!   become old history. The scrub finds corruption that appears later.
+//! - Chapters are verified when they are written or opened. The state machine then reads them in place
+//!   until they become old history (past transfers that it manages itself). The scrub finds the
+//!   corruption that appears in between.
 //! - The scrub reads piece by piece on the file archive's thread, at the same rate as the log's scrub.
 //!   Turning off the log's scrub turns it off too.
 //! - A chapter has the same bytes on every replica, so a copy from any peer is accepted if its

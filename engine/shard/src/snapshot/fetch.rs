@@ -409,8 +409,8 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether the log has unsealed entries that the fetched snapshot would replace. Other
-    /// nodes may not have them, so they are sealed first.
+    /// Returns whether the fetched snapshot would replace log entries that are not yet archived in a
+    /// sealed segment. Other nodes may not have those entries, so they are archived first.
     fn holds_unsealed<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -128,7 +128,8 @@ impl Maintenance {
         })
     }
 
-    /// Returns whether a snapshot of the group was begun and is not yet its current state.
+    /// Returns whether a snapshot of the group was begun and has not yet become the group's current
+    /// snapshot.
     pub(crate) fn is_writing_snapshot(&self, slot: u32) -> bool {
         let making = self.making.as_ref().filter(|making| making.slot == slot);
         making.is_some_and(|making| !matches!(making.what, Content::Chapter(_)))

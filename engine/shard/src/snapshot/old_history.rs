@@ -75,8 +75,8 @@ pub(crate) fn lacks_rows<M: StateMachine>(replica: &Replica<M>) -> bool {
         && (replica.machine.old_history()).is_some_and(|old| old.report().lacks_rows)
 }
 
-/// Returns the cluster's number if this replica must record the *origin* of the cluster's timeline,
-/// which is when and in which cluster it began. Only group 0 does.
+/// Returns the cluster's number if this replica must record when and in which cluster the timeline (the
+/// cluster's line of descent) began. Only group 0 records this *origin*.
 fn origin_in<M>(offloading: &Offloading, replica: &Replica<M>) -> Option<u64> {
     (offloading.cluster).filter(|_| replica.group.0 == 0 && Features::of(replica.level).origins)
 }

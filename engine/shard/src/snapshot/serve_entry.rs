@@ -90,9 +90,9 @@ impl Snapshots {
         true
     }
 
-    /// Returns the term that the requested entry must have to belong to the log that a peer has partly
-    /// lost. The request names that log's former last entry. Returns `None` if this replica's entry is
-    /// already known to belong to that log.
+    /// Returns the term that an entry must have to fill a gap in a peer's log. The peer's request names
+    /// the last entry that its log had before the loss. Returns `None` if this replica's entry is
+    /// already known to be the right one.
     pub(crate) fn term_leading_to<I: Interfaces>(
         context: &Context<'_, I>,
         slot: u32,

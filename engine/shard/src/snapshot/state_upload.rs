@@ -7,7 +7,8 @@
 //!
 //! - A snapshot is uploaded only after the log up to its index. So a leader that has checked the
 //!   stored log against its own has also checked the stored snapshots.
-//! - A snapshot is uploaded only after the store has the old history that the snapshot leaves out.
+//! - A snapshot leaves out the files of old transfers (old history), and is uploaded only after the
+//!   store has those files.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
 //! - The store client requests each piece of a file, and the archive's thread reads it from the disk.
 //!   The core copies nothing.

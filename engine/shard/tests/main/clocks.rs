@@ -96,8 +96,8 @@ fn hold(world: &mut World, group: u64) -> u64 {
     machine.expect("it is there").time()
 }
 
-/// Returns the time that a node reports to its transaction resolver for group 0, by which the age
-/// of reservations is measured.
+/// Returns the time of group 0, as a node reports it to its transaction resolver. The resolver measures
+/// the age of reservations by this time.
 fn resolvers_time(world: &mut World, node: u32) -> u64 {
     world.run_for(SECOND / 10);
     let id = world.request(node, 0, UNFINISHED, &[], true);

@@ -117,7 +117,8 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
         id
     };
 
-    // The second limit is smaller than a chapter, and requests must still get through.
+    // The second limit on payloads in memory is smaller than one chapter file, and requests must still
+    // get through.
     for most in [40, 8] {
         WAITING_MAX.set(most);
         let ids: Vec<u64> = (0..100).map(|_| request(&mut world)).collect();

@@ -72,7 +72,8 @@ impl Admission {
         (known.last_at, known.from) = (now, ended.from);
     }
 
-    /// Implements [`crate::Shard::listens_apart_from`].
+    /// Checks whether this node may be a copy whose original still runs at the node's address in the
+    /// layout; see [`crate::Shard::listens_apart_from`].
     pub(crate) fn check_own_address(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,

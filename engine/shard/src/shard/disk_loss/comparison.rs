@@ -60,8 +60,8 @@ struct Comparison {
     /// True if the replica's data folder is a copy, and no member remembers a longer log of this
     /// node than the copy has.
     is_copy: bool,
-    /// A leader that was elected after an operator accepted a loss of data, and its term. Its entries
-    /// are dropped until it has sent the summary of its log.
+    /// A leader that was elected after an operator accepted a loss of data, and that leader's term.
+    /// This replica ignores the leader's entries until the leader has sent a summary of its log.
     new_leader: Option<(NodeId, Term)>,
     /// The time since which the replica is known to have committed entries that the group
     /// discarded.

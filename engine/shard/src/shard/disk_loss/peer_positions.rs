@@ -66,7 +66,8 @@ const REPORT_INTERVAL_NS: u64 = 250_000_000;
 const IS_COPY: u64 = 1;
 /// The flag in a position report that says that the sender knows its log to be complete.
 const IS_SURE: u64 = 2;
-/// The flag in a position report that says that the sender still fetches old history from its peers.
+/// The flag in a position report that says that the sender is still fetching files of old transfers
+/// (old history) from its peers.
 const LACKS_HISTORY: u64 = 8;
 /// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
@@ -88,10 +89,9 @@ struct PeerPosition {
     /// True if the peer's last report stated that it does not know yet whether its own log is
     /// complete.
     doubts: bool,
-    /// True if the peer's last report stated that it lacks old history.
+    /// True if the peer's last report stated that it lacks files of old transfers (old history).
     lacks_history: bool,
-    /// True if the last report that this node sent to the peer stated that this node lacks old
-    /// history.
+    /// True if this node's last report to the peer stated that this node lacks files of old transfers.
     sent_lacking: bool,
     /// The id that all requests to this peer share, or 0 before the first one. They share it
     /// because a reply may take longer than the interval between requests.
@@ -199,7 +199,7 @@ impl PeerPositions {
         self.peers.iter().any(|one| one.node == node && one.doubts)
     }
 
-    /// Returns whether the peer still needs old history that only other nodes have.
+    /// Returns whether the peer still needs files of old transfers that only other nodes have.
     pub(crate) fn lacks_history(&self, node: NodeId) -> bool {
         (self.peers.iter()).any(|one| one.node == node && one.lacks_history)
     }
@@ -442,8 +442,8 @@ impl PeerPositions {
         }
     }
 
-    /// Sends a report to the peers that do not know yet whether this node lacks old history. A leader
-    /// must learn that before the node's snapshot is acknowledged.
+    /// Sends a report to the peers that do not know yet whether this node lacks files of old transfers.
+    /// A leader must learn that before this node acknowledges a snapshot.
     pub(crate) fn report_lacking(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,

@@ -1,5 +1,5 @@
-//! The parts of a membership change that only a cluster with a [pool](raft::pool) needs: the request,
-//! and the report of where the groups are.
+//! The request that assigns groups to nodes, and the report of where the groups are. They are needed
+//! only in a cluster that keeps each group on some nodes of a [pool](raft::pool).
 
 use std::collections::BTreeMap;
 

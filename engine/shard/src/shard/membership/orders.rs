@@ -362,8 +362,8 @@ impl Members {
         progress.votes +=
             u64::from(is_whole && !replica.is_absent() && membership.is_voter(raft.id()));
         progress.leads += u64::from(raft.role() == Role::Leader);
-        // A vacant replica has no log, so skip it until the leader has announced the group's format
-        // level.
+        // A vacant replica, whose group lives on other nodes, has no log. Skip it until the leader has
+        // announced the group's format level.
         if !replica.is_vacant() || replica.writes > 0 {
             progress.level = progress.level.min(replica.writes);
         }

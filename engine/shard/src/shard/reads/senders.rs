@@ -47,8 +47,8 @@ impl Senders {
         self.all.entry(holder).or_default().turns.push_back(id);
     }
 
-    /// Removes a queue that holds no memory. Unless a new round follows, it must be the one that
-    /// had the last step.
+    /// Removes a queue that holds no memory. Unless the caller begins a new round next, that queue must
+    /// be the one that had the last step.
     pub(super) fn remove(&mut self, holder: Option<Holder>, id: QueueId) {
         let sender = self.all.get_mut(&holder).expect("it has a queue");
         let at = sender.turns.iter().rposition(|other| *other == id);

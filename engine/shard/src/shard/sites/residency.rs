@@ -102,8 +102,8 @@ impl Sites {
         is_withheld
     }
 
-    /// Restarts the replication to the peers that have become permitted, and forgets those that no
-    /// longer need any from this node.
+    /// Restarts the replication to the peers that the residency rules permit again, and stops tracking
+    /// the peers that are no longer this node's followers.
     fn resume_permitted(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         for (node, slot) in Vec::from_iter(self.withheld.keys().copied()) {
             let replica = &mut shared.groups[slot];

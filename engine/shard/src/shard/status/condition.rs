@@ -72,8 +72,9 @@ pub(crate) fn check_storage(
 }
 
 /// Returns whether this core leads a group and has been refusing writes for a while, because its
-/// remaining log space is reserved for upload receipts. It must then report its log as full, or its
-/// followers would take the group for idle and keep reporting themselves as ready.
+/// remaining log space is reserved for the entries that record uploads (receipts). The core must then
+/// report its log as full, or its followers would take the group for idle and keep reporting themselves
+/// as ready.
 pub(crate) fn is_held_up_leader(shared: &SharedState<impl StateMachine>, now: Time) -> bool {
     let condition = &shared.metrics.condition;
     condition.room == SpaceLeft::HeldUp

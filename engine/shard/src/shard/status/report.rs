@@ -37,8 +37,8 @@ impl<M: StateMachine> ShardView<'_, M> {
         report.connections =
             (network.peers_opened + network.clients_opened).saturating_sub(network.closed);
         report.connections_refused = network.refused.iter().sum::<u64>() + network.insecure;
-        // A lack of resources is reported as its own trouble, so it does not count as failing
-        // files.
+        // A lack of resources, such as file descriptors, is reported as a separate problem, so it does
+        // not set `files_fail`.
         let shortage = self.snapshots.maintenance.shortages.lasting;
         report.files_fail = self.metrics.space.has_failed && shortage.is_none();
         report.fetching = self.snapshots.fetches.len() as u64;
