@@ -125,8 +125,8 @@ impl Client {
         &self.layout
     }
 
-    /// Sends the next requests on behalf of a caller, whose rights then apply. `None` names no
-    /// caller. A cluster with TLS accepts that only with a node's certificate.
+    /// Sends the next requests on behalf of a caller, whose rights then apply. `None` names no caller.
+    /// In a cluster with TLS, only a client with a node's certificate may act for a caller.
     pub const fn act_for(&mut self, caller: Option<Caller>) {
         self.caller = caller;
     }

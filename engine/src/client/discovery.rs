@@ -61,9 +61,9 @@ pub(super) struct ClusterAnswer {
 }
 
 impl Discovery {
-    /// Returns the name in the client's certificate. A request that is sent with a node's
-    /// certificate must name this caller, because it would otherwise be attributed to a local user
-    /// of that node's gateway.
+    /// Returns the name in the client's certificate. A client that uses a node's certificate must send
+    /// this name with each request, or the request would be attributed to a local user of that node's
+    /// gateway.
     #[must_use]
     pub fn caller(&self) -> Option<Caller> {
         Caller::new(&self.tls.as_ref()?.certificate().name.holder.to_string())

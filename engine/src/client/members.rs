@@ -30,9 +30,9 @@ use crate::storage::folder::FormatOptions;
 use crate::storage::folder::POOL_FILE;
 
 /// Queries the progress of a membership change in a core's groups. If `change` is given as
-/// `(number, target)`, the core first proposes the target membership to each group that it leads and
-/// whose last change has a lower number. Returns `None` if the node's version does not support
-/// membership changes.
+/// `(below, target)`, the core first proposes the target membership to each group that it leads and
+/// whose number is less than `below`. Returns `None` if the node's version does not support membership
+/// changes.
 ///
 /// # Errors
 /// Fails if the core does not answer or is still starting.

@@ -120,8 +120,8 @@ impl Client {
         })
     }
 
-    /// Returns the section `backup` of the status of a group's leader, and the number of the first
-    /// file that the group has lost.
+    /// Returns two values from the status of a group's leader: the section `backup`, and the number of
+    /// the first file of old transfers that the group has lost.
     #[doc(hidden)]
     pub fn losses_at_leader(&mut self, group: u64) -> Option<(serde_json::Value, Option<u64>)> {
         let nodes = Vec::from_iter(self.layout().nodes.iter().map(|node| NodeId(node.id)));

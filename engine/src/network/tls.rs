@@ -41,7 +41,7 @@ pub enum TlsError {
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// The private key's group may change it, or other users have access to it.
+    /// The private key's file is writable by its Unix group, or accessible to other users.
     #[error(
         "{path} is accessible to users other than its owner (mode {mode:o}); at most its group may read it"
     )]

@@ -35,7 +35,7 @@ pub struct NodeBuilder {
     pub(super) addresses: Addresses,
     pub(crate) losses: Losses,
     pub(crate) security: Security,
-    /// The number of cores, if the node shall not simply keep its present one.
+    /// The number of cores that the node is to use, or `None` to keep its present number.
     pub(super) cores: Option<u16>,
     pub(super) monitor: Option<Monitor>,
     /// The keys of the object store, once they have been read.

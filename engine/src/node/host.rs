@@ -74,7 +74,8 @@ pub(crate) struct Host<M> {
     pub(crate) location: String,
     /// The thread that uploads sealed segments to the object store.
     pub(crate) offload_thread: Option<OffloadThread>,
-    /// The bytes of old history that may stay on the node's disk once the store has them.
+    /// The maximum bytes of old transfers (old history) that stay on the node's disk once the object
+    /// store has them.
     pub(crate) old_bytes_max: Option<u64>,
     pub(crate) machine: MakeMachine<M>,
     /// The TLS configuration, or `None` for plain TCP.
@@ -87,7 +88,7 @@ pub(crate) struct Host<M> {
     pub(crate) notices: Notices,
     /// The handle to the thread that resolves the host names of peers.
     pub(crate) lookup: Lookup,
-    /// The latest time in any group; all cores share it.
+    /// The latest timestamp of any group. All cores share this value.
     pub(crate) newest_time: Arc<AtomicU64>,
     pub(crate) skipped_splits: Arc<Mutex<BTreeSet<u64>>>,
     /// The gateway's counters. A core uses them to keep the gateway from accepting clients while

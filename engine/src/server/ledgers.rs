@@ -76,9 +76,9 @@ impl Memory {
         }
     }
 
-    /// Returns the sizes to which tables may grow if the layout has the default limits: a quarter
-    /// of the memory for accounts, and a sixteenth for pending transfers. `eighth` is a group's
-    /// share of an eighth of the memory.
+    /// Returns the numbers of rows to which a ledger's tables may grow if the layout has the default
+    /// limits. Accounts get a quarter of the memory, and pending transfers a sixteenth. `eighth` is one
+    /// group's share of an eighth of the memory.
     fn growth(&self, limits: Limits, eighth: u64) -> TableRows {
         let default = Limits::default();
         let account_bytes =

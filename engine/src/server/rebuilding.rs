@@ -234,8 +234,8 @@ impl Attempt<'_> {
         if let Some(address) = rebuilding.previous_store.as_ref()
             && !wanted.is_empty()
         {
-            // The default expectation turns off the identity check, which would refuse to read
-            // another store.
+            // `Expectation::default()` turns off the check of the store's identity, which would refuse
+            // any store but the node's own.
             let mut previous = node.open_store_at(address, Expectation::default())?;
             let timeline = async |store: &Store| rebuilding.timeline_in_previous(store).await;
             let more = match self.watch.run(&mut previous, timeline)? {

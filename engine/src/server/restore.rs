@@ -75,7 +75,8 @@ pub enum Progress<'a> {
     },
     /// This object is lost, and the restore does without it.
     PassedOver(&'a ObjectError),
-    /// These chapters of a group's old history are lost, as [`RestoreOptions::accepts_loss`] allows.
+    /// These chapters (files of a group's old transfers) are lost, and the restore continues without
+    /// them because [`RestoreOptions::accepts_loss`] is set.
     #[doc(hidden)]
     Lost {
         /// The group whose history is incomplete.

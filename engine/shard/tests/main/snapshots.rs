@@ -36,7 +36,8 @@ pub(crate) fn add_many(world: &mut World, numbers: std::ops::Range<u32>, bytes: 
 }
 
 pub(crate) fn payload(number: u32, bytes: usize) -> Vec<u8> {
-    // The pattern compresses well, but its period of 131 bytes keeps the payload from being packed.
+    // The pattern compresses well, but its period of 131 bytes defeats the packing that shrinks the
+    // payloads of log entries.
     let pattern = noise(u64::from(number) + 1, 131);
     let mut payload: Vec<u8> = pattern.into_iter().cycle().take(bytes).collect();
     payload[..4].copy_from_slice(&number.to_le_bytes());

@@ -20,8 +20,8 @@ pub const PEM_BYTES_MAX: u64 = 64 << 10;
 pub const AUTHORITIES_BYTES_MAX: u64 = 1 << 20;
 /// The maximum size of a list of certificates, which has room for 100,000 lines.
 pub const LIST_BYTES_MAX: u64 = 16 << 20;
-/// The permission bits that a private key must not have. Its group may read it, because that is how
-/// Kubernetes gives a secret to a process that is not root.
+/// The permission bits that a private key's file must not have. The file's Unix group may read it,
+/// because that is how Kubernetes gives a secret to a process that is not root.
 const OTHERS: u32 = 0o037;
 
 const REVOKED: &str = "revoked.txt";
@@ -54,8 +54,9 @@ impl Folder {
         self.dir.join(name).symlink_metadata().is_ok()
     }
 
-    /// Switches from a file's Kubernetes name to its usual name once that file exists. It never
-    /// switches back, so that a lost file of authorities is not replaced by one that trusts more.
+    /// Switches from a file's Kubernetes name to its usual name once a file with the usual name exists.
+    /// It never switches back, because `ca.crt` may trust more certificate authorities than a file that
+    /// has gone missing.
     pub(super) fn look_again(&mut self) {
         for (at, name) in USUAL.into_iter().enumerate() {
             if self.has(name) {

@@ -124,7 +124,7 @@ impl From<ObjectError> for RestoreFailure {
 }
 
 impl RestoreFailure {
-    /// Returns true if the failure is one of the store, which may be gone at the next attempt.
+    /// Returns true if the failure comes from the object store and may be temporary.
     pub(super) const fn may_pass(&self) -> bool {
         match self {
             Self::Route(RouteError::Keys { .. }) => false,

@@ -238,7 +238,8 @@ impl<'a> RestoreRun<'a> {
         Err(breach)
     }
 
-    /// Checks without the store that the disk has the whole old history, unless `accepts_loss`.
+    /// Checks that the disk has all files of old transfers, without contacting the object store.
+    /// Missing files are tolerated if `accepts_loss` is true.
     pub(super) fn complete_alone(&mut self, accepts_loss: bool) -> Result<(), RestoreFailure> {
         let old_history = self.old_history(accepts_loss);
         self.on_all_cores(|core, machine| core.complete_alone(old_history, machine))??;

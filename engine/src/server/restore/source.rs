@@ -29,7 +29,8 @@ const ROUTE_ATTEMPTS: u32 = 5;
 /// nanoseconds.
 const POLL_NS_MAX: u64 = 50_000_000;
 
-/// The number of low bits of a token that a procedure may use.
+/// The number of low bits in a store request's token that a procedure may use. The high bits hold the
+/// procedure's number.
 const TOKEN_BITS: u32 = 32;
 
 /// One thread's connection to the store.
