@@ -108,7 +108,7 @@ pub trait Source {
     }
 
     /// Acts as [`Client::changes`], but returns at most `most` changes. If `most` is below
-    /// [`CHANGES_MAX`], a shorter list means that the group has no further change yet. It leaves
+    /// [`CHANGES_MAX`], a shorter list means that the group has no further change yet. The list leaves
     /// out the placeholder changes that only keep the numbering free of gaps.
     ///
     /// # Errors

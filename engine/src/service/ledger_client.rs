@@ -125,7 +125,8 @@ impl LedgerClient {
         Self::connect_by_name(cluster, &endpoints(addresses), None)
     }
 
-    /// Returns an upper bound on the number of groups that splits had added at the last read.
+    /// Returns an upper bound on the number of groups that splits have added, as of this client's last
+    /// read.
     #[doc(hidden)]
     #[must_use]
     pub fn splits_max(&self) -> usize {

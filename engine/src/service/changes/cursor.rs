@@ -5,9 +5,9 @@
 //! 120000-0-5f3c09d1a2b47e66   the change's number, the distance to its anchor, and a hash of both
 //! ```
 //!
-//! A change with a timestamp never recurs after a restore. The change that records a failed transfer id
-//! has no timestamp, and could recur under the same number. The hash therefore also covers
-//! the *anchor*, which is the latest change with a timestamp.
+//! After a restore, no new change equals a lost one that had a timestamp. But the change that records a
+//! failed transfer's id has no timestamp, so an equal one could appear under the same number. The hash
+//! therefore also covers the *anchor*, which is the latest change with a timestamp.
 
 use std::fmt;
 use std::str::FromStr;

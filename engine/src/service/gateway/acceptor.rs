@@ -118,8 +118,8 @@ impl Acceptor {
         self.has_more = true;
     }
 
-    /// Hands out a bounded number of connections. While the gateway `is_withheld`, new ones stay in the
-    /// listener's backlog.
+    /// Hands a bounded number of connections to the threads. While `is_withheld` is true, because the
+    /// node may be a copy of another node, new connections stay in the listener's backlog.
     pub(super) fn accept(&mut self, is_withheld: bool) {
         while let Some((stream, from, user)) = self.user_check.as_mut().and_then(UserCheck::take) {
             self.hand_over((stream, (from, Some(user))));

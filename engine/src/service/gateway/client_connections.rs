@@ -77,7 +77,8 @@ pub struct ClientConnections {
     pub ready: VecDeque<ClientConnectionId>,
     /// Closed connections that the coordinator has to learn of.
     pub gone: Vec<ClientConnectionId>,
-    /// The holder of the certificate of the connection that was read last, which may have closed since.
+    /// The name in the certificate of the connection that was read last. That connection may have
+    /// closed since.
     pub(crate) last_reader: Option<Caller>,
 }
 

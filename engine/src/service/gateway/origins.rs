@@ -29,8 +29,8 @@ pub fn origin_of(address: IpAddr) -> Origin {
         IpAddr::V4(address) => address.to_bits(),
         IpAddr::V6(address) => {
             let network = (address.to_bits() >> 64) as u64;
-            // The top bit stays clear, because it marks the identities that are derived from a
-            // name.
+            // The top bit stays clear, so that the result cannot equal an identity that is derived from
+            // a name.
             (network.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as u32
         }
     };

@@ -37,10 +37,10 @@ pub use crate::service::gateway::route::join::{
 pub(crate) use crate::service::gateway::route::join::{join_duplicates, trim_filter};
 pub(crate) use crate::service::gateway::route::ledgers::{Chains, Ledgers};
 
-/// If a chain spans groups and may not, its first event in another group gets this status:
-/// `linked_event_chain_open`, since no group can close the chain. The chain's other events get
-/// `linked_event_failed`. The status has to be one of TigerBeetle's, because its clients abort on
-/// unknown ones.
+/// The status `linked_event_chain_open`, which refuses a chain that spans groups where that is not
+/// allowed, since no group can close such a chain. The chain's first event in another group gets this
+/// status, and its other events get `linked_event_failed`. The status has to be one of TigerBeetle's,
+/// because TigerBeetle's clients abort on unknown ones.
 pub const CHAIN_ACROSS_GROUPS: u32 = 2;
 /// Statuses from here on are Quorate's own, unknown to clients of the protocol.
 const OURS: u32 = 1000;
@@ -72,7 +72,8 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
 
     fn seen(&self) -> Seen;
 
-    /// Refuses a chain that would have to run as a transaction, and may not.
+    /// Returns the statuses that refuse a chain which would have to run as a cross-group transaction,
+    /// or `None` if the chain may run as one.
     fn refusal(_events: &[Self], groups: &[u64], _has_intents: bool) -> Refusal {
         crossing::leaving(groups)
     }
@@ -145,8 +146,8 @@ pub struct Spread {
     /// The request's body, and the group of each of its events.
     body: Bytes,
     pub(crate) groups: Vec<u64>,
-    /// The group of each event, for every later version of the directory that changes any of these
-    /// groups.
+    /// Further lists like `groups`, one for each later version of the directory of ledgers that moves
+    /// any event to another group.
     pub(crate) later_groups: Vec<Vec<u64>>,
 }
 

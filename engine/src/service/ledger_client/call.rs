@@ -176,7 +176,7 @@ impl QueuedCall {
         }))
     }
 
-    /// Plans the next attempt, after this many calls of one request came back unexecuted.
+    /// Plans this call's next attempt, after `withdrawn` calls of its request came back unexecuted.
     pub(super) fn split(&mut self, withdrawn: usize, now: Time) {
         self.calls_max = withdrawn.div_ceil(2);
         if withdrawn == 1 {

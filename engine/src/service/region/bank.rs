@@ -71,7 +71,8 @@ pub struct NodeReport {
     pub round_trips_ns: BTreeMap<u32, u64>,
     /// The digest of its map of regions, without the peering addresses.
     pub map: String,
-    /// True if its file has a different map of regions, which it has refused or not applied yet.
+    /// True if the map of regions in the node's file differs from the one in use, because the node has
+    /// refused the file or not applied it yet.
     pub has_other_file: bool,
     /// The number of open payments between regions in its groups.
     pub open_payments: u64,

@@ -25,8 +25,8 @@ type Refusal = (String, String);
 pub(crate) struct MapFile {
     region: Region,
     cluster: u64,
-    /// The index and the value of the map's address on which this node's peering port listens, or
-    /// `None` if a listening address was configured.
+    /// This node's peering address in the map of regions, with its index among the region's addresses.
+    /// The field is `None` if a listening address was configured.
     own_port: Option<(usize, Peering)>,
     /// The result of the previous read, and whether its map is in force.
     last: Option<(Result<Vec<u8>, String>, bool)>,

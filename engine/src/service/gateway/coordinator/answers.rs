@@ -190,9 +190,10 @@ impl Coordinator {
         self.take_step(id, step, now, out);
     }
 
-    /// Handles an answer which says that a copy of a sub-request was not executed. `is_held` is
-    /// true if only some of its events have to wait. A held sub-request is [returned to its
-    /// client](super::withdrawal) if that is allowed. Any other is repeated later.
+    /// Handles an answer which says that one try of a sub-request was not executed. `is_held` is true
+    /// if only some of the sub-request's events have to wait. The events are then [returned to the
+    /// client](super::withdrawal) if that is allowed. In all other cases the sub-request is repeated
+    /// later.
     fn wait_or_withdraw(&mut self, part_id: u64, is_held: bool, now: Time, out: &mut Vec<Effect>) {
         let sub_requests = &mut self.sub_requests;
         let sub_request = sub_requests.all.get_mut(&part_id).expect("it was answered");

@@ -59,9 +59,10 @@ impl ClientSessions {
         if !routing.is_at_follower() {
             return false;
         }
-        // If the client's view differs from ours, this node may be the leader without its gateway
-        // knowing it yet. A registration is always served, because registering twice is harmless
-        // and shows nothing about the gateways that the client uses.
+        // If the client's view number, which identifies the leader, differs from this gateway's, this
+        // node may be the leader without its gateway knowing it yet. A registration is always served,
+        // because registering twice is harmless and shows nothing about the gateways that the client
+        // uses.
         if envelope.view != routing.view || request.operation == REGISTER {
             self.affinities
                 .was_lost(request.client, request.number, now);

@@ -183,8 +183,8 @@ impl Coordinator {
         let (request, routing) = (self.requests.get_mut(id), &self.sub_requests.routing);
         let (answers, may_join) = (request.answers(), request.is_without_session());
         if let Some((reason, parts)) = request.refused {
-            // If other groups have executed their parts, the outcome is unknown to the client. `NoSession` is
-            // the only eviction reason that tells it so.
+            // If other groups have executed their parts, the client must treat the outcome as unknown.
+            // `NoSession` is the only eviction reason with that meaning.
             let is_whole = parts == answers.len() && request.rerouting.moved.is_empty();
             let reason = if is_whole { reason } else { Reason::NoSession };
             return self.take_step(id, RequestStep::Evict(reason), now, out);

@@ -109,8 +109,8 @@ impl Reads {
         true
     }
 
-    /// Begins to read the groups for a client request, or queues it. There must be a sub-request.
-    /// Returns false if there is no memory for the read.
+    /// Begins to read the groups for a client request, or queues the request. `unsent` must not be
+    /// empty. Returns false if there is no memory for the read.
     pub(super) fn begin(
         &mut self,
         id: u64,

@@ -12,8 +12,9 @@ use crate::service::gateway::coordinator::{ClientConnectionId, Effect};
 
 #[derive(Debug, Default)]
 pub(super) struct Replies {
-    /// The cluster number as each connection sends it. It may be wider than Quorate's 64 bits, so
-    /// several numbers map to this cluster, and each client accepts only its own.
+    /// The cluster number that each connection's client sends. Several of TigerBeetle's 128-bit numbers
+    /// map to this cluster's 64-bit number, and a client accepts only replies with the number that it
+    /// has sent.
     pub(super) clusters: FxHashMap<ClientConnectionId, u128>,
     /// The wall-clock time in nanoseconds since the Unix epoch. It is used for replies whose
     /// answers carry no timestamp.

@@ -6,8 +6,8 @@
 //!   retry finds the replies and the transactions of the first attempt.
 //! - If a group refuses its part of a write, those events run as transactions, because a transaction
 //!   can be rerouted to other groups.
-//! - A read is split by the newest known version. It tells each group which version it expects there, and begins
-//!   again if a group has another.
+//! - A read is split by the newest known version. Each of its sub-requests names the version that the
+//!   group is expected to have, and the read begins again if a group has a different one.
 
 use bytes::Bytes;
 use ledger::directory::{Directory, Listing};

@@ -33,8 +33,9 @@ pub(super) struct PeeringRequest<C> {
     pub(super) passed: Vec<u8>,
     /// True if the local cluster is a decision cluster.
     pub(super) decides: bool,
-    /// If the request is a commit decision that follows from a vote which the payee's region sent
-    /// directly, this is the time by which the payment's reservation is probably in the log.
+    /// The earliest time at which the request is forwarded. It is set for a commit decision that
+    /// follows from the payee region's direct vote, so that the payment's reservation probably reaches
+    /// the log first.
     pub(super) not_before: Option<Time>,
 }
 
@@ -89,8 +90,8 @@ impl<C> Forwarder<C> {
             }
         };
         let answered = match answered {
-            // A leader of an older version does not know the read-only operation that was
-            // substituted, so send the original operation.
+            // Queries of transaction states are sent as a read-only operation. A leader of an older
+            // version does not know that operation, so send the request's original one.
             Err(Status::UnknownOperation) if operation != head.operation => {
                 send(head.operation).await
             }

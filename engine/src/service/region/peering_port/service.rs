@@ -65,8 +65,8 @@ pub struct PeeringService<C> {
     map: Arc<Regions>,
     forwarder: Rc<Forwarder<C>>,
     queue: Rc<RefCell<Queue<PeeringRequest<C>>>>,
-    /// The number of maps of regions for which a decision cluster is still creating the accounts that
-    /// record its decisions. Requests wait meanwhile.
+    /// The number of running procedures that create a decision cluster's accounts, one for each new map
+    /// of regions. These accounts record the decisions, so requests wait until the number is 0.
     unprepared_maps: Rc<Cell<usize>>,
     /// The number of unanswered requests of each remote region, by its cluster.
     waiting: BTreeMap<u64, usize>,
