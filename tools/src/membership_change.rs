@@ -159,7 +159,7 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns the number of nodes that have each group, unless all of them do.
+    /// Returns the number of copies of each group, or `None` if every node has every group.
     pub(crate) fn copies(&self) -> Option<u8> {
         self.pool.as_ref().map(|pool| pool.copies)
     }

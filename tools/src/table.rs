@@ -45,8 +45,8 @@ impl Cell {
         matches!(self, Self::Number(_) | Self::Difference(..))
     }
 
-    /// Puts an apostrophe before a number that a spreadsheet would round, and before a text that it could
-    /// take for anything else.
+    /// Formats the cell for CSV. An apostrophe precedes a number that a spreadsheet would round, and a
+    /// text that it could mistake for a formula or another kind of value.
     fn to_csv(&self) -> String {
         let text = self.to_string();
         if matches!(self, Self::Text(_)) && !text.is_empty() {

@@ -109,7 +109,8 @@ fn an_encrypted_node_renames_its_chapters_and_keeps_foreign_files() {
         .refused("start --data-dir node-1", &["E3051"]);
 }
 
-/// The folders before and after a change are combined into what a crash leaves after each step.
+/// The test builds the state that a crash would leave after each step, from copies of the data folder
+/// before and after a change of the number of cores.
 #[test]
 fn a_start_completes_or_discards_a_change_that_a_crash_has_interrupted() {
     let mut cluster = node_with_a_chapter("--snapshot-after 1MiB");

@@ -14,7 +14,7 @@ use crate::http::{flagged, transfer};
 use crate::interrupted::processes_of;
 use crate::processes::{output_of, quorate, signal, until};
 
-/// Keeps other demos away while a test needs the usual ports, which the README names.
+/// Takes the lock that gives one test at a time the demo's default ports, which the README names.
 pub(crate) fn usual_ports() -> MutexGuard<'static, ()> {
     static PORTS: Mutex<()> = Mutex::new(());
     PORTS.lock().unwrap_or_else(PoisonError::into_inner)
@@ -86,7 +86,8 @@ impl Demo {
         address.parse().expect("an address")
     }
 
-    /// Does what the three suggested commands do, and returns the transfers of the first.
+    /// Carries out the three commands that the demo's welcome text suggests, and returns the transfers
+    /// of the first.
     fn try_commands(&self) -> Value {
         let commands = self
             .welcome

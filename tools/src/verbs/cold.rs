@@ -166,7 +166,8 @@ struct StoreReport {
     backup: Option<Backup>,
 }
 
-/// A missing or damaged edit or page of a group's manifest.
+/// A missing or damaged object of a group's manifest: an edit (one change) or a page (a part of its
+/// list of segments).
 #[derive(Serialize)]
 struct Damage {
     object: String,

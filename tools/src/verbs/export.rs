@@ -203,8 +203,8 @@ impl ExportRun<'_> {
         Ok(self.report)
     }
 
-    /// Fails if the data residency rules do not list this machine's site. `source` must answer for
-    /// group 0.
+    /// Fails if the data residency rules do not list this machine's site. The rules are read from group
+    /// 0, so `source` must have that group.
     fn check_residency(&mut self, source: &mut impl Source) -> Result<(), Failure> {
         let demands = rules_if_readable(stored::copy_demands(source), &self.arguments.nodes)?;
         let own = self

@@ -177,7 +177,8 @@ fn take_over(
     let mut replay = Replay::from(transfers.next, transfers.known);
     for round in 0.. {
         import.rules.check(&import.target)?;
-        // Copy the accounts first. They include those of every transfer that was read so far.
+        // Copy the accounts first, so that every transfer that was read so far finds its accounts in
+        // the new cluster.
         accounts::take_over(import, &mut accounts.next, accounts.known)?;
         replay.run(import, history.horizon(), &BTreeMap::new())?;
         (report.until_ns, report.unlinked) = (history.horizon(), replay.unlinked);

@@ -28,7 +28,8 @@ Examples:
 Each payment that a restore has touched becomes whole, becomes absent, or is booked to suspense \
 accounts. The command can be repeated. Its exit code is 0 if all is settled, and 3 if not.";
 
-/// The time by which the period begins before `--since`, because the regions' clocks differ.
+/// The margin by which the examined period starts earlier than `--since`, because the regions' clocks
+/// differ.
 const CLOCK_MARGIN_NS: u64 = 60_000_000_000;
 
 /// Flags of `quorate payments reconcile`.

@@ -1,8 +1,9 @@
 //! `quorate payments trace` follows one payment through its groups and regions, and the group that
 //! decides whether it commits.
 //!
-//! Every group keeps the times at which it has reserved and ended its part. The command finds the
-//! transaction's number in one group, and then queries all groups of all given clusters.
+//! Every group records when it reserved its part of the payment, and when that part was posted, voided
+//! or refused. The command finds the transaction's number in one group, and then queries all groups of
+//! all given clusters.
 
 use std::time::Duration;
 
@@ -193,7 +194,8 @@ fn query_groups(
     found
 }
 
-/// Returns the reservation and the end of one group's part, as far as they have happened.
+/// Returns the steps that one group has taken so far: the reservation of its part, and then the post,
+/// void or refusal.
 fn steps(region: &str, own: u64, trace: &PaymentTrace) -> impl Iterator<Item = TraceStep> {
     let (part, group) = (trace.part, address::group(own));
     let end = [

@@ -34,8 +34,8 @@ impl<'de> Visitor<'de> for Object {
     }
 }
 
-/// Returns a value as the cell of a CSV file. A string is marked as text, so that it is not
-/// suspected of rounding.
+/// Converts a JSON value to a CSV cell. A string is marked as text, which exempts it from the check for
+/// numbers that a spreadsheet has rounded.
 fn cell(value: &Value, field: &str) -> Result<String, Fault> {
     match value {
         Value::Null => Ok(String::new()),

@@ -236,7 +236,8 @@ pub fn whole(cell: &str) -> Result<u128, Fault> {
 }
 
 impl Notation {
-    /// Parses an amount, and returns it in the ledger's smallest unit. `max` is the largest amount.
+    /// Parses an amount, and returns it in the ledger's smallest unit. The word `max` stands for the
+    /// largest amount.
     ///
     /// # Errors
     /// Fails if the text is no amount, has two readings, or has too many decimals.

@@ -168,7 +168,8 @@ impl<'a> AmountReader<'a> {
     /// # Errors
     /// Fails if they were used for currencies whose decimal places differ.
     pub fn finish(&self) -> Result<Option<String>, Fault> {
-        // Numbers without decimal places or a currency count smallest units, which suits every ledger.
+        // A number with neither decimal places nor a currency is already in the smallest unit of any
+        // ledger, so it needs no warning.
         let is_converted = |decimals: &u8| *decimals > 0 || !self.currencies.is_empty();
         let Some(decimals) = self.options.notation.decimals.filter(is_converted) else {
             return Ok(None);

@@ -28,7 +28,7 @@ type Call<R> = Result<Pending<R>, LedgerClientError>;
 pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// The plural that names these events in documents and in the manual.
     const NAME: &'static str;
-    /// The operation that reports which of some ids a group has used.
+    /// The operation that asks a group which of the given ids are already used.
     const FIND_USED: u8;
 
     /// The other kind of event. An account and a transfer cannot share a timestamp.

@@ -57,7 +57,8 @@ pub(super) struct Backup {
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<u64>,
     periods: Vec<Period>,
-    /// The reason why the newest time that is listed is not the newest that the cluster has stored.
+    /// The reason why the restorable times end before the newest restore point that the cluster has
+    /// stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     shortfall: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

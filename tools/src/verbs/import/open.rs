@@ -45,8 +45,8 @@ pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<()
     Err(failure.with_fix(fix))
 }
 
-/// Returns the closed accounts that open pending transfers name, except those that such a transfer has
-/// itself closed.
+/// Returns the closed accounts among those of the open pending transfers. An account is left out if one
+/// of these transfers has closed it.
 fn closed_accounts(import: &mut Import, history: &History) -> Result<BTreeSet<u128>, Failure> {
     let (mut ids, mut closing) = (BTreeSet::new(), BTreeSet::new());
     for change in history.open.values() {
@@ -82,8 +82,8 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
         let anew = |change: &ChangeEvent| {
             let left = history::expires_at(change).saturating_sub(now);
             let seconds = left.div_ceil(NANOS_PER_SECOND).max(1);
-            // The amount is the one that was reserved. Balancing it again would reduce it by what
-            // the account has paid since.
+            // The `balancing` flags are cleared, so that the same amount is reserved as in the source.
+            // Balancing again would reduce that amount by what the account has paid since.
             let others =
                 !(TransferFlags::LINKED | TransferFlags::IMPORTED | TransferFlags::BALANCING).0;
             Transfer {
@@ -166,8 +166,9 @@ fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
 /// Records the original timeout and flags of these transfers, so that the ledger recognizes a
 /// client's retry of the original request.
 ///
-/// The record is a failed transfer id that is derived from the original. Voiding a transfer that
-/// does not exist marks that id as failed and changes nothing else.
+/// The record is a transfer id that is derived from the original transfer, and that the ledger
+/// remembers as failed. To make it fail, it is sent as a void of a nonexistent transfer, which changes
+/// nothing else.
 fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Failure> {
     let witness = |change: &ChangeEvent| {
         let id = witness_id(&tables::changes::transfer(change));

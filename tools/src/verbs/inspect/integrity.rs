@@ -66,7 +66,8 @@ struct IntegrityReport {
     /// The number of records in the logs, if the folder belongs to a node.
     records: u64,
     log_damage: Vec<DamageLine>,
-    /// The manifests of the groups with any damage to their files, if the folder belongs to a node.
+    /// The reports on all manifests, if the folder belongs to a node. Each report lists any damage to
+    /// that manifest's files.
     manifests: Vec<ManifestLine>,
 }
 

@@ -119,8 +119,8 @@ pub(super) fn of_core(
         .collect())
 }
 
-/// Checks the files that an encrypted manifest must name: its snapshot, and the group's chapters (files
-/// of history) up to the last one that exists.
+/// Checks the files of an encrypted manifest, whose list cannot be read. They are taken to be its
+/// snapshot, and the group's chapters (files of transfers) up to the last one that exists.
 fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut ManifestLine) {
     let of = |kind, number| Name {
         kind,

@@ -20,7 +20,7 @@ pub(super) struct MembersReport {
     election: usize,
     commit: usize,
     groups: u64,
-    /// The number of nodes that have each group, unless all of them do.
+    /// The number of copies of each group, or `None` if every node has every group.
     #[serde(skip_serializing_if = "Option::is_none")]
     copies: Option<u8>,
     nodes: Vec<MemberLine>,

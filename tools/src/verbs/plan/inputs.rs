@@ -156,7 +156,8 @@ fn add_running_bank(
             continue;
         }
         if cluster.permitted.is_empty() {
-            // Without a list of sites, a region stays in the countries in which it is.
+            // Without a list of permitted sites, a region may use any site in the countries in which it
+            // already has nodes.
             let own = || cluster.nodes.iter().map(|(_, site)| *site);
             cluster.permitted = own()
                 .flat_map(|site| sites_in(world, &world.sites()[site].country))

@@ -9,10 +9,11 @@ use admin::load::ClusterLoad;
 
 use super::planner::{Load, MeasuredGroup, MeasuredNode, PERIODS, mean, sum};
 
-/// The fraction of a core that a busy group needs on its leader.
+/// The load on its leader, as a fraction of a core, from which a group counts as busy.
 const BUSY_MIN: f64 = 0.1;
 
-/// Two ledgers stay together if this fraction of the smaller one's transfers is in chains with the other.
+/// Two ledgers stay in one group if this fraction of the less busy ledger's transfers is in chains that
+/// also involve the other ledger.
 const CHAINED_MIN: f64 = 0.1;
 
 /// The fraction of a group's transfers that each of its two parts must have.

@@ -142,8 +142,8 @@ impl Customers {
         })
     }
 
-    /// Returns each customer that has the mark. The flag is false for an owner that lacks the mark
-    /// in some group.
+    /// Returns each customer that has the mark. The `bool` is false for an owner that has the mark in
+    /// only some of the groups.
     fn marked(&self, client: &mut Client) -> Result<BTreeMap<u128, bool>, Failure> {
         let (connection, directory) = (&self.connection, self.connection.nodes.directory(client)?);
         let (page, marked) = if let Some(ledger) = self.ledger {
@@ -332,7 +332,8 @@ fn amend(client: &mut Client, amendments: &[Amendment]) -> Result<Vec<CreateResu
     Ok(results)
 }
 
-/// Sends amendments and reports their results, after the `difference` of a list if they come from one.
+/// Sends amendments and reports their results. With `--list`, the report begins with `difference`, the
+/// table of the changes that the list makes.
 fn send(
     connection: &Connection,
     client: &mut Client,

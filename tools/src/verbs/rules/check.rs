@@ -43,8 +43,8 @@ pub(super) struct Review {
     hash: String,
     /// The version with which the file was compared, if there is one.
     before: Option<u64>,
-    /// The version that is not active yet, if there is one. The file replaces it, unless it is that
-    /// version.
+    /// The installed version that is not yet in force, if there is one. The file replaces that version,
+    /// unless the two are the same.
     waiting: Option<u64>,
     /// True if the file is the newest version itself.
     pub(super) is_known: bool,

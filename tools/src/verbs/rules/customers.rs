@@ -59,8 +59,8 @@ pub(super) fn check_mark(mark: Name, page: &MarkedPage) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns each marked owner with the number of groups in which it has the mark, and the head of
-/// group 0's answer.
+/// Returns each marked owner with the number of groups in which it has the mark. Also returns the
+/// header of group 0's reply.
 pub(super) fn marked_owners(
     connection: &Connection,
     client: &mut Client,

@@ -14,8 +14,8 @@ pub(super) struct NodeAnswer<T> {
     pub(super) status: T,
 }
 
-/// The members that were named last. `--watch` keeps them, so that it goes on when the node at the
-/// only given address fails.
+/// The cluster's members, as the nodes last reported them. `--watch` remembers them, so that it can
+/// continue if only one address was given and that node fails.
 #[derive(Default)]
 pub(super) struct MemberPoll {
     members: BTreeMap<u32, Place>,

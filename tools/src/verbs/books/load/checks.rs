@@ -119,7 +119,8 @@ struct Books<'a> {
     ended: BTreeMap<(u128, u32), &'static str>,
 }
 
-/// Finds those of these rows whose accounts or pending transfers do not fit.
+/// Finds the rows that would be refused because of the accounts or the pending transfers that they
+/// refer to.
 fn wrong_references<'a>(
     rows: impl Iterator<Item = (usize, &'a Transfer)> + Clone,
     pendings: &Pendings,
