@@ -1,4 +1,5 @@
-//! Tests the benchmarks that have a backup, in short and slow runs without limits on time.
+//! Tests the benchmarks that involve a backup, in short runs at a low rate and without limits on the
+//! measured times.
 
 use serde_json::Value;
 

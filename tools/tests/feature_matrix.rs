@@ -66,7 +66,7 @@ fn a_ledger_from_each_release_goes_through_random_sequences_of_procedures() {
     }
 }
 
-/// The processes, and what they must answer.
+/// The running processes, and the model that predicts their answers.
 struct Bank {
     /// This comes first, so that its processes end before their folder is removed.
     memory: Memory,
@@ -77,7 +77,8 @@ struct Bank {
     interfaces: Vec<Box<dyn Interface>>,
     /// The rows of [`FEATURES`] that the ledger has.
     features: Vec<usize>,
-    /// True if a later store may be a bucket too. The test servers are much slower than folders.
+    /// True if object stores after the first may be buckets too. Otherwise they are folders, which are
+    /// much faster than the test's bucket servers.
     has_many_buckets: bool,
 }
 
@@ -169,7 +170,8 @@ impl Bank {
         transfer
     }
 
-    /// Sends the oldest requests again, whose rows are evicted, and the newest.
+    /// Repeats the oldest requests, whose transfers are in evicted history, and the newest requests.
+    /// None may be booked again.
     fn repeat_requests(&mut self) {
         for chain in self.model.requests_to_repeat() {
             assert_ne!(self.send(&chain), Status::Created);

@@ -149,7 +149,8 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
     bank.run(&format!("inspect segment {sealed}"));
     bank.write(sealed, &bank.read(sealed)[1..]);
     bank.fails("inspect integrity n", &[sealed, "its header or length"]);
-    // The first release refuses every folder format except 1 before it reads anything else.
+    // The first release refuses every folder format except 1 before it reads anything else, so format 2
+    // keeps it out of an encrypted folder.
     assert!(
         bank.read("n/quorate.toml")
             .starts_with(b"# quorate data folder, format 2\n")

@@ -21,7 +21,8 @@ use crate::processes::{
 };
 use crate::shell::trouble;
 
-/// The number of transfers after which the chapters of the first index volume are old history.
+/// The number of transfers after which the eight chapters (files of transfers) of the first index
+/// volume are old history, which may be evicted from the disk.
 const TRANSFERS: u128 = 1_640_000;
 /// The number of further transfers that cause a snapshot, but add nothing to the old history.
 const LATER_TRANSFERS: u128 = 440_000;

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Node};
 use crate::ports::free_address;
 use crate::processes::{CLUSTER, create_accounts, outcome, quorate, transfers, until};
 
-/// Formats a node's folder with a list of nodes that a cluster of the testbed would not have.
+/// Formats a node's folder with any text for `--nodes`, for lists that the testbed cannot produce.
 pub(crate) fn format(dir: &Path, node: &str, nodes: &str) {
     format_as(quorate(&[]), dir, node, nodes);
 }

@@ -219,8 +219,8 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
 fn a_region_that_never_ends_its_payments_stops_no_others() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1), ("in", 91)], &[]);
     let mut core = Client::new(bank[1].layout(), 1);
-    // 88,000 reservations fill the share of open payments that `us` allows `de`. They look as if
-    // they came through the peering port, and their decider never answers.
+    // 88,000 reservations fill the quota of open payments that `us` grants `de`. They look as if they
+    // came through the peering port, and the cluster that decides whether they commit never answers.
     let numbers = (1..=11).map(|request| number(49, u32::MAX, request, 0));
     for (nth, number) in (1_u128..).zip(numbers.clone()) {
         let head = Reserve {

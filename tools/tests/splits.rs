@@ -190,7 +190,7 @@ fn a_node_without_a_leader_serves_stale_reads_to_a_client_that_knows_no_split() 
         .len()
     };
     assert_eq!(read(Freshness::Quorum), 1);
-    // A new client tries the nodes in turn, so the second one has served that lookup.
+    // A new client tries the nodes in turn, so node 2 has served that lookup. Kill the other two.
     cluster.kill(0);
     cluster.kill(2);
     until("node 2 knows no leader", || {

@@ -105,7 +105,7 @@ const BATCH_ROWS: u128 = 8_000;
 pub(super) struct Memory {
     pub(super) source: Option<Source>,
     pub(super) export: Option<KillOnDrop>,
-    /// The group that has the ledger of euros, which is the last one after a split.
+    /// The group that has the ledger of euros. After a split, this is the newest group.
     pub(super) group_of_euros: u64,
     /// The number of the open transaction.
     transaction: Option<u128>,
@@ -382,9 +382,8 @@ fn use_up_the_total(bank: &mut Bank) {
     assert_contains!(why, "had used 1 of 100");
 }
 
-/// Pays from both suspect accounts, and then moves the mark `frozen` from one to the other. Each
-/// account's owner has the account's id, and from format level 6 on the second is frozen through its
-/// owner.
+/// Pays from both suspect accounts, and then moves the mark `frozen` from one to the other. From format
+/// level 6 on, the second account is frozen by marking its owner, whose id equals the account's.
 fn move_the_mark(bank: &mut Bank) {
     for suspect in SUSPECTS {
         let transfer = bank.model.transfer(suspect, CASH, 1);

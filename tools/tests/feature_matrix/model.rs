@@ -35,9 +35,10 @@ pub(super) fn row_of(transfer: &Transfer) -> Row {
 pub(super) struct Model {
     /// The accounts of both regions.
     pub(super) accounts: BTreeMap<u128, Balances>,
-    /// The booked transfers in their order. Of the long history it has only samples.
+    /// The booked transfers in their order. The *long history*, a bulk of transfers that makes the
+    /// nodes evict old ones, is represented only by samples.
     pub(super) transfers: Vec<Transfer>,
-    /// The number of the other transfers of the long history.
+    /// The number of the long history's transfers that are not in `transfers`.
     pub(super) unsampled: usize,
     /// The credit limit of each account whose debits must not exceed its credits.
     pub(super) credit_limits: BTreeMap<u128, u128>,

@@ -40,7 +40,8 @@ fn with_evicted_history() -> Cluster {
         cluster.status(0)["history"]["rows_elsewhere"].as_u64() > Some(0)
     });
     cluster.kill(0);
-    // A store without a snapshot gets a new one at once.
+    // Delete the stored snapshots, because a node that finds none in the store uploads a new one at
+    // once.
     let states = cluster.path("store").join(name::states_of(0));
     if states.exists() {
         fs::remove_dir_all(&states).expect("no node uses it");

@@ -99,7 +99,8 @@ fn readers_of_changes_outlast_an_outage() {
         line.is_ok_and(|line| line.contains("waiting for the cluster"))
     };
     assert!(readers.iter_mut().all(|(_, log, _)| log.any(waits)));
-    // An `EventSource` connects again only after the status 200.
+    // The outage is reported as an event under status 200, because a browser's `EventSource` does not
+    // reconnect after any other status.
     http.send("GET /v1/changes", EVENTS, "")
         .expect("it is open");
     let (status, _, body) = http.receive_whole().expect("an answer");

@@ -106,8 +106,8 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
         assert_eq!(column(&results, "status"), ["created"; 2]);
     }
     assert_eq!(http.get("/v1/accounts/2")["debits_posted"], "0");
-    // With this deposit, the twelve payments and the twelve exchanges fit whatever happens in the
-    // other region.
+    // After this deposit, the balance covers the twelve payments and the twelve exchanges, however the
+    // open payment ends in the other region.
     http.post("/v1/transfers", &json!([transfer(8, 1, 2, 1_200, 1)]));
     until("the payments are made", || {
         http.get("/v1/accounts/2")["debits_posted"] == "1200"

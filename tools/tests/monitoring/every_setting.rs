@@ -381,7 +381,8 @@ fn a_check_refuses_what_a_start_refuses_and_a_file_without_settings() {
             "{wrong}"
         );
     }
-    // A start would wait for these ports for five seconds before it refuses them.
+    // These cases run only `config check`, because `start` would wait five seconds for a port that is
+    // in use before it fails.
     for (file, title) in [
         (format!("tigerbeetle = '{taken}'"), "listen"),
         (format!("listen = '{taken}'"), "listen"),

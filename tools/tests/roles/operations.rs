@@ -38,8 +38,8 @@ const HOLDERS: [&str; 3] = ["client victim", "client other", "auditor a"];
 const VICTIM: u128 = 77;
 /// The latest valid timestamp.
 const FUTURE: u64 = i64::MAX as u64;
-/// The nanoseconds by which timestamps may be ahead of the clock, because each of the two groups
-/// assigns only those of its own lane.
+/// The nanoseconds by which timestamps may be ahead of the clock, because each of the two groups may
+/// assign only every second nanosecond.
 const LEAD_NS: u64 = 1_000_000;
 
 /// A view of everything that other clients would notice.

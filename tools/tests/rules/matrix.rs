@@ -208,7 +208,8 @@ impl Payers<'_> {
             .iter()
             .flat_map(|way| (1..).zip(DEMANDS).map(move |one| (*way, one)))
         {
-            // No rule can hold a transfer to another region until somebody releases it.
+            // Skip this case: `released_by`, which holds a transfer until somebody releases it, cannot
+            // apply to a transfer to another region.
             if way == Way::Outgoing && demand.starts_with("released_by") {
                 continue;
             }

@@ -27,7 +27,8 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
         &[("north", 9001)],
     );
     bank.write("live.toml", &bank.map_without("jp", plan.timeout));
-    // The decision cluster must not know the new region's account from an earlier start.
+    // Format the decision cluster again, so that it keeps no account for the new region from its
+    // earlier start.
     bank[NORTH].kill(0);
     bank[NORTH].format(0);
     [DE, US, NORTH]

@@ -46,9 +46,9 @@ pub enum Kind {
     State,
     /// A block of a stored snapshot.
     Block,
-    /// A block of a chapter.
+    /// A block of a chapter, which is an immutable file with a finished part of a group's state.
     Chapter,
-    /// A block of a file of an index volume.
+    /// A block of a file of a volume, which is an index over old chapters.
     Volume,
     /// An empty object whose name says which files a group shares with the group from which it was
     /// split.

@@ -163,7 +163,8 @@ async fn look_up(
             Some(segment) => segment,
             None => {
                 reads += 1;
-                // The cached manifest may be newer than this one, and may lack the entry's page.
+                // Search the manifest that this read returns. The cache may hold a newer one, in which
+                // the entry's page has not been read.
                 let manifest = scope.read(group, Wanted::Range(index, index)).await?;
                 match holder(&manifest) {
                     Some(segment) => segment,

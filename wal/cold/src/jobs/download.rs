@@ -58,7 +58,7 @@ impl Job for Download {
     }
 }
 
-/// How much a download does with an object.
+/// The extent to which a download checks an object, and whether it returns the file.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {

@@ -465,7 +465,8 @@ impl Publisher {
         }
     }
 
-    /// Fails if the edit would replace another file although the bounds forbid it.
+    /// Fails if the edit's new segment overlaps a different file, unless `self.bounds` allows replacing
+    /// it.
     fn check_overlap(&self, edit: &Edit, manifest: &Manifest) -> Result<(), JobError> {
         if let Some(put) = edit.put.filter(|_| !self.bounds.replaces) {
             let (first, last) = (put.segment.first, put.segment.last);
@@ -490,8 +491,8 @@ impl Publisher {
         self.opener.open(store, &mut next, touched).await?;
         let applied = next.apply(edit);
         applied.map_err(|error| self.failure(edit.number, error))?;
-        // Older releases cannot read a manifest that has a checkpoint, so further checkpoints are
-        // written even if the caller has not allowed pages.
+        // Once a manifest has a checkpoint, older releases cannot read it anyway. Further checkpoints
+        // are therefore written even if the caller has not allowed pages.
         let is_paged = next.checkpoint() > 0;
         let is_over = next.segments().len() > MANIFEST_SEGMENTS_MAX && edit.put.is_some();
         if is_over && !is_paged && self.sizes.is_none() {

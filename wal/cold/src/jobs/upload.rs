@@ -147,7 +147,8 @@ impl UploadPlan {
         resume.filter(|resume| resume.key.is_some() == self.is_secret && self.check_size().is_ok())
     }
 
-    /// Performs the upload. `progress` has the multipart upload for as long as one is in progress.
+    /// Performs the upload. During a multipart upload, `progress` holds the state from which that
+    /// upload can be resumed.
     pub(crate) async fn run(
         self,
         store: StorePort,

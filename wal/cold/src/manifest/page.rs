@@ -53,7 +53,7 @@ pub(crate) struct Link {
     pub(crate) segments: u64,
     /// The lowest index from which the segments reach `last` without a gap.
     pub(crate) unbroken_from: u64,
-    /// The earliest end of a retention, or `u64::MAX` if all segments are kept.
+    /// The earliest Unix time at which one of the segments expires, or `u64::MAX` if none ever does.
     pub(crate) expires: u64,
     /// The lowest size limit for merged files at which some segments within one leaf could be
     /// merged, or `u64::MAX`.

@@ -153,8 +153,8 @@ impl Manifest {
         firsts.into_iter().flatten().min()
     }
 
-    /// Returns the lowest index from which the store has every entry before `first`, which is the
-    /// first index of a line.
+    /// Returns the lowest index from which the store has every entry before `first`. `first` must be
+    /// the first index of a segment.
     #[must_use]
     pub fn unbroken_before(&self, first: u64) -> u64 {
         let lines = self.segments.iter().rev().map(range_of_line);
@@ -220,7 +220,7 @@ impl Manifest {
         finished(self.segments.len(), sizes.lines) > 0
     }
 
-    /// Moves the finished lines and links into new pages, and returns those pages and the root.
+    /// Moves all but the newest lines and links into new pages, and returns those pages and the root.
     pub(crate) fn pack(&mut self, sizes: PageSizes) -> Checkpoint {
         let mut objects = Vec::new();
         self.pack_lines(sizes.lines, &mut objects);
