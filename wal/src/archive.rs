@@ -210,7 +210,8 @@ pub struct Inheritance {
 }
 
 impl Inheritance {
-    /// Returns the name under which the group of `manifest` inherits a file, and whether it is retired there.
+    /// Returns the name that a parent's file gets in the new group, and whether the file is retired
+    /// there. `manifest` names the new group's manifest. Returns `None` if the file is not inherited.
     fn name_of(&self, file: Name, manifest: Name) -> Option<(Name, bool)> {
         let is_later = (self.chapters.end..self.first_index).contains(&file.number);
         let number = match file.kind {

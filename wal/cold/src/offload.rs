@@ -259,8 +259,8 @@ impl<S: ObjectStore> Offloads<S> {
         self.running.iter().any(|one| one.group == group)
     }
 
-    /// Returns the group's cached manifest, which may be out of date and may lack the segments in
-    /// pages.
+    /// Returns the group's cached manifest. It may be out of date, and may lack the segments that are
+    /// listed in pages which were not read.
     #[must_use]
     pub fn known(&self, group: u64) -> Option<&Manifest> {
         self.known.manifests.get(&group)
@@ -398,7 +398,8 @@ impl Offload {
         Ok(())
     }
 
-    /// Fails if somebody else has stored entries beyond those that are known to be the caller's.
+    /// Fails if the manifest has entries beyond `trusted`, the index up to which the stored log is
+    /// known to match the caller's. Another writer must have stored them.
     fn check_trust(&self) -> Result<(), JobError> {
         let last = self.manifest.last_index();
         if let Some(trusted) = self.trusted.filter(|trusted| *trusted < last) {

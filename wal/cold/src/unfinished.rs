@@ -83,7 +83,8 @@ impl Unfinished {
         }
     }
 
-    /// Records that a file is stored, and queues the uploads of its other copies to be aborted.
+    /// Records that a file is stored. Unfinished uploads of the same file under other copy numbers are
+    /// queued to be aborted.
     pub(crate) fn stored(&mut self, segment: &Segment) {
         self.is_changed |= self.resumes.remove(segment).is_some();
         self.touched.remove(segment);

@@ -106,7 +106,7 @@ pub(crate) struct Context {
     pub(crate) known: StoreState,
     /// The Unix time.
     pub(crate) second: u64,
-    /// The running job, and then its result.
+    /// The id of the running job. `result` holds its result once it has ended.
     pub(crate) job: Option<JobId>,
     result: Option<Result<Finished, JobError>>,
     /// The segment that is being uploaded, or that waits for room in the tier.

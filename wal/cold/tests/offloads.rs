@@ -49,8 +49,8 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
         let store = SharedStore::new(Memory::with_faults(faults, seeded_random(seed)));
         let mut random = seeded_random(seed + 500);
         let begin = || Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Keep);
-        // Each leader seals its own ranges. `stored` stands for the receipts in the group's log,
-        // from which the next leader continues.
+        // Each leader seals its own ranges. `stored` is the last index that an upload's receipt has
+        // confirmed, and the next leader continues after it.
         let mut stored = 0;
         while stored < 60 {
             let mut leader = begin();

@@ -27,7 +27,7 @@ impl SplitMix64 {
     }
 }
 
-/// Returns the first number of the generator whose seed is `value`, which is a good hash of it.
+/// Returns a good hash of `value`: the first number of a generator with that seed.
 #[inline]
 pub const fn mix(value: u64) -> u64 {
     let bits = value.wrapping_add(INCREMENT);

@@ -54,7 +54,8 @@ impl Backend {
         };
         match self.deadlines.watch(&summary.name, perform).await {
             Ok(Ok(Outcome::Listed(mut found, _))) => {
-                // Each backend lists until it has more objects than fit, or none are left.
+                // Each backend lists more than `most` objects if that many exist, so a surplus shows
+                // that more follow.
                 let has_more = found.len() > most;
                 found.truncate(most);
                 Ok(Outcome::Listed(found, has_more))

@@ -29,8 +29,8 @@ use super::{Outcome, StoreError, Task};
 /// The time for which opening a store waits for the file system.
 const OPENING: Duration = Duration::from_secs(1);
 
-/// The number of checks of a path that have not returned. While one hangs, the process's other
-/// threads open their stores without waiting.
+/// The number of calls that check a store's path and still hang in the file system. While there is one,
+/// the process's other threads open their stores without that check.
 static LATE_LOOKS: AtomicUsize = AtomicUsize::new(0);
 
 pub(super) struct Folder {

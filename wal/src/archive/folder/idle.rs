@@ -1,9 +1,9 @@
 //! A worker thread that runs background steps only on idle processors, so that requests never wait
 //! for them.
 //!
-//! - The worker runs under `SCHED_IDLE`, which an unprivileged thread cannot leave. The caller
-//!   therefore keeps its normal priority. It runs a step itself when the step is urgent or the
-//!   worker is starved, and then also runs the next 64.
+//! - The worker runs under `SCHED_IDLE`, which an unprivileged thread cannot leave. The calling thread
+//!   therefore keeps its normal priority. If a step is urgent or the worker is starved, the calling
+//!   thread runs that step and the next 64 itself.
 //! - Once the worker has started a step, the caller cannot run that step itself. If the cores end up
 //!   waiting for the step, their processors become idle and the worker can finish it.
 //! - If the system refuses `SCHED_IDLE`, the worker is an ordinary thread.

@@ -27,7 +27,7 @@ pub const OFFERED: &str = "offered";
 /// The number of offers that this process has made, which saves the cores from polling their folders.
 static OFFERS: AtomicU64 = AtomicU64::new(0);
 
-/// Makes an offer in the archive at `to`.
+/// Offers a parent group's files to a newly split group, whose archive is at `to`.
 pub(super) fn hand_down(
     state: &FolderState,
     to: &Path,

@@ -3,10 +3,10 @@
 //! S3 accepts a plain `DELETE` of a locked object, and hides the locked version behind a *delete
 //! marker*. Such an object still counts as present, and is listed, read and locked by its version.
 //!
-//! - The marker must be older than the end of the lock. An object that retention deleted after its
+//! - The marker must date from before the end of the lock. An object that retention deleted after its
 //!   lock had ended counts as deleted.
-//! - The marker must be younger than the store. Otherwise a prefix that was emptied and used again
-//!   would show the objects of its former cluster.
+//! - The marker must date from after the store's creation. Otherwise a prefix that was emptied and used
+//!   again would show the objects of its former cluster.
 //! - A node searches for hidden versions only among the kinds of objects that it never deletes, so that
 //!   its listings need not go through the versions of all expired objects.
 
@@ -49,7 +49,7 @@ pub(super) struct Hidden {
     is_blind: Conclusion,
 }
 
-/// Returns whether a task may be meant for a hidden version.
+/// Returns whether this kind of task can apply to a hidden version of its object.
 pub(super) const fn may_concern(task: &Task) -> bool {
     matches!(
         task,
@@ -150,9 +150,9 @@ impl Hidden {
 
     /// Returns whether hidden versions are sought for the name or prefix of a task.
     async fn is_sought(&self, signed: &Signed, summary: &TaskSummary) -> Result<bool, StoreError> {
-        // Appending a letter turns a listing's prefix into a name of its kind. It also keeps
-        // `owner` and `identity` from matching any kind, which is intended: a node must notice when
-        // they are deleted.
+        // A letter is appended so that `Kind::of` recognizes a listing's prefix as it would an object's
+        // name. The objects `owner` and `identity` then match no kind, which is intended: a node must
+        // notice when they are deleted.
         let row = Kind::of(&format!("{}x", summary.name)).map(Kind::row);
         let stays = row.is_some_and(|row| row.deleter == Deleter::Nobody && row.lock != Lock::None);
         // Skip the kinds that are never locked. Otherwise a standby, which polls for the next

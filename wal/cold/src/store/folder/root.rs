@@ -80,7 +80,8 @@ impl Root {
     }
 }
 
-/// Returns whether a task only looks for `owner` or `identity`, or puts the known identity back.
+/// Returns whether a task only reads `owner` or `identity`, or recreates `identity` with its remembered
+/// content.
 fn restores(task: &Task, identity: &[u8]) -> bool {
     match task {
         Task::Get { name, .. } | Task::Head { name } => name == IDENTITY || name == OWNER,
