@@ -20,8 +20,9 @@
 //! - `live` is the oldest segment that was still needed.
 //! - `origin` is the sequence number of this incarnation's first block. Blocks of older
 //!   incarnations are valid only below it.
-//! - `metas` counts the block's metadata records. `turns` counts its entries that superseded other
-//!   entries or restarted their group, which drops all its earlier entries. Both saturate at 255.
+//! - `metas` counts the block's metadata records. `turns` counts the block's entries that superseded
+//!   other entries or *restarted* their group, that is, dropped all of the group's earlier entries.
+//!   Both saturate at 255.
 //! - `metas_before` and `turns_before` are the same counts for all earlier blocks, modulo 65,536.
 //!   If a block is lost, they show which kinds of records it held. Version 1 has zeros in all four
 //!   counts.

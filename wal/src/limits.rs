@@ -26,8 +26,8 @@ pub const BLOCK_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 /// than a few of twice the size, and later writes wait less.
 pub(crate) const BLOCK_FILL_BYTES: usize = 512 << 10;
 
-/// The minimum number of segments: one that is being filled, one that is ready, and two that are
-/// reserved for freeing a full log and for opening.
+/// The minimum number of segments: one that is being filled, one that is preallocated to follow it, and
+/// two in reserve, so that a full log can still free space and be opened.
 pub const SEGMENTS_MIN: u32 = 4;
 
 /// Default size of a segment file in bytes.

@@ -134,9 +134,8 @@ pub struct PeerMark {
 /// The degree of certainty that the log still holds all records that were acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// The log holds all acknowledged records, or reports which it lacks. The watermarks covered
-    /// every acknowledgement until the previous process ended, and that process had the same
-    /// certainty.
+    /// The log holds all acknowledged records, or reports which it lacks. The previous process knew its
+    /// log to be complete, and the watermarks cover every acknowledgement that it made.
     Proven,
     /// The log is probably complete, but the watermarks cannot prove it. For example, they may be
     /// slightly older than the last acknowledgements.
@@ -298,7 +297,8 @@ impl Watermarks {
         };
     }
 
-    /// Selects the log whose group watermarks [`Self::group`] returns, without storing anything.
+    /// Makes [`Self::group`] return the watermarks of the log with this creation time. Nothing is
+    /// written to the file.
     pub(crate) const fn select(&mut self, birth: u64) {
         self.birth = birth;
     }

@@ -100,9 +100,9 @@ impl<D: Device> NewLog<D> {
         }
     }
 
-    /// Stores the watermarks of the log's groups, in the order of their indexes, and what other nodes
-    /// have reported about their logs. A starting core moves these reports to lower indexes. They are
-    /// stored beyond that range, so that the core overwrites no report before it has moved it.
+    /// Stores the watermarks of the log's groups, in the order of their indexes, and the peers' reports
+    /// about their own logs. The reports are stored from index `PEER_MARKS_MAX` on, so that a starting
+    /// core, which moves them to lower indexes, overwrites none that it has yet to move.
     pub fn mark(&mut self, groups: &[Option<GroupMark>], peers: &[PeerMark]) {
         self.wal.reserve_marks(groups.len());
         for (index, group) in groups.iter().enumerate() {

@@ -42,7 +42,7 @@ pub(crate) struct Scrub {
     /// The segment that is being scrubbed. `offset` is the position of the next block in it.
     segment: u64,
     offset: u64,
-    /// The last segment that was read out of order in this pass.
+    /// The last segment to which the scrubber jumped in this pass because a read found damage there.
     hurried: u64,
     found: VecDeque<Damage>,
     /// The total number of bytes read.

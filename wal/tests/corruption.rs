@@ -281,8 +281,8 @@ fn every_pair_of_pages_exchanged() {
             };
             exchanged(one, page(other));
             exchanged(other, page(one));
-            // A newer header in an older file may invalidate the rest. The log may then refuse to
-            // open.
+            // The swap can put a newer header into an older file, which may invalidate the rest of the
+            // log. A refusal to open is therefore acceptable.
             if let Ok(opened) = try_open(damaged.device(), options()) {
                 let context = format!("{one:?} and {other:?}");
                 check(&opened, &appended, &locations, &context);
@@ -492,8 +492,8 @@ struct Found {
     with_older: u64,
 }
 
-/// For each provably durable write, simulates its loss, and its landing on each of the other such
-/// writes. Checks that recovery reports every missing entry above index `given_up`.
+/// For each provably durable write, simulates that it was lost, and that it was misdirected onto each
+/// of the other such writes. Checks that recovery reports every missing entry above index `given_up`.
 fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found) {
     let whole = open(&MemoryDisk::from_image(SEGMENT_BYTES, disk.image()));
     let all: BTreeMap<u64, Made> = whole

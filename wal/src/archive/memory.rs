@@ -30,7 +30,8 @@ enum Pending {
     Retire(Name),
     Evict(Name),
     RemoveGroup(u64),
-    /// The first field is the store of the core that runs the new group, or `None` for this store.
+    /// Offers files to a newly split group. The first field is the store of the core that runs that
+    /// group, or `None` for this store.
     HandDown(Option<MemoryStore>, Name, Option<Inheritance>),
 }
 
@@ -144,7 +145,8 @@ impl MemoryStore {
         self.lock().shortage = None;
     }
 
-    /// Returns the names of the files that were set aside, in that order.
+    /// Returns the names of the files that `set_aside_now` has moved out of the archive, in the order
+    /// of those calls.
     #[must_use]
     pub fn names_set_aside(&self) -> Vec<Name> {
         self.lock().set_aside.clone()
@@ -324,7 +326,7 @@ impl Inner {
         listed.map(|(name, file)| (*name, file.len() as u64))
     }
 
-    /// Removes a listed file, and returns whether there was one.
+    /// Removes a finished file unless it is retired. Returns whether a file was removed.
     fn remove(&mut self, name: Name) -> bool {
         !self.retired.contains(&name) && self.files.remove(&name).is_some()
     }
@@ -425,7 +427,8 @@ impl Inner {
         }
     }
 
-    /// Returns the offset and the length of a read, which is shortened to the file if it `may_end` earlier.
+    /// Returns the offset and the length of a read. If `may_end` is true, the range is cut off at the
+    /// end of the file.
     fn within(&self, name: Name, offset: u64, bytes: usize, may_end: bool) -> (u64, usize) {
         let file = self.files.get(&name).filter(|_| may_end);
         let length = file.map_or(u64::MAX, |file| file.len() as u64);

@@ -118,7 +118,8 @@ impl Unchanged {
         self.note(name, None);
     }
 
-    /// Forgets a chapter that has left the folder, and records that if it was known.
+    /// Marks a chapter that has left the folder as unverified. No record is written if the chapter is
+    /// not in the list.
     pub(super) fn forget(&mut self, name: Name) {
         if self.known.contains_key(&name) {
             self.remove(name);

@@ -324,7 +324,8 @@ impl MemoryDisk {
         self.lock().slots_max = slots_max;
     }
 
-    /// Makes new files, and the reads that open a log, fail with this shortage. `None` ends it.
+    /// Injects a shortage of a resource, which fails the creation of files and the reads during the
+    /// opening of a log. `None` ends the shortage.
     pub fn set_shortage(&self, shortage: Option<Shortage>) {
         self.lock().shortage = shortage;
     }
@@ -447,8 +448,9 @@ impl MemoryDisk {
         (nth <= watermarks.seen_upto, nth <= watermarks.on_disk_upto)
     }
 
-    /// Restores files to an earlier content, and leaves all other files as they are. `begun` is the
-    /// value of `newest_birth` at the time of the copy. No operation may be in flight.
+    /// Restores the files in `slots` from an earlier copy, and leaves all other files as they are.
+    /// `begun` is the value that `newest_birth` had when the copy was made. No operation may be in
+    /// flight.
     ///
     /// Returns false and changes nothing if the files do not fit, or if a new log was created since
     /// the copy.

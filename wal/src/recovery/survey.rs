@@ -154,8 +154,8 @@ pub(crate) fn survey<D: Source>(
     })
 }
 
-/// Finds incarnations that started beyond the recorded end of a segment, which the next segment's
-/// header states.
+/// Finds incarnations whose first block lies beyond a segment's end, as recorded in the next segment's
+/// header.
 ///
 /// If the first write of a segment is torn, the next incarnation continues in the rest of the
 /// previous segment. The header of the torn segment must not hide those blocks.

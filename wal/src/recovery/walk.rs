@@ -651,7 +651,8 @@ impl<D: Source> Walk<'_, D> {
         else {
             return false;
         };
-        // If the files stem from different times, the neighbours may leave no space for a block.
+        // If the files stem from different times, the neighbouring blocks may leave no space for a
+        // block between them, so there is nothing to recover.
         let bytes = end.saturating_sub(offset) as usize;
         if bytes < BLOCK_HEADER_BYTES {
             return false;
@@ -713,8 +714,8 @@ impl<D: Source> Walk<'_, D> {
         });
     }
 
-    /// Reports a possible loss if there are more missing files than missing segments. Each extra file
-    /// may have been free, or may have held the end of the log.
+    /// Reports a possible loss if there are more missing files than missing segments. A missing file
+    /// that no missing segment accounts for may have been free, or may have held the end of the log.
     pub(crate) fn judge_missing_files(&mut self, files: usize) {
         if self.has_seen_all && self.marked() < self.expected {
             // The watermarks prove that the end of the log is intact.
