@@ -62,8 +62,8 @@ const BARRIERS: Ask = Ask {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Periods {
     pub(crate) usual: u64,
-    /// The period under a sustained light load, at which the fees for requests make up all of the
-    /// object store's cost. It is 0 if the usual period holds for every load.
+    /// The period under a sustained light load, when the fees for requests make up all of the object
+    /// store's cost. The value 0 means that the usual period holds for every load.
     pub(crate) light: u64,
 }
 

@@ -29,9 +29,10 @@ use crate::storage::keys::FolderKeys;
 use crate::storage::{log, uploads};
 use crate::telemetry::notices::TARGET;
 
-/// The action that the error of a refused or failed change names.
+/// The action, as error messages name it, of a refused or failed change of the number of cores.
 pub const CHANGE_CORES: &str = "change the cores of";
-/// The folders of an archive: that of the old history, and that of the files which were set aside.
+/// The subfolders of a core's file archive. `OLD` holds the files of old transfers, and `SET_ASIDE` the
+/// unused files that are kept for the operator.
 const OLD: &str = "old";
 const SET_ASIDE: &str = "set-aside";
 /// The empty file with which renaming is tried.

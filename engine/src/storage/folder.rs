@@ -336,7 +336,8 @@ impl Folder {
         &self.dir
     }
 
-    /// Records the node's new number of cores, which is the step at which their change takes effect.
+    /// Records the node's new number of cores in `quorate.toml`. This write is the commit point of the
+    /// change.
     pub(super) fn record_cores(&self, cores: u16) -> Result<(), EngineError> {
         let text = read_description(&self.dir.join(DESCRIPTION))?;
         let is_kept =
@@ -398,8 +399,8 @@ impl Folder {
             Err(error) => error.kind() != io::ErrorKind::NotFound,
         };
         let is_founder = self.founding().address_of(self.node, 0).is_some();
-        // A core without a founding group may have had nothing to restore, and gets its first group by
-        // a split. It does not count as lacking its state.
+        // A core that runs none of the cluster's initial groups may have had nothing to restore, and
+        // gets its first group by a split. Such a core does not count as lacking its state.
         self.origin.is_some() && is_founder && u64::from(core) < self.layout.groups && !has_state()
     }
 

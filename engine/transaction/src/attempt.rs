@@ -84,8 +84,8 @@ pub(crate) enum CommitStep {
     /// The groups of remote regions reserve their events. If the payee votes directly, the deciding
     /// group decides in the same round.
     ReserveRemote,
-    /// The chain's first local group records that the transaction is handed over to the deciding
-    /// group, or that it is withdrawn.
+    /// The home group (the chain's first local group) records either that it hands the decision over to
+    /// the deciding group, or that the transaction is aborted before that (withdrawn).
     HomeGroup,
     /// The deciding group posts or voids its part, which is the commit point.
     Decide,

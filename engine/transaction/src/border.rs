@@ -9,10 +9,10 @@
 //!
 //! - A malicious region can therefore take no more than the limits of the accounts that other
 //!   regions keep for it.
-//! - Transaction numbers from before format level 5 can be guessed, so knowing one grants no rights. A
-//!   hashed number is known only to the regions of its chain, and each of them could have refused the
-//!   chain anyway. A payee can thus end a payment whose payer died before the decision cluster heard of
-//!   the payment.
+//! - Transaction numbers from before format level 5 can be guessed, so knowing one grants no rights.
+//!   Knowing a hashed number grants the right to void an undecided transaction, because only the
+//!   chain's regions know that number, and each of them could have refused the chain anyway. A payee
+//!   can thus end a payment whose payer died before the decision cluster heard of the payment.
 //! - Nobody may reserve, post or void a transaction of a cluster that a restore has replaced. This
 //!   fences off a surviving node of the old cluster, which has the region's certificate, but uses only
 //!   the old cluster's transaction numbers.
@@ -267,7 +267,8 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
-        // Another region cannot follow a ledger to its new group.
+        // Another region cannot reroute its request when a ledger has moved to a new group, so it is
+        // told that the debit account was not found.
         if answer.status == MOVED
             && !decides
             && matches!(verdict, Verdict::Passes(passed) if passed.len() > size_of::<Resolve>())

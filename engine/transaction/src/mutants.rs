@@ -72,7 +72,8 @@ pub enum Mutant {
     ChainsKeepSession,
     /// Every request to another region begins at its first peering port.
     FirstPortPreferred,
-    /// A gateway withdraws a waiting part of a request although a copy of it may still be executed.
+    /// A gateway returns a waiting part of a request to the client as unexecuted, although a copy of
+    /// that part may still be executed.
     WithdrawnUnfenced,
     /// A new account's id is checked against the accounts of other groups, but not against those that
     /// open transactions have prepared there.

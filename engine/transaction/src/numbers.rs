@@ -75,8 +75,8 @@ pub(crate) fn next(number: u128, fingerprint: u64) -> u128 {
 /// transaction's transfer. A ledger uses up the id of a transfer that it refuses, so each attempt needs
 /// its own.
 pub(crate) fn counter_entry(number: u128, transfer: u128, attempt: u32) -> u128 {
-    /// The bits that mark a kind of row that transactions do not use. Peering ports refuse such ids
-    /// from other regions.
+    /// The bits that distinguish a counter-entry's id from the ids of a transaction's own rows. Peering
+    /// ports refuse such ids from other regions.
     const KIND: u128 = 3 << 4;
     let words = [number, transfer, attempt.into()].map(u128::to_le_bytes);
     hashed(address::owner(number), words.as_flattened()) | KIND

@@ -256,8 +256,9 @@ pub fn reconcile(
             client.set_patience(timeout);
             client
         });
-        // Once the client has read the directory of ledgers, a split makes the run fail. The run would
-        // otherwise miss the parts of payments that are in the new group.
+        // Read the directory of ledgers, so that any later split of a group makes the reconciliation
+        // fail. The reconciliation would otherwise miss the parts of payments that are in the new
+        // group.
         let silent = |error| ReconcileError::GroupSilent {
             region: region.name.clone(),
             group: 0,

@@ -42,7 +42,8 @@ pub(crate) struct RemoteRegions {
     /// The position of the local region in the map of regions.
     own: usize,
     local_cluster: u32,
-    /// The number of nodes in the local cluster. The indexes of remote peering ports follow theirs.
+    /// The number of nodes in the local cluster. The node indexes of remote peering ports begin at this
+    /// number.
     nodes: usize,
     /// The peering ports of the current map of regions and of all earlier ones, because a port's index
     /// must keep its meaning.

@@ -16,7 +16,7 @@ use crate::telemetry::trouble::Trouble;
 
 #[derive(Default)]
 pub(super) struct SettlementLedgers {
-    /// The ledger of each named account that exists.
+    /// The ledger of each existing account that the map of regions lists in `accounts_of`.
     by_account: BTreeMap<u128, u32>,
 }
 

@@ -88,7 +88,8 @@ impl Survey {
             .first()
             .filter(|_| !own.decides)
             .map(|one| one.name.clone());
-        // If the map lists a region's decision clusters, they are used in that order.
+        // If the map of regions lists this region's decision clusters, their order is binding, so
+        // routes may use only the first one.
         let usable = match map.placement(own).deciders {
             Some(_) => &deciders[..deciders.len().min(1)],
             None => &deciders[..],

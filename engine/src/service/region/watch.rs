@@ -5,8 +5,8 @@
 //!   posted here ([`transaction::history_check`]), and reports `region_went_back` if one does not.
 //! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
 //!   it.
-//! - It reads the node's own replicas, so every node reports what its groups have recorded. It gets the
-//!   open payments of the other groups from their leaders.
+//! - It reads the node's own replicas, so every node reports what its groups have recorded. For a group
+//!   without a replica on this node, it gets the open payments from the leader.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -137,8 +137,8 @@ impl RestorePoints {
             if self.is_met(&needs, restore_point.as_ref()) {
                 return self.age.end_stop();
             }
-            // If the previous request has been served, its restore point may have been too early for a
-            // group whose time is ahead, so request another one.
+            // Request another restore point once the previously requested one exists. That one may have
+            // been too early for a group whose timestamps are ahead.
             if queried_at <= self.age.newest().unwrap_or(0)
                 && let [Some(reply)] = &client.request_all(&[plain_request(0, MARK_MOMENT)])[..]
                 && let Ok(marked) = Marked::read_from_bytes(reply)

@@ -34,8 +34,8 @@ pub(crate) struct NodeEncryption {
 }
 
 impl NodeEncryption {
-    /// Starts the comparing thread if the node has keys. It compares the keys of the stored
-    /// objects, because all nodes must be able to read these.
+    /// Starts the comparing thread if the node has keys. The thread compares the keys that encrypt the
+    /// object store, because every node must be able to read the objects there.
     pub(crate) fn start(
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,

@@ -24,7 +24,7 @@ pub enum KeysError {
     /// provider wrapped the keyring.
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
-    /// Everybody may use the key file, or its group may do more than read it.
+    /// Other users have access to the key file, or the file's Unix group may do more than read it.
     #[error(
         "{0} is accessible to other users (mode {1:03o}): chmod 600 it, or give a Kubernetes secret volume defaultMode: 0440 and its pod an fsGroup"
     )]

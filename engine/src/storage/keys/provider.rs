@@ -16,8 +16,8 @@ use crate::storage::keys::error::KeysError;
 /// The timeout for one call of the provider's program.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The permission bits that a key file must not have. Its group may read it, because that is how
-/// Kubernetes and systemd give a file that root owns to a service.
+/// The permission bits that a key file must not have. The file's Unix group may read it, because that
+/// is how Kubernetes and systemd give a root-owned file to a service.
 const FORBIDDEN_BITS: u32 = 0o037;
 
 /// A key provider.

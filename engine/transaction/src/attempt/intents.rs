@@ -38,9 +38,10 @@ pub(crate) struct IntentState {
     /// True if the deciding group is asked only after all others have answered, so that it can post
     /// its events at once.
     pub(crate) has_last_agent: bool,
-    /// The lowest index of a failed event at which this combined attempt asks for its request to be split.
+    /// For an attempt that combines all chains of a request: if an event at this index or a later one
+    /// fails, the request is split at that event.
     pub(crate) splits_from: Option<usize>,
-    /// True if the chain's last event has the flag `linked`, so that it is sent to no group.
+    /// True if the chain's last event has the flag `linked`. That event is then sent to no group.
     pub(crate) is_open_ended: bool,
     /// True if all earlier chains have ended, so that the chain can only wait for other requests.
     pub(crate) is_first: bool,
@@ -51,8 +52,9 @@ pub(crate) struct IntentState {
     pub(crate) restarts: u32,
     /// The number of earlier attempts that sent requests to other regions.
     pub(crate) trips: u32,
-    /// True if no more requests go to other regions. The attempt only finds out whether an event fails
-    /// in a local group, as it does in a repeated chain, and otherwise gives the chain up.
+    /// True if this is the last attempt, which sends nothing to other regions. It only finds out
+    /// whether an event fails in a local group, as happens when a client repeats a chain. If none
+    /// fails, the chain is aborted.
     pub(crate) is_last: bool,
     /// True once the attempt has sent a request. Until then its decider can still be chosen.
     pub(crate) has_begun: bool,
@@ -111,7 +113,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the next attempt, if the home group's record says that one follows.
+    /// Returns the next attempt, if the record in the home group (the chain's first local group) says
+    /// that one follows.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
         let status = self.parts[self.home_part].status();
         let intents = self

@@ -188,9 +188,9 @@ impl CommitAttempt {
             let with_events = self.parts.iter().filter(|part| !part.positions.is_empty());
             context.groups.set(with_events.count() as u16);
         }
-        // A record can store only one partner, the remote group that is later checked for data
-        // loss. If there are several, the transaction number selects one, so that each partner is
-        // recorded by some transactions.
+        // A group's record of the transaction can name only one partner, which is a remote group that
+        // is later checked for data loss. If the chain has several remote groups, the transaction
+        // number selects one, so that each of them is named by some transactions.
         let partners = || {
             self.parts
                 .iter()

@@ -27,7 +27,8 @@ const ATTEMPTS_LOOKED_UP: u32 = 8;
 struct Due {
     case: usize,
     leg: usize,
-    /// Whether the leg's debit account and its credit account must be cleared.
+    /// Whether the counter-entry must reverse (clear) the leg's amount on the debit account, and
+    /// whether on the credit account. A leg is one transfer of the payment.
     sides: [bool; 2],
     attempt: u32,
 }
@@ -152,8 +153,9 @@ impl Bookkeeper {
 
     /// Returns, for each leg, whether its debit account and its credit account must be cleared.
     ///
-    /// A debt between two regions stands if both have certainly kept all their parts. Any other
-    /// debt is cleared wherever it is recorded, which makes both sides agree whichever part is gone.
+    /// A debt between two regions stays booked if both have certainly kept all their parts of the
+    /// payment. Any other debt is reversed wherever it is recorded, so both regions agree no matter
+    /// which part is lost.
     fn sides(&self, case: &Case, payment: &Payment) -> Result<Vec<[bool; 2]>, Obstacle> {
         let (legs, lacking) = (&case.legs, payment.lacking(&self.map));
         let counterparties: Vec<_> = legs.iter().map(|leg| self.counterparties(leg)).collect();
@@ -176,7 +178,8 @@ impl Bookkeeper {
         {
             return Err(Obstacle::NoSettlementAccount(payer.name.clone()));
         }
-        // An account that several regions share does not prove that one of them took part.
+        // A settlement account that several regions share does not show which of them took part in the
+        // payment, so it is ignored.
         let named = counterparties
             .iter()
             .flatten()

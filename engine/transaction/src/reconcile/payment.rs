@@ -50,7 +50,7 @@ impl Payment {
         self.parts(State::Posted).next().map(|(_, part)| part)
     }
 
-    /// Returns the number of parts with transfers that are not posted although another one is.
+    /// Returns how many parts a partly posted payment lacks. Only parts that have transfers count.
     pub(super) fn lacking(&self, map: &Regions) -> usize {
         let posted = || {
             self.parts(State::Posted)

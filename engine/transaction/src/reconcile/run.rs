@@ -280,8 +280,8 @@ impl ReconciliationRun {
         })
     }
 
-    /// Reads the transfers of the parts that were just found abandoned. An intent has none if one of
-    /// its events has failed, or if a resolver has voided it meanwhile.
+    /// Reads the transfers of the parts that were just found abandoned. A prepared part (intent) has no
+    /// transfers if one of its events has failed, or if a resolver has voided it meanwhile.
     async fn note_open_legs(
         &self,
         suspects: &mut BTreeMap<u128, Suspect>,
