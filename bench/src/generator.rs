@@ -192,8 +192,8 @@ impl<'a> Generator<'a> {
         loop {
             let now = self.shared.clock.now();
             let loading = now < timeline.close;
-            // This runs once more after the load has ended, to start requests that were scheduled
-            // before the end and that the thread was late for.
+            // `begin_due` runs once more after the load has ended, to start any overdue requests that
+            // were scheduled before the end.
             if now >= timeline.begin && !std::mem::replace(&mut self.closed, !loading) {
                 self.begin_due(now, &timeline)?;
             }

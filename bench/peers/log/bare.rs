@@ -93,8 +93,8 @@ impl Bare {
         block
     }
 
-    /// Returns the bytes that one entry takes in the log: a record header, a head of 16 bytes, and
-    /// the padded payload.
+    /// Returns the bytes that one entry takes in the log: the record's header, the entry's own 16-byte
+    /// header, and the padded payload.
     fn record_bytes(&self) -> usize {
         40 + 16 + self.work.bytes.next_multiple_of(8)
     }

@@ -8,7 +8,7 @@ pub(crate) struct Request {
     /// The number from which the workload generates its transfers. The first is 0.
     pub(crate) number: u64,
     pub(crate) due: u64,
-    /// The time from which the session was free to send it.
+    /// The time from which the session was free to send this request.
     pub(crate) free: u64,
 }
 

@@ -217,8 +217,8 @@ fn inquire(
     })
 }
 
-/// The numbers of unanswered transfers that the first replica has, and on which the replicas
-/// disagree.
+/// Two counts of unanswered transfers: those that the first replica has, and those on which the
+/// replicas disagree.
 #[derive(Default)]
 struct Doubtful {
     applied: u64,

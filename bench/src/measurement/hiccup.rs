@@ -1,8 +1,8 @@
 //! A probe that measures the machine's scheduling jitter.
 //!
-//! Its thread sleeps until each millisecond and records how late it wakes. This separates delays of
-//! the machine from delays of the servers: a latency below the probe's own percentile says little
-//! about the servers.
+//! Its thread sets a timer for every millisecond and records how late it wakes. This separates delays
+//! of the machine from delays of the servers: a latency that is below the probe's delay at the same
+//! percentile may be due to the machine alone.
 
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;

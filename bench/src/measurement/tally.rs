@@ -91,7 +91,8 @@ pub(crate) struct Tally {
     pub(crate) departed: u64,
     /// The number of sent requests that the generator itself delayed by more than `LATE_NS`.
     pub(crate) late: u64,
-    /// The number of sent requests that had to wait for a free slot in a session's window.
+    /// The number of sent requests that had to wait because all sessions had their limit of requests in
+    /// flight.
     pub(crate) held: u64,
     /// The number of scheduled requests that were never sent.
     pub(crate) dropped: u64,

@@ -87,8 +87,8 @@ struct Operator<'a> {
     script: Script,
     random: SeededRandom,
     events: Vec<Event>,
-    /// The milliseconds that the last membership change or upgrade took once it was left
-    /// undisturbed.
+    /// The milliseconds that the command for the last membership change or upgrade took in its final,
+    /// undisturbed run.
     change_ms: usize,
 }
 

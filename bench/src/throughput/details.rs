@@ -175,8 +175,8 @@ fn threads(measured: &Measured) -> Vec<ThreadCpu> {
             (after.threads.iter())
                 .map(|(id, (name, nanos))| (name, nanos.saturating_sub(earlier(id))))
         };
-        // The process's CPU time is counted only in whole kernel ticks, but unlike the sum over its
-        // threads it includes those that have ended.
+        // Take the larger of two lower bounds: the process's CPU time counts only whole kernel ticks,
+        // and the sum over its threads lacks the threads that have ended.
         let whole = grown(before.cpu_ns, after.cpu_ns)
             .unwrap_or(0)
             .max(used().map(|one| one.1).sum());

@@ -110,7 +110,8 @@ impl Store {
             })
         };
         let listed = self.list_all(Kind::Split.row().place).await?;
-        // An object's name lacks the time of its split, so it must not replace a known split.
+        // Keep the splits that are known already, because a split that is parsed from an object's name
+        // lacks its time.
         let new = listed
             .iter()
             .filter_map(parse)
@@ -170,7 +171,8 @@ impl Store {
                 let (mut listed, has_more) = self
                     .list_stored(&in_group(prefix, maker), &in_group(&after, maker))
                     .await?;
-                // The merged page ends where the shortest of the unfinished listings does.
+                // The merged page must have no gaps, so it ends at the lowest last name among the
+                // listings that have further pages.
                 let is_past = |file| {
                     split.is_some_and(|split| (split.first_chapter..INDEX_FILES).contains(&file))
                 };

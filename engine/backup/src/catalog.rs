@@ -6,9 +6,9 @@
 //!   the store lists. The catalog reads restore points, stored snapshots and manifests. Only the
 //!   restore reads blocks and segments, and it passes the damaged ones to [`route_avoiding`].
 //! - A lost restore point is passed over for the next one, and a lost stored snapshot for an older one.
-//! - It does not check the chapters (files of past transfers) of the old history, because their number
-//!   has no bound. A verification and a replay do, and pass the lost chapters to [`route_avoiding`]
-//!   too.
+//! - The catalog does not check the chapters (files of past transfers) of the old history, because
+//!   their number has no bound. Verifications and replays check them, and pass the lost ones to
+//!   [`route_avoiding`] too.
 //! - It works without a manifest. If a group's manifest references no segment for some log entries, the
 //!   catalog looks for one in a listing of the store.
 
@@ -334,8 +334,8 @@ impl<'a> Survey<'a> {
         Err(cause.map_or(Obstacle::NotKept, Obstacle::Object))
     }
 
-    /// Returns the time of the cluster's first entry, or 0 if it is unknown. A time before it would
-    /// give an empty ledger, and is surely a mistake.
+    /// Returns the time of the cluster's first entry, or 0 if it is unknown. A restore to an earlier
+    /// time would give an empty ledger, so such a request is surely a mistake.
     async fn beginning(&mut self, groups: usize) -> Result<u64, ObjectError> {
         let times = self.groups(groups).iter_mut().map(GroupObjects::beginning);
         let (mut times, mut earliest) = (InOrder::new(times, 4), None::<u64>);
@@ -366,8 +366,9 @@ impl<'a> Survey<'a> {
                 Err(error) => error.into(),
             };
             match obstacle.into_loss()? {
-                // The right keys would decrypt the object, so the search fails instead of falling
-                // back to an older time. The error suggests that time.
+                // The object may be intact and only need the right keys, so the search fails instead of
+                // falling back to an older time. The error suggests the newest time that the given keys
+                // can restore.
                 Some(cause) if cause.is_of_keys() => {
                     let nearest = self.periods().await?.last().map(|period| period.last);
                     return Err(RouteError::unusable(cause, nearest));

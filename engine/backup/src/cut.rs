@@ -13,8 +13,8 @@ use shard::sessions::Sessions;
 /// take none.
 ///
 /// An entry without a timestamp, such as a repeated request, must not end the restored part of the log.
-/// It does not advance the ledger's clock, so a leader with a slower clock may have followed it with
-/// entries that belong to that part.
+/// Such an entry does not advance the ledger's clock, so later entries from a leader with a slower
+/// clock may still have timestamps up to the restored time.
 #[must_use]
 pub fn first_timestamp(machine: &Sessions<Ledger>, request_id: Asker, command: Command<'_>) -> u64 {
     let mut first = 0;

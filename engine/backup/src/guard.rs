@@ -25,8 +25,8 @@ const DELETE_LEASE_NS: u64 = 1_000_000_000;
 /// The nanoseconds for which a store counts as the wrong one without another check.
 const REFUSAL_NS: u64 = 500_000_000;
 
-/// The object store, which the guard's checks share with the guard's owner. The lowest bit of a
-/// token is 1 in the requests of checks, and 0 in those of the guard's owner.
+/// The object store, which receives both the guard's own identity checks and the requests of the code
+/// that owns the guard. The lowest bit of a request's token is 1 for a check, and 0 for the owner.
 struct SharedStore<S> {
     objects: S,
     /// The answers for the guard's owner.
@@ -62,7 +62,8 @@ pub struct Guard<S> {
     check: Option<Procedure<'static, Verdict>>,
     /// The time and the result of this guard's last check.
     checked: Option<(u64, Verdict)>,
-    /// The requests that wait for a check, and those that the store was then too busy to accept.
+    /// The requests that wait for an identity check. `released` has those that passed the check, but
+    /// found the store too busy to accept them.
     held: Vec<(u64, Task)>,
     released: VecDeque<(u64, Task)>,
     now: u64,

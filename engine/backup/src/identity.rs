@@ -6,9 +6,9 @@
 //! and a number for the store itself. The leader of group 0 creates that object after verifying that
 //! the stored log is its own.
 //!
-//! A node remembers what it has found at an address. If both objects and the log are gone from
-//! there, the address leads to an unmounted share or an emptied bucket, and no new store is created
-//! there.
+//! A node remembers which store it has found at an address. If `owner`, `identity` and the log later
+//! vanish from there, the node assumes an unmounted network share or an emptied bucket, and does not
+//! create a new store.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -114,7 +114,8 @@ struct Knowledge {
     remembered: Found,
     /// The identity that this process has found first.
     seen: Option<Identity>,
-    /// The time and the result of the newest check, and the time since which the results are equal.
+    /// The time and the result of the newest check. `since` is the time from which all checks have had
+    /// that result.
     checked: Option<(u64, Verdict)>,
     since: u64,
 }

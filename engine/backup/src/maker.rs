@@ -11,7 +11,7 @@
 //! - Every barrier of a restore point has been found in the stored log, so a restore point never
 //!   describes a log that has diverged from the stored one.
 //! - Another node can request an immediate restore point by writing a barrier to group 0.
-//! - The maker removes nothing before it has stored one of its restore points.
+//! - The maker removes no old objects from the store until it has stored a restore point of its own.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each restore point is correct by itself.
 
@@ -92,7 +92,8 @@ impl Settings {
 /// A restore point whose entries the store may still lack.
 struct Draft {
     restore_point: Moment,
-    /// The body of each group's barrier, or 0 if an earlier maker wrote it.
+    /// For each group, the tag in the barrier's payload, by which the barrier is recognized in the
+    /// stored log. It is 0 if an earlier maker wrote the barrier.
     tags: Vec<u64>,
     /// The restore point includes every change that was made before this monotonic time.
     complete_at: i128,
@@ -240,8 +241,9 @@ async fn check(shared: &MakerState<'_>) -> Infallible {
     }
 }
 
-/// Finds the groups for which the newest restore point lacks an object. The publisher reads only
-/// manifests and tables, so an idle group would otherwise never replace a lost segment or block.
+/// Finds the groups for which the newest restore point lacks an object. Without this check, an idle
+/// group would never replace a lost segment or block, because the publisher reads only the manifests
+/// and the snapshots' tables of blocks.
 async fn find_broken_groups(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     let (store, lost) = (&shared.store, BTreeSet::new());
     let Some(time) = newest_moment(store, u64::MAX).await? else {

@@ -21,7 +21,7 @@ pub enum Mutant {
     /// the log.
     #[doc(hidden)]
     OldChapterNotRebuilt,
-    /// Retention takes the ages of times and objects from the node's clock.
+    /// Retention computes the ages of ledger times and of objects from the node's own clock.
     #[doc(hidden)]
     AgesByOwnClock,
 }

@@ -103,7 +103,7 @@ pub fn chapters_of(group: u64) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Owner {
-    /// The snapshot at this log index. Its blocks belong to no stored snapshot at another index.
+    /// The snapshot at this log index. Snapshots at different indexes never share these blocks.
     Snapshot(u64),
     /// The chapter (immutable file of past transfers) with this number, which all later stored
     /// snapshots share.

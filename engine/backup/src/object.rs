@@ -16,7 +16,8 @@ use cold::store::{Listed, StoreError, Task};
 use crate::error::ObjectError;
 use crate::runner::Store;
 
-/// The number of reads after which a write fails if they all differ.
+/// The most times that a written object is read back. The write fails if each read returns different,
+/// damaged bytes.
 const READS_BACK_MAX: usize = 4;
 
 /// The maximum bytes of an object's content.

@@ -3,8 +3,9 @@
 //! The first cluster that uses a store creates the object `owner`, which has its number. Earlier
 //! versions created no such object, so their stores are recognized by a sealed segment's header.
 //!
-//! Two clusters can have the same number. The store's [`crate::identity`] tells them apart, unless
-//! one is a copy of the other's folders. So each group's leader also compares its log with the stored one.
+//! Two clusters can have the same number. The store's [`crate::identity`] tells them apart, unless one
+//! cluster runs on a copy of the other's data folders. To detect that case, each group's leader also
+//! compares its log with the stored one.
 
 use cold::manifest::Manifest;
 use cold::name::Segment;

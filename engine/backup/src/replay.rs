@@ -55,7 +55,7 @@ use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::runner::{InOrder, Store};
 
-/// The entry that a restored group's snapshot replaces.
+/// The index and the term that a restored group's snapshot has in the new cluster's log.
 pub const FIRST_ENTRY: EntryId = EntryId {
     index: Index(1),
     term: Term(1),
@@ -93,7 +93,8 @@ pub enum ReplayError {
     /// The local disk failed or is full.
     #[error(transparent)]
     Disk(#[from] ArchiveError),
-    /// A local file cannot be loaded. The replay has forgotten it, and continues with a new route.
+    /// A local file cannot be loaded. The replay has discarded the file, and can be continued with a
+    /// new route.
     #[error(transparent)]
     File(Fault),
     /// The route's segments lack an entry.
@@ -216,8 +217,8 @@ pub struct Replay<M> {
     /// True once a check has shown that the store has the old history that is not copied to the
     /// archive.
     is_store_checked: bool,
-    /// The next old chapter to remove from the archive if the store has an equal copy, or `None` before
-    /// the first such pass.
+    /// The next chapter of old history to remove from the archive if the store has an equal copy, or
+    /// `None` until `trim_stored` has begun such removals.
     trimmed: Option<u64>,
 }
 
@@ -326,8 +327,8 @@ impl<M: Machine> Replay<M> {
         Ok(bytes + after(route, applied).map(|one| one.bytes).sum::<u64>())
     }
 
-    /// Replays the log up to the cut: the last entry that belongs to `time`. The time may be
-    /// earlier than in the last call. After an error it can be called again with another route.
+    /// Replays the log up to the *cut*, the last entry that a restore to `time` includes. The time may
+    /// be earlier than in the last call. After an error, the call can be repeated with another route.
     ///
     /// # Errors
     /// Fails if an object of the route or the archive cannot be used.
@@ -496,8 +497,9 @@ impl<M: Machine> Replay<M> {
         Ok(())
     }
 
-    /// Saves the state in the archive, unless it is there already. The caller keeps the returned
-    /// manifest, because a node must not find a manifest of the old cluster among its files.
+    /// Saves the state in the archive, unless it is there already. The manifest is only returned and
+    /// not written to the archive, because a node must not find a manifest of the old cluster among its
+    /// files.
     ///
     /// # Errors
     /// Fails if the archive cannot be written.

@@ -3,9 +3,9 @@
 //! An object is removed only for one of two reasons, and each removal is safe on its own. So a
 //! crash at any step does no harm, and neither does a second leader with an older view.
 //!
-//! - **Thinning.** If the log between them is unbroken, an older stored snapshot can replace a
-//!   newer one, and a later restore point an earlier one. Substitutes always lie in the same
-//!   direction, so two leaders cannot each remove the object on which the other relies.
+//! - **Thinning.** If the log between them is unbroken, an older stored snapshot makes a newer one
+//!   redundant, and a later restore point makes an earlier one redundant. Neither rule applies in
+//!   reverse, so two leaders cannot each remove the object on which the other relies.
 //! - **Expiry.** The *cutoff* is the start of the kept period, or the newest restore point if that is
 //!   older. Restore points before the cutoff are removed. So are the stored snapshots and the log
 //!   before the snapshot from which the cutoff is restored. That snapshot is always one that thinning
@@ -83,7 +83,7 @@ async fn cutoff(store: &Store, ages: &Ages, policy: Policy) -> Result<Option<Cut
     Ok(None)
 }
 
-/// Reads a restore point. Returns `None` if it is lost or its key is.
+/// Reads a restore point. Returns `None` if it is lost or cannot be decrypted.
 async fn read_restore_point(store: &Store, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
     match StoredMoment::get(store, time).await {
         Err(error) if error.is_permanent() => Ok(None),

@@ -32,7 +32,8 @@ const LIST_NS_MAX: u64 = 60 * SECOND;
 /// last, and after a quiet minute to the groups in turn.
 const PROBE_NS: u64 = 4 * SECOND;
 
-/// The most by which a ledger's time after an entry can be before the time in the entry's head.
+/// The most nanoseconds by which the ledger's clock, after applying an entry, can be behind the time in
+/// that entry's header.
 const ROUNDING_NS: u64 = 1_000_000;
 
 /// The bytes of log to replay beyond which loading a newer stored snapshot is probably faster.
@@ -41,8 +42,8 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 /// The number of manifests that are read concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// Returns a route to the newest restore point that has only log segments and no base snapshots. It is
-/// for groups that have applied the entries up to the indexes in `applied`. Returns `None` if the
+/// Returns a route that reaches the newest restore point by log segments alone, without base snapshots.
+/// It is for groups that have applied the entries up to the indexes in `applied`. Returns `None` if the
 /// catalog must find a route instead.
 ///
 /// `manifests` keeps the groups' manifests between calls, so that only their new edits are read. It

@@ -45,8 +45,9 @@ use crate::uploads::Files;
 
 /// The nanoseconds between turns while requests wait for an answer or for another attempt.
 const POLL_INTERVAL_NS: u64 = 50_000_000;
-/// The nanoseconds after which a refusal is no longer reported. A leader tries again within half that
-/// time, so a core that has not done so has stopped leading the group.
+/// The nanoseconds for which a *refusal*, the reason why a group's data does not reach the store, stays
+/// reported. A leader retries within half that time, so a core that has not retried has stopped leading
+/// the group.
 const REFUSED_FOR_NS: u64 = 60_000_000_000;
 /// Replaces `REFUSED_FOR_NS` if the refusal is that the other voters do not use this store yet. It is
 /// shorter, because a leader retries that check much more often, and every move to another store causes
@@ -308,8 +309,8 @@ impl<S: ObjectStore> Uploader<S> {
     fn uploaded(&mut self, group: u64, result: &Result<cold::offload::Receipt, JobError>) {
         self.refusals.remove(&(group, Work::Segment));
         match result {
-            // An overlap is no refusal: another node has stored these entries. The leader's next
-            // survey of the stored log shows whether they match its own.
+            // An overlap is not reported as a refusal, because it means that another node has stored
+            // these entries. The leader's next survey shows whether the stored entries match its own.
             Ok(_)
             | Err(JobError::Manifest {
                 error: ManifestError::Overlap { .. },

@@ -27,8 +27,9 @@ use crate::state::{self, BLOCK_BYTES, Block, File, State, StoredState};
 const BLOCKS_AT_ONCE: usize = 4;
 /// The number of concurrent reads of one block's pieces, and of concurrent requests for locks.
 const REQUESTS_AT_ONCE: usize = 8;
-/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports. That
-/// is 64 full batches when a group's timestamps are furthest apart, at `LANES_MAX` nanoseconds.
+/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that the ledger
+/// reports. It allows for 64 full batches at the widest spacing of timestamps, which is `LANES_MAX`
+/// nanoseconds.
 const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;
 const DAY_SECONDS: u64 = 86_400;
 

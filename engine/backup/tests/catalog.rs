@@ -166,7 +166,7 @@ fn without_a_manifest_merged_segments_are_preferred_and_stray_or_damaged_ones_av
     let parts = fixture.route(None).unwrap().groups.remove(1).segments;
     fixture.lose_manifest(1);
     let merged = fixture.upload(1, 1, 3, 0x123);
-    // No segment begins after this one.
+    // No segment directly follows this one, so the catalog prefers the original segments.
     fixture.upload(1, 5, 9, 0);
     let log = |fixture: &mut FakeBackup| fixture.route(None).unwrap().groups.remove(1).segments;
     assert_eq!(log(&mut fixture)[..3], [merged, parts[3], parts[4]]);

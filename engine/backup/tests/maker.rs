@@ -139,7 +139,8 @@ fn the_age_stays_below_five_seconds_with_a_store_that_takes_100_ms() {
     cluster.memory().has_locks = true;
     cluster.start_maker();
     cluster.pass(12, &[0, 1, 2, 3]);
-    // That is long enough for checkpoints of the manifests and for a second survey.
+    // 650 seconds are long enough for checkpoints of the manifests, and for the maker's second full
+    // survey of the store.
     let ages = (0..650).map(|_| {
         (0..4).for_each(|group| _ = cluster.write(group, 0));
         cluster.pass(1, &[])

@@ -51,8 +51,8 @@ pub(crate) struct Cluster {
     pub(crate) fixture: FakeBackup,
     pub(crate) machine: Sessions<Ledger>,
     pub(crate) chapters: Vec<Vec<u8>>,
-    /// True if a stored snapshot has each chapter file as two blocks, unlike an upload of that chapter
-    /// as old history.
+    /// True to cut each chapter file of a stored snapshot into two blocks. Its objects then differ from
+    /// those of the same chapter uploaded as old history.
     pub(crate) splits_chapters: bool,
     level: u8,
     /// For each batch of transfers, its first timestamp and the ledger's digest before it.

@@ -129,7 +129,8 @@ fn a_route_that_ends_before_the_backup_did_says_so_and_names_both_times() {
     let missing = RouteError::MomentsMissing { marked, nearest };
     assert_eq!(check(&mut cluster), Err(missing.clone()));
 
-    // A restore point does not name the groups that were split off later.
+    // The check must also cover groups that the restore point does not name, such as those split off
+    // later.
     let mut route = cluster.fixture.route(None).unwrap();
     route.groups.clear();
     assert_eq!(

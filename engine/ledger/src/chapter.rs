@@ -421,8 +421,9 @@ impl Chapter {
         let first = self.rows().start;
         let row = |entry: &U32| first + index.position(entry.get()) as usize;
         let mut same_hash = index.find(Key::new(Field::Id, id), 0..u32::MAX);
-        // Entries with equal hashes are sorted by id. In a part of a split index this holds only
-        // within each tier-1 range, so each range needs its own binary search.
+        // Entries with equal hashes are sorted by id. In a part of a split index this holds only among
+        // the rows that one tier-1 chapter covers, so each such range of rows needs its own binary
+        // search.
         let run_bits = self.position_bits() - self.name().part().map_or(0, |_| FANOUT_BITS);
         while let Some(entry) = same_hash.first() {
             let is_in_run = |other: &U32| row(other) >> run_bits == row(entry) >> run_bits;

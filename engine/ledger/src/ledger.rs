@@ -117,7 +117,8 @@ pub struct Ledger {
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.
     cache: Option<PageCache>,
-    /// The upkeep of old history and its index volumes. It is `None` until the first volume is due.
+    /// The task that maintains old history and its index files (volumes). It is `None` until the first
+    /// volume is due.
     maintenance: Option<VolumeMaintenance>,
     /// The highest horizon (end of old history) in log entries that are not applied yet, as the
     /// shard has reported it.
@@ -435,8 +436,9 @@ impl Ledger {
         }
     }
 
-    /// Executes a command that reserves or resolves cross-group transactions. `seen` has the latest
-    /// timestamp that each request has seen, and `execute` gets the request's position.
+    /// Executes a command that reserves or resolves cross-group transactions. For each request, `seen`
+    /// has the latest timestamp that its sender has seen, and `execute` is called with the request's
+    /// position.
     fn transact(
         &mut self,
         seen: impl Iterator<Item = u64>,
@@ -613,7 +615,7 @@ fn hashed<'a>(request: &Write<'_>, reply: &'a [u8]) -> &'a [u8] {
     }
 }
 
-/// Returns the time for a command. It is later than the timestamps that the request has seen,
+/// Returns the time for a command. It is later than the timestamps that the request's sender has seen,
 /// unless those are more than `AHEAD_MAX` ahead of the leader's clock.
 fn after(request: &Write<'_>, time: u64) -> u64 {
     if let Write::Reassign((_, next)) = request {
@@ -809,8 +811,8 @@ impl StateMachine for Ledger {
             transfers.pack_from(Some(transfers.len()));
         }
         let chapter_set = transfers.rows().chapter_set();
-        // The switch to a new format is derived from the row count, because replicas differ in how
-        // many chapters they have attached.
+        // The chapter at which a new format begins is derived from the row count, which is equal on all
+        // replicas. The number of attached chapters is not.
         let finished = chapter_set
             .shape()
             .finished(transfers.len(), chapter_set.row_bits());

@@ -44,7 +44,7 @@ pub(super) struct Restored {
     pub(super) cores: u32,
     /// The seconds until `quorate backup restore` had ended on all nodes.
     pub(super) restore_s: f64,
-    /// The seconds from the same start until every group had acknowledged a new transfer.
+    /// The seconds from the start of the restore until every group had acknowledged a new transfer.
     pub(super) serves_s: f64,
     pub(super) transfers: u64,
     pub(super) chains: u64,

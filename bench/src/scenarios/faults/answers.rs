@@ -3,8 +3,8 @@
 //!
 //! - A payment that was answered `created` or `exists` is complete, except in a region that has
 //!   lost it in a restore.
-//! - A refused request has no effect. If the payment is in the ledgers, another request made it,
-//!   and that request was not yet answered when the refused one was sent.
+//! - A refused request has no effect. If its payment is in the ledgers anyway, another request must
+//!   have made that payment, and must still have been unanswered when the refused request was sent.
 //! - Only one request creates a payment, and a payment without an answer is complete or absent.
 //! - The balances of an account are the sums of its transfers.
 

@@ -46,7 +46,7 @@ const QUOTED: usize = 3;
 /// The layout of the bank for a procedure.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
-    /// The seed chooses one of these numbers of decision clusters.
+    /// The possible numbers of decision clusters, of which the seed chooses one.
     pub(super) deciders: &'static [usize],
     /// The timeout of a cross-region payment, which is the setting `patience` in the map of regions.
     pub(super) payment_timeout: &'static str,
@@ -352,8 +352,9 @@ impl Bank {
     pub(super) fn judge_answers(&mut self) -> Result<u64, Trouble> {
         self.settle()?;
         let payments = self.payers.payments();
-        // If one transaction is stuck, `settle` returns while others may still be resolved. Two
-        // equal readings in a row show that the ledgers did not change while they were read.
+        // If one transaction is stuck, `settle` may return while others are still being resolved. So
+        // the ledgers are read until two readings in a row are equal, which shows that they did not
+        // change meanwhile.
         let mut books = self.read_books(&payments)?;
         self.until("the ledgers stop changing", |bank| {
             let earlier = std::mem::replace(&mut books, bank.read_books(&payments)?);

@@ -3,8 +3,8 @@
 //!
 //! - After `quorate status` has said healthy, a write to every group succeeds within
 //!   [`WRITE_LIMIT_NS`]. After `/ready` has answered 200, such a write succeeds through that node.
-//! - Nodes need time to notice a fault. A report is not checked if a fault struck its cluster between
-//!   [`NOTICE_LIMIT_NS`] before the report and the deadline for the write.
+//! - Nodes need time to notice a fault. So a report is not checked if a fault struck its cluster in the
+//!   period that begins [`NOTICE_LIMIT_NS`] before the report and ends at the write's deadline.
 
 const SECOND: u64 = 1_000_000_000;
 /// The time in which a write must succeed after a report of health.

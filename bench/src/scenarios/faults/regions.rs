@@ -56,9 +56,9 @@ pub(super) fn refound(bank: &mut Bank) -> Result<(), Trouble> {
     pay_until_noticed(bank, cluster)
 }
 
-/// Adds a cluster to the map of regions on the nodes of region `de`, one node after the other. Each of
-/// the first two nodes is killed while it has the new map, so that its clients repeat their requests
-/// elsewhere.
+/// Adds a cluster to the map of regions, and restarts the nodes of region `de` with the new map one
+/// after the other. The first two nodes are also killed after their update, so that their clients
+/// repeat their requests at other nodes.
 pub(super) fn change_map(bank: &mut Bank) -> Result<(), Trouble> {
     let added = bank.random.one_of(&[US, NORTH]);
     bank.write_map(OLD_MAP, Some(added))?;

@@ -36,7 +36,7 @@ pub struct Loss {
     pub lost_s: f64,
     /// The seconds from the start of the restore until the cluster served.
     pub serves_s: f64,
-    /// The seconds from the same start until the payments between regions were reconciled.
+    /// The seconds from the start of the restore until the payments between regions were reconciled.
     pub reconciled_s: f64,
     /// The number of open payments that the reconciliation posted.
     pub posted: usize,

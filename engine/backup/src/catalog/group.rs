@@ -64,7 +64,8 @@ pub(crate) struct ChapterRoute {
     /// The snapshot and the log to replay. The route's barrier is a placeholder, and its segments
     /// may end before the chapters do.
     pub(crate) route: GroupRoute,
-    /// The numbers of the chapters for which there is no better route.
+    /// The numbers of the chapters to rebuild by this route. For later chapters there is a newer
+    /// snapshot to start from.
     pub(crate) chapters: Range<u64>,
 }
 

@@ -13,9 +13,9 @@ use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::runner::{InOrder, Store};
 
-/// A barrier (the log entry written for a restore point) shows that restore points are missing only if
-/// it is more than this long after the newest one. This is twice the time between the restore points of
-/// an idle cluster.
+/// Restore points count as missing if the log has a barrier (the entry written for a restore point)
+/// more than this long after the newest stored restore point. This is twice the time between the
+/// restore points of an idle cluster.
 const PENDING_NS: u64 = 120_000_000_000;
 
 impl Route {
@@ -43,7 +43,8 @@ impl Route {
     #[doc(hidden)]
     pub async fn check_newest(&self, store: &Store) -> Result<(), RouteError> {
         self.check_listed()?;
-        // The store also has the groups that were split off after this restore point.
+        // List the groups in the store, because the restore point does not name those that were split
+        // off after it.
         let groups = store
             .port
             .groups()

@@ -64,7 +64,8 @@ impl Gap {
     }
 }
 
-/// Returns the file, the part and the copy in the name of a block of this group's old history.
+/// Parses the object name of a block of this group's old history. Returns the file's number, the
+/// block's position in the file, and the copy number.
 pub(crate) fn parse(group: u64, name: &str) -> Option<(u64, u32, u8)> {
     let (file, rest) = name.rsplit_once('/')?.1.split_once('-')?;
     let (part, copy) = rest.split_once('-')?;
@@ -183,8 +184,9 @@ impl ListedFile {
             .map(move |one| name::history_block(group, self.number, one.part, one.copy))
     }
 
-    /// Returns the position of the first block that the listing lacks. A missing last block is not
-    /// noticed in a table of an index volume, because only the table's content says how long it is.
+    /// Returns the position of the first block that the listing lacks. If the file belongs to an index
+    /// volume, a missing last block goes unnoticed, because only the file's content says how long the
+    /// file is.
     async fn missing_part(&self, store: &Store, group: u64) -> Result<Option<u32>, ObjectError> {
         if let Some((part, _)) = (0..)
             .zip(&self.blocks)

@@ -242,8 +242,9 @@ impl<'a> BarrierWriter<'a> {
     fn draft(&mut self, time: u64, began: u64) {
         let now = self.shared.store.now();
         let barriers = Vec::from_iter(self.groups.iter().map(|group| group.barrier));
-        // If a group's time is ahead, some changes before its barrier have timestamps after the
-        // draft's time, and the restore point lacks them.
+        // If one group's clock is ahead of the others, some changes before its barrier have timestamps
+        // after the draft's time. The restore point lacks those changes, so `complete_at` must allow
+        // for that lead.
         let ahead = barriers
             .iter()
             .map(|barrier| barrier.time.saturating_sub(time))

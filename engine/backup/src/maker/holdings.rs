@@ -51,7 +51,7 @@ pub(super) struct Holdings {
     log: Option<RangeInclusive<u64>>,
     listed_at: u64,
     surveyed_at: Option<u64>,
-    /// The index and the tag of the last barrier that was recognized in the stored log.
+    /// The log index and the tag (payload) of the last barrier that was recognized in the stored log.
     recognized: (u64, u64),
 }
 

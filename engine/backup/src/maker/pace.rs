@@ -19,7 +19,8 @@ pub(super) struct Pace {
     credit: TokenBucket,
     /// The monotonic time at which the last token was spent.
     spent_at: u64,
-    /// The monotonic time, the stored bytes and the sum of the changes' indexes at the last update.
+    /// The arguments of the last call of `look`: the monotonic time, the stored bytes of log, and
+    /// `changes`.
     seen: (u64, u64, u64),
     has_paused: bool,
 }

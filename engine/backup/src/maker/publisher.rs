@@ -29,7 +29,8 @@ const USUAL_NS_MAX: u64 = SECOND / 2;
 pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infallible {
     let store = &shared.store;
     let mut groups = Vec::from_iter((0..shared.summaries.len() as u64).map(Holdings::new));
-    // The time that the leaders took for their last uploads, before which a poll would find nothing.
+    // An estimate of how long the leaders take to upload their logs. Polling the store sooner would
+    // find nothing.
     let mut usual = 0;
     // True from the time when the newest restore point has vanished until there is another.
     let mut has_gone_back = false;
@@ -158,8 +159,8 @@ async fn foreign_group(
     Ok(foreign.get())
 }
 
-/// Updates the knowledge of those groups whose barriers in this draft were not stored yet, and of a
-/// few that have not been surveyed for long.
+/// Refreshes the `Holdings` of the groups whose barriers in this draft were not stored yet, and of a
+/// few groups whose stored objects have not been listed for a long time.
 async fn look(
     shared: &MakerState<'_>,
     groups: &mut [Holdings],

@@ -1,7 +1,7 @@
 //! Executes a replayed state machine's requests for the files of its old history, as a running node
-//! does. The state machine treats the backup as its previous object store, from which it fetches and
-//! verifies the files that the local archive lacks. That is the job of *volume maintenance*, the task
-//! that builds the indexes (volumes) of old history.
+//! does. The state machine's *volume maintenance*, the task that builds the indexes (volumes) of old
+//! history, fetches and verifies the files that the local disk lacks. It treats the backup as an object
+//! store that the cluster used before.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

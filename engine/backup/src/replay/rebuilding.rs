@@ -42,8 +42,8 @@ pub struct Rebuilder<M> {
 }
 
 impl<M: Machine> Rebuilder<M> {
-    /// Prepares to replay the log that `cluster` has stored, as far as it belongs to the time
-    /// `until`. The archive must be used for nothing else, because the rebuilder empties it.
+    /// Prepares to replay the log that `cluster` has stored, up to the time `until`. The archive must
+    /// be used for nothing else, because the rebuilder empties it.
     #[must_use]
     pub const fn new((group, groups): (u64, u64), cluster: u64, until: u64) -> Self {
         Self {
@@ -126,8 +126,8 @@ impl<M: Machine> Rebuilder<M> {
         };
         let route = &self.route.insert(route).route;
         let (root, base) = route.root(replay.group);
-        // A group has a higher number than the groups from which it was split off, so these pairs are
-        // ordered as the replay passes them.
+        // A group has a higher number than the groups from which it was split off, so pairs of a group
+        // and a log index sort in the order in which the replay reaches them.
         let is_behind = (replay.ancestor, replay.applied)
             < (root, base.base.map_or(0, |base| base.index))
             || replay.applied == 0 && root != replay.ancestor;

@@ -69,8 +69,8 @@ pub(crate) async fn extend_longest(store: &Store, period_seconds: u64) -> Result
     let eighths =
         |count: u64| (store.second()).saturating_add(period_seconds.saturating_mul(count) / 8);
     let (soon, until) = (eighths(17), eighths(20));
-    // The object `owner` is locked last, because only its lock is checked to decide whether the
-    // objects in the directories need an extension.
+    // The object `owner` is locked last, because its lock stands for those of the objects in the
+    // directories: they are extended only if that lock ends soon.
     let owner = Kind::Owner.row().place;
     for row in TABLE.iter().rev().filter(|row| row.lock == Lock::Longest) {
         let is_single = row.rest.is_empty();

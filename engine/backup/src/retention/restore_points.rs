@@ -37,7 +37,8 @@ pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectErr
     let (cutoff, age_of) = (cutoff(store, &ages, policy).await?, ages.of_times());
     let kept_from = cutoff.map_or(0, |cutoff| cutoff.time);
     let mut from = match policy {
-        // The restore points of the kept period are locked, and there may be millions of them.
+        // Skip the restore points of the kept period: their locks prevent removal, and there may be
+        // millions of them.
         Policy::Lock(_) => kept_from.checked_sub(1),
         _ => Some(ages.time_of(HOUR).max(kept_from)),
     };

@@ -169,8 +169,8 @@ impl<S: ObjectStore> Uploader<S> {
         let grace = self.grace;
         let result = async move {
             store.read_clock().await?;
-            // After a restart, the node learns of the backup only from the next barrier (the log entry
-            // for a restore point). Until then it must ask the store.
+            // After a restart, the node learns that a backup exists only from the next barrier (the log
+            // entry for a restore point). Until then it must look for a backup in the store.
             let has_backup = has_barriers
                 || newest_moment(&store, u64::MAX).await?.is_some()
                 || !state::list(&store, group).await?.is_empty();

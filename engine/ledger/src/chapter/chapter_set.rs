@@ -1,9 +1,9 @@
 //! The chapters (immutable files of transfer history) that a group has attached, and the searches over
 //! them. Tier 0 holds the rows, and the upper tiers hold only indexes.
 //!
-//! A search uses the highest-tier index that covers a row. It consults a lower tier only if a sparse
-//! index refers it there. Once the oldest chapters are unmapped, the set has only the few tier-0
-//! chapters that are not yet old history.
+//! A search uses the highest-tier index that covers a row. It consults a lower tier only if an entry of
+//! a sparse index points there. Once the oldest chapters are unmapped from memory, the set has only the
+//! few recent tier-0 chapters that are not yet old history.
 
 use core::ops::{ControlFlow, Range};
 

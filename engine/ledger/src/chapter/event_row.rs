@@ -16,9 +16,9 @@
 //!   `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the
 //!   previous change.
 //! - A row of the audit trail is stored like a spent id too, and no client sees it. If its id is 0, the
-//!   bytes between the id and the flags are part of an audit record. Otherwise it is a *key row*, by
-//!   whose id the record after it is found. It has a fingerprint on the credit side and the time in
-//!   `user_data_64`.
+//!   bytes between the id and the flags are part of an audit record. Otherwise it is a *key row*, whose
+//!   id is the lookup key of the audit record that follows. A key row has a fingerprint on the credit
+//!   side and the time in `user_data_64`.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -138,8 +138,8 @@ impl EventRow {
         row
     }
 
-    /// Builds a key row, by whose id the audit record after it is found. `at` is the time of that
-    /// record.
+    /// Builds a key row, whose id is the lookup key of the audit record that follows. `at` is the time
+    /// of that record.
     pub(crate) fn trail_key(id: u128, fingerprint: u128, at: u64, timestamp: u64) -> Self {
         let mut row = Self::spent(id, timestamp);
         row.add_flags(TransferFlags::TRAIL);

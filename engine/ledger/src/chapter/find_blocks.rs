@@ -248,7 +248,8 @@ impl FindBlocks {
         let blocks_end = (end * BLOCK).clamp(range.start, range.end);
         let blocks = range.start / BLOCK..blocks_end.div_ceil(BLOCK).min(end);
         let (mut newest, first) = (Vec::new(), end * BLOCK);
-        // Rows lie beyond the first incomplete block only while a snapshot is being restored.
+        // Rows beyond the first incomplete block have no index entries, so all of them are visited.
+        // Such rows exist only while a snapshot is being restored.
         let newest_end = (first + BLOCK).clamp(blocks_end, range.end);
         if blocks_end < newest_end {
             let mut unsorted = self.newest.borrow_mut();

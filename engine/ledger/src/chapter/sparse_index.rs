@@ -8,9 +8,9 @@
 //! - If a key has more than a few rows in one tier-0 chapter, a single entry stands for all of
 //!   them. It points to the chapter's first row, and the search continues in that chapter's own
 //!   index.
-//! - Ids that increase over time get no entries, because the id ranges in the footers narrow a
-//!   search to a few chapters. The ids must increase across all such chapters of a group, so that
-//!   no choice of ids can make a search longer.
+//! - Ids that increase over time get no entries, because the id ranges in the footers narrow a search
+//!   to a few chapters. Ids are omitted only if they keep increasing across all of the group's chapters
+//!   with omitted ids, so that no choice of ids can make a search longer.
 
 use zerocopy::little_endian::U32;
 

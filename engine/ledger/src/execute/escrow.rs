@@ -306,7 +306,8 @@ impl<'a> Escrow<'a> {
             Effect::None => (0, 0),
             Effect::Gives => (certain, amount),
             Effect::MayGive => (0, amount),
-            // A later event of the same chain may void the pending transfer.
+            // The upper bound stays, because a later event of the same chain may void the pending
+            // transfer.
             Effect::Takes if amount <= bounds.low && is_pending => (-amount, 0),
             Effect::Takes if amount <= bounds.low => (-amount, -certain),
             Effect::Takes if is_planted(Mutant::RefusedForAnIntent) => (0, 0),

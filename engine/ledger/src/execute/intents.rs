@@ -1,10 +1,12 @@
 //! The participant's side of two-phase commit from format level 5 on. A group keeps its prepared events
 //! as an *intent* until the transaction is posted (committed) or voided (aborted).
 //!
-//! - A group validates the events by executing them and rolling them back, so all flags mean what
-//!   they mean in one group. If the result could depend on another intent, it answers "busy".
-//! - An event that violates a rule makes an intent too, which records the *failure*. Only the
-//!   coordinator knows which failure is the chain's first, and only that one may use up an id.
+//! - A group validates the events by executing them and rolling them back, so all flags have the same
+//!   meaning as in a chain within one group. If the result could depend on another intent, the group
+//!   answers "busy".
+//! - If an event violates a rule, the group still creates an intent, which records the *failure*. Only
+//!   the chain's first failure may use up its event's id, and only the coordinator knows which one is
+//!   the first.
 //! - A post stores the events as ordinary rows, followed by the transaction's record. Posting cannot
 //!   fail, because the intent has reserved table capacity, and conflicting writes have waited.
 
@@ -296,8 +298,8 @@ impl Transacting<'_> {
         let intent = self.books.transactions.intents.get_mut(number);
         let intent = intent.expect("the caller has found it");
         let decision = (head.decision()).unwrap_or_else(|| head.decide(request, &intent.events));
-        // Deferring keeps rows in the order of the client's batch. A plain void adds no visible
-        // row, so it is never deferred.
+        // Deferring the rows to a later request keeps them in the order of the client's batch. A void
+        // that uses up no id adds no visible row, so it is never deferred.
         if (request.has(Resolve::DEFERS) || self.is_queued) && decision != Decision::Void {
             intent.head = head;
             self.at = self.at.after(1);
@@ -365,9 +367,10 @@ impl Transacting<'_> {
         }
     }
 
-    /// Records that a payment between regions is delegated to a decision cluster or withdrawn, and
-    /// returns whether the action ends the transaction. A delegation never does, and a withdrawal does
-    /// only before any delegation. Both apply to the payment's first group in the client's region.
+    /// Returns whether this action ends the transaction, and records a delegation or a withdrawal. A
+    /// delegation hands the outcome of a cross-region payment to a decision cluster, and never ends it.
+    /// A withdrawal aborts the payment, but only before any delegation. Both go to the payment's first
+    /// group in the client's region.
     fn may_end(&mut self, number: u128, action: u32) -> bool {
         let was_undelegated = self.books.transactions.undelegated.remove(&number);
         let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);

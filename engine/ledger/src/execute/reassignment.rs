@@ -7,8 +7,9 @@
 //!                                +-- a ledger has accounts, and it is no split --> group 0: withdraw
 //! ```
 //!
-//! Every step can be repeated at any later time. A group need not record its refusal to release a
-//! ledger with accounts: accounts never leave their ledger, so a retry is refused too.
+//! Every step can be repeated at any later time. A group that refuses to give up a ledger because it
+//! has accounts need not record that refusal: accounts never leave their ledger, so a retry is refused
+//! too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -101,7 +102,8 @@ impl Books {
     fn release_ledgers(&mut self, next: &Directory, now: u64) -> (StepStatus, Directory) {
         let last = next.last();
         let leaves = |ledger: u32| last.ledgers.binary_search(&ledger).is_ok();
-        // The index of accounts can be searched for only one ledger at a time.
+        // The index of accounts can be searched for only one ledger at a time, so several ledgers need
+        // the wildcard 0.
         let only = if last.ledgers.len() == 1 {
             last.ledgers[0]
         } else {

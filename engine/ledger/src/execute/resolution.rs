@@ -79,8 +79,9 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
         Some(Ended::Posted) => S::PendingTransferAlreadyPosted,
         Some(Ended::Voided) => S::PendingTransferAlreadyVoided,
         Some(Ended::Expired) => S::PendingTransferExpired,
-        // The pending transfer's outcome is missing only if the leader prefetched its old row into the
-        // log without the outcome. A panic here would stop every replica at this entry.
+        // The outcome is missing only if the leader copied the pending transfer's row from old history
+        // into the log without its outcome. Answer "not found", because a panic here would stop every
+        // replica at this entry.
         None => S::PendingTransferNotFound,
     }
 }

@@ -37,8 +37,8 @@ impl ActiveRules {
         let Some(acting) = &mut self.acting else {
             return;
         };
-        // Only the home group sees the outgoing transfers, so the chain's other local groups assume
-        // the strictest rule for them.
+        // Only the home group sees the outgoing transfers. So the chain's other groups in this region
+        // wait for replication to the most sites that any rule on outgoing transfers demands.
         let is_blind = context.has(Context::AT_HOME) && context.gate != 0 && !has_outgoing;
         let rules = self
             .in_force
@@ -257,9 +257,9 @@ impl Transacting<'_> {
         }
     }
 
-    /// Runs one request about a transaction, and sets how many sites must have the log entry before
-    /// a positive answer is sent. That is the number which the intent's rules demand or, without an
-    /// intent, the highest that any rule demands.
+    /// Runs one request about a transaction, and sets to how many sites (such as data centres) the log
+    /// entry must be replicated before a positive answer is sent. That is the number which the rules
+    /// demand for the intent or, without an intent, the highest that any rule demands.
     #[inline]
     pub(super) fn with_sites(
         &mut self,

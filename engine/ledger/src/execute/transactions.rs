@@ -75,9 +75,9 @@ impl Transacting<'_> {
                 .because(0, CreateTransferStatus::DebitAccountNotFound.number()),
             None => this.store_reservations(head, own),
         });
-        // A chain that was voided or whose ledger has moved may be attempted again, and later chains
-        // must see its effects, so they wait. Otherwise their intents would store results without those
-        // effects, which another coordinator of the request could use.
+        // A chain that was voided or whose ledger has moved may be attempted again, so the request's
+        // later chains wait for it. Otherwise their intents would record results that ignore the new
+        // attempt, and another coordinator of the same request could use those results.
         let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
         self.is_queued |= answer.state == State::Busy as u32
             || may_restart && self.books.features.ordered_restarts;
@@ -272,8 +272,8 @@ pub(super) const fn differ(one: u64, other: u64) -> bool {
 }
 
 /// Returns whether the transaction is new and the transfer table has too little capacity for it. An
-/// intent needs only the rows for a failure, because it can fail the chain if its events do not
-/// fit.
+/// intent needs only enough rows to record a failure, because the group can fail the chain if the
+/// events do not fit.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
     let rows = match makes_intent(books, head) {
         true => OBJECTION_ROWS,

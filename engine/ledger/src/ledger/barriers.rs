@@ -65,7 +65,8 @@ impl Ledger {
     ) {
         let is_first = self.barriers.changed_at.get() < self.barriers.marked_at.get();
         let first = is_first.then(|| self.first_timestamp_of(request, command.time));
-        // A barrier records the digest from before its entry, so it must not remove accounts first.
+        // Remove the accounts that a split has moved to another group. A barrier skips this step,
+        // because it must record the digest from before its entry.
         if !matches!(request, Write::MarkMoment(_)) {
             self.books.remove_foreign_accounts();
         }
@@ -92,8 +93,9 @@ impl Ledger {
         let (index, digest) = (command.index.0, self.digest());
         let rows = self.books.transfers.len();
         self.timestamp = self.begin(command.time).first;
-        // Report a change if this barrier expired transfers, or if the replica knows no earlier
-        // barrier and so cannot rule one out. An earlier barrier does not cover such changes.
+        // Report a change just before this barrier, so that no earlier barrier counts as up to date.
+        // That is needed if this entry expired transfers, or if the replica knows no earlier barrier
+        // and so cannot rule out a change.
         if self.barriers.marked_at == 0 || self.books.transfers.len() > rows {
             self.barriers.changed_at.set(index.saturating_sub(1));
         }

@@ -18,12 +18,13 @@ use crate::volumes::maintenance::VolumeMaintenance;
 use crate::volumes::names::{CHILD_BITS, CHILDREN};
 use crate::volumes::reader::Reader;
 
-/// The number of index volumes by which the horizon (the end of old history) lags behind. A prompt
-/// retry thus needs no old rows, and followers have time to build the volumes below the horizon.
+/// The distance by which the horizon (the end of old history) stays behind the recent rows, counted in
+/// lowest-level index volumes. A prompt retry thus needs no old rows, and followers have time to build
+/// the volumes below the horizon.
 const VOLUMES_ABOVE: usize = 2;
 
-/// New transfers are refused as "busy" once the horizon (the end of old history) lags behind by
-/// this many index volumes.
+/// New transfers are refused as "busy" once the chapters after the horizon (the end of old history)
+/// would fill this many lowest-level index volumes.
 const VOLUMES_ABOVE_MAX: usize = 64;
 
 /// A group's first horizon may lag behind by at most this many index volumes. Until an upgraded
@@ -124,8 +125,8 @@ impl Ledger {
             return Recall::Ready(Vec::new());
         };
         let is_crowded = table.attached() >= end + VOLUMES_ABOVE_MAX * self.volume_rows();
-        // A new leader may not have applied all rows below the horizon yet. It then cannot tell how
-        // the pending transfers among them ended.
+        // A new leader may not have applied all rows below the horizon yet. It then cannot tell how the
+        // pending transfers among them ended, so the write must wait.
         if is_crowded && super::demands(&request, &self.books.features).1 || table.len() < end {
             return Recall::Busy;
         }

@@ -89,8 +89,9 @@ impl Ownership for Ledger {
 
     fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool {
         match operation {
-            // This request skips the check of the accounts' ids in other groups, so its coordinator
-            // does not know that there are other groups.
+            // Refuse a plain request to create accounts, because it does not check that the ids are
+            // unused in other groups. Its coordinator evidently does not know that there are other
+            // groups.
             operation::CREATE_ACCOUNTS => !events.is_empty(),
             operation::CREATE_TRANSFERS => {
                 let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();

@@ -35,8 +35,8 @@ enum Paused {
     /// The `u32` counts the renumberings of the accounts. If it has changed, the read starts again.
     Cursor(Index, u32, Box<dyn Cursor>),
     Parked(Index, Table, Ticket),
-    /// The read needs several slices, but this table has its maximum of paused cursors. The read
-    /// starts again when one leaves.
+    /// The read needs several slices, but this table has its maximum of paused cursors. The read starts
+    /// again when one of those cursors is removed.
     Waits(Table),
     /// Creating the read's cursor needs a page of old history that was not in the cache.
     Unbegun,

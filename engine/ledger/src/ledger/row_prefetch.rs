@@ -115,7 +115,8 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::AdoptRules(_)
         | Write::MarkPartnerPayments(_) => {}
     }
-    // These come last, so that the other needs keep their positions if rules appear during a search.
+    // The keys of refusals come last, so that the other `Need`s keep their positions if the group gets
+    // its first rules during a search.
     if books.rules.exists() {
         refusal_keys(request, |subject, id| {
             need(Need::Id(refusal_key(subject, id.get())))
@@ -193,7 +194,7 @@ impl Search {
             horizon.id_max.get()
         };
         // The id filter covers neither lost rows nor the rows that a recent reservation refers to, so
-        // it is usable only if there are none.
+        // it is usable only without losses and without recent reservations.
         let may_filter = !has_promises && old.losses.is_empty();
         let mut list = |ids: &[u128], all: &[(usize, Need)]| {
             let absent = if may_filter {
@@ -352,8 +353,8 @@ impl Search {
         open
     }
 
-    /// Finds the recent row with this id, or the reservation that will be posted under this id, and
-    /// adds the ids in it to the search.
+    /// Finds the recent row with this id, or the reservation that will be posted under this id. Then
+    /// extends the search to the ids that this row or reservation contains.
     fn follow_recent(&mut self, books: &Books, id: u128) {
         if let Some(row) = books.transfers.find_mapped(id) {
             self.follow_row(&books.transfers.event(row));
@@ -365,8 +366,9 @@ impl Search {
         }
     }
 
-    /// Copies a pending transfer that is still open, and returns false if there is none. An entry
-    /// before the write may end it, and then the write needs its row.
+    /// Adds the open pending transfer with this id to the found rows if it is below the horizon.
+    /// Returns false if no such transfer is open. An earlier, unapplied log entry may end the transfer,
+    /// and then the write needs its row.
     fn copy_open(&mut self, books: &Books, at: usize, id: u128) -> bool {
         let Some(slot) = books.pendings.find(id, books.hasher.hash(id)) else {
             return false;
@@ -374,8 +376,8 @@ impl Search {
         let reservation = books.pendings.reservation(slot);
         let row = reservation.row.0 as usize;
         if row < self.end {
-            // Remember the row. If the transfer ends and the ending row becomes old history too,
-            // the search must look up the outcome.
+            // Remember the row number, by which the search must look up the outcome if the transfer
+            // ends and its post, void or expiry becomes old history too.
             self.items[at].row = Some(row);
             self.note(row, EventRow::of(&reservation.transfer), 0);
         }

@@ -249,8 +249,8 @@ impl Books {
         }
     }
 
-    /// Returns whether `is_later` holds for the ids of both rows that could end a transaction's first
-    /// reservation.
+    /// Returns whether `is_later` holds for both the id of the void and the id of the post of a
+    /// transaction's first reservation.
     pub(crate) fn ended_later(&self, number: u128, is_later: impl Fn(u128) -> bool) -> bool {
         let post = || self.stored(id(number, Part::Reservation, 0)).1.pending_id;
         is_later(id(number, Part::Void, 0)) && is_later(post().get())

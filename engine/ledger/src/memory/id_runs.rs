@@ -14,8 +14,8 @@
 //! - After many out-of-order ids, a short run is moved into the hash index, so that its slot can be
 //!   reused. No new run starts while the ids look random, because it would span nearly all ids and
 //!   every lookup would search it.
-//! - A long run is never moved into the hash index. It avoids ids far beyond its range, because they
-//!   too would make every lookup search it.
+//! - A long run is never moved into the hash index. It normally refuses ids far beyond its range,
+//!   because a run with such a wide range would be searched by every lookup.
 //! - No result depends on where an id is recorded.
 //! - A search starts where the previous search in that run ended. When one client lags behind
 //!   another, its next id usually falls into the same gap of the other's run, or into the following

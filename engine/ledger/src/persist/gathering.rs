@@ -113,8 +113,9 @@ pub(crate) struct Gathered {
 }
 
 impl Gathered {
-    /// Returns whether the chapter that is being written indexes the common values of each block. Only packed rows are
-    /// divided into blocks, so all rows that it covers must be packed.
+    /// Returns whether the new chapter's index records which blocks contain each ledger, code and
+    /// amount magnitude. Only packed rows are divided into blocks, so all rows that the chapter covers
+    /// must be packed.
     pub(crate) fn has_common_values(&self) -> bool {
         match self.name.tier {
             0 => self.is_packed,

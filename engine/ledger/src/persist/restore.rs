@@ -454,8 +454,8 @@ fn unpack_accounts(
         .try_for_each(|account| books.accounts.restore(account, malformed))
 }
 
-/// Restores one 64-byte line of the pending transfers' outcomes. Depending on the format, its line
-/// number and the row count at its last change precede it.
+/// Restores one 64-byte line of the table that records how pending transfers ended. Depending on the
+/// format, `element` begins with the line's number and the row count at the line's last change.
 fn restore_outcomes(books: &mut Books, element: &[u8], rows: u64) -> Option<()> {
     let (outcomes, (before, line)) = (books.pendings.outcomes_mut(), element.split_last_chunk()?);
     let before = |at: usize| {

@@ -35,8 +35,9 @@ pub(crate) struct SavedRules {
     /// The number of the audit trail's rows that have no id.
     pub(crate) trail_rows: u64,
     serial_last: u32,
-    /// The serial number and the length of each table of sums, and then the number of pending-transfer
-    /// slots that record which of the rules' totals they count in.
+    /// The serial number and the length of each table of sums. The second value is the number of
+    /// pending-transfer slots for which the snapshot records the running totals that the transfer was
+    /// added to.
     pub(crate) sizes: (Vec<(u32, u64)>, u64),
 }
 

@@ -158,7 +158,8 @@ struct Query {
     /// The number of results that may still be returned.
     left: usize,
     /// The matching accounts that changed before the scan reached them, as they were when the read
-    /// began. Only the nearest `left` are kept, because the scan ends before it reaches any other.
+    /// began. Only the first `left` of them in scan order are kept, because the reply has no room for
+    /// more.
     copies: BTreeMap<usize, AccountState>,
 }
 

@@ -193,9 +193,9 @@ pub(crate) fn transfers(books: &Books) -> Box<dyn Cursor> {
     each_id(move |books, id| reservation(books, id, end))
 }
 
-/// Returns the reservation with this id, if it is among the first `rows` rows. A transaction that uses
-/// an intent stores no reservations, so the result is then built from its transfer, with the amount
-/// that the transfer posts.
+/// Returns the reservation with this id, if it is among the first `rows` rows. A transaction that was
+/// prepared as an intent (unexecuted events) stores no reservations. The result is then built from the
+/// matching transfer, with the amount that this transfer posts.
 fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     let (number, index) = (number_of(id), event_index_of(id));
     let record = books.record_of(number);
@@ -206,8 +206,8 @@ fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     }
     let transfer = match books.transactions.intents.get(number) {
         Some(intent) => *intent.transfers().get(index)?,
-        // A transaction within one cluster may have created accounts, in which case the rows before
-        // its record are not its own.
+        // Skip a transaction within one cluster. It may have created accounts, and then the rows before
+        // its record are not its transfers.
         None if record.first_group >> 32 == 0 => return None,
         None if record.refusal.is_some() || index >= record.events as usize => return None,
         None => {

@@ -158,7 +158,8 @@ fn search(
         reversed: filter.reversed(),
     };
     let mut wanted = Wanted::new(filter.ledger.get(), filter.code.get(), &amounts);
-    // After a split, the index skips the other group's rows, which may be nearly all of the history.
+    // After a split, nearly all of the history may belong to the other group. Searching the index for
+    // this group's ledgers skips those rows.
     if let (Some(own), Some(ledgers), 0) = (
         &books.ownership.own,
         books.accounts.ledgers(),

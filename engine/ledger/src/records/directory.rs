@@ -200,8 +200,8 @@ impl Directory {
     /// Returns whether these ledgers are in more than one group.
     #[must_use]
     pub fn parts(&self, ledgers: &Numbers) -> bool {
-        // Ledgers that were never reassigned are in the group `ledger mod groups`, so it is enough to
-        // check the first few of each range.
+        // Ledgers that were never reassigned are in the group `ledger mod groups`, so two consecutive
+        // ones already differ if any do. It is therefore enough to check the first few of each range.
         let reassigned = self.by_ledger.iter().map(|(ledger, _)| *ledger);
         let samples = ledgers
             .ranges()

@@ -107,8 +107,8 @@ pub enum Mutant {
     WaitersOvertaken,
     /// The marks of an owner, such as `frozen`, do not apply to the owner's accounts.
     OwnerMarksIgnored,
-    /// A rolling total uses only the first of a customer's rows, of which there is one per time
-    /// step.
+    /// A total over a rolling window reads only the first of a customer's partial sums, of which there
+    /// is one per time step.
     RingCutShort,
     /// A deciding group executes its events at once, although they spend money that another prepared
     /// transaction needs.

@@ -30,9 +30,9 @@ pub struct Moment {
 const _: () = assert!(size_of::<Moment>() == 32);
 
 impl Moment {
-    /// The value of `reserved` that lets the result leave its field `changed` at 0. If the account has
-    /// not changed since the requested time, no old history must then be read. A node of format level 5
-    /// or below leaves such an element out of its reply.
+    /// The value of `reserved` that allows the result's field `changed` to be 0. The query then need
+    /// not read old history if the account has not changed since the requested time. A node of format
+    /// level 5 or below leaves such an element out of its reply.
     #[doc(hidden)]
     pub const WITHOUT_CHANGED: u64 = 1;
 }

@@ -129,9 +129,9 @@ pub(crate) const fn is_first(reservation: u128) -> bool {
 pub struct Reserve {
     /// The transaction's number, whose lowest 19 bits are zero.
     pub number: U128,
-    /// The latest timestamp that the client has seen. The reservations get later timestamps. If this
-    /// one is more than a second ahead of the leader's clock, the answer is "busy" or, below format
-    /// level 5, the reservations get earlier timestamps.
+    /// The latest timestamp that the client has seen. The reservations get later timestamps. If `after`
+    /// is more than a second ahead of the leader's clock, the answer is "busy" or, below format level
+    /// 5, the reservations get timestamps before `after`.
     pub after: U64,
     /// The address of the group that decides the transaction's outcome.
     pub first_group: U64,
@@ -333,8 +333,9 @@ impl Resolve {
         self
     }
 
-    /// Returns the void with the fingerprint of the event at which the chain has failed. Events of
-    /// a chain may fail in several groups, but only the one with this event uses up an id.
+    /// Returns this void request with the fingerprint of the event at which the chain has failed.
+    /// Events of a chain may fail in several groups, but only the group that has this event uses up an
+    /// id.
     #[must_use]
     pub fn blaming(self, event: &Transfer) -> Self {
         self.with_fingerprint(hash_of(std::slice::from_ref(event)))
@@ -369,8 +370,8 @@ pub(crate) fn hash_of(events: &[Transfer]) -> u64 {
 pub struct Answer {
     /// The transaction's [`State`], as a number.
     pub state: U32,
-    /// The index of the event that failed. It counts the group's own events if the state is
-    /// `Refused` or `Reserved`, and all events of the chain if it is `Void`.
+    /// The index of the event that failed. It is an index into the group's own events if the state is
+    /// `Refused` or `Reserved`, and into the whole chain if the state is `Void`.
     pub event: U32,
     /// The status of the event that failed.
     pub status: U32,

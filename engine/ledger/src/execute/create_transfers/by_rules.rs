@@ -17,8 +17,8 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::totals::Counted;
 
-/// The number of events between the two steps that prefetch a customer's sums, which are the running
-/// totals that rules limit. Both steps need the row of an account, so they must fit into the pipeline's
+/// The number of events between the two steps that prefetch a customer's sums (the running totals on
+/// which rules set limits). Both steps need the row of an account, so they must fit into the pipeline's
 /// last stage.
 pub(super) const SUMS_AHEAD: usize = AHEAD / 2;
 
