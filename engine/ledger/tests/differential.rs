@@ -174,8 +174,8 @@ impl Ended {
         event
     }
 
-    /// Returns a retry of a stored transfer, in the form in which an application may have sent it
-    /// before an import.
+    /// Returns a retry of a stored transfer. An imported transfer is retried as the application may
+    /// originally have sent it, without the `IMPORTED` flag and the timestamp.
     fn repetition(&mut self, world: &World) -> Transfer {
         let nth = self
             .random

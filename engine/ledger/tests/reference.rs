@@ -619,7 +619,8 @@ fn has_same_account_flags(a: &Account, e: &Account, state: &State) -> bool {
     a.flags == e.flags || state.has_safe_retries && !a.imported() && candidates.contains(&e.flags())
 }
 
-/// Compares a transfer with the stored one `e`, which an import may have changed.
+/// Returns whether the flags and the timeout of `t` match those of the stored transfer `e`, allowing
+/// for the changes that an import makes.
 fn has_same_flags_and_timeout(t: &Transfer, e: &Transfer, state: &State) -> (bool, bool) {
     let witness = t.id.get()
         ^ 0x7175_6f72_6174_6520_7769_746e_6573_7301

@@ -46,7 +46,7 @@ pub(crate) struct AccountTable {
     /// The pages that were used recently and are probably resident. It is `Some` only if rows may
     /// be in spill files.
     touched: Option<Touched>,
-    /// The reads in progress that must see an account before it changes.
+    /// The paused reads, which are shown each account's old value before the account changes.
     pub(crate) parked: Parked,
 }
 

@@ -57,7 +57,7 @@ pub(crate) struct Permit {
     restricted: Option<(Arc<Edition>, Caller)>,
     /// The right and the ledger of the last check that passed, as a cache.
     granted: Cell<Option<(Right, u32)>>,
-    /// The ledgers to which a read is limited because the group has only those.
+    /// The ledgers that the group owns, if a read must be limited to them.
     own: Option<Arc<OwnLedgers>>,
 }
 
@@ -209,8 +209,8 @@ pub(crate) struct ActiveRules {
     /// The caller and the temporary state of the current command. It is `None` between commands,
     /// and so is not replicated.
     pub(crate) acting: Option<Acting>,
-    /// The command's posts of transfers that a rule held, as far as they are not in the audit trail
-    /// yet.
+    /// The current command's posts of transfers that a rule held. They stay here until the audit trail
+    /// records them.
     pub(crate) releases: Vec<Change>,
     /// The number of sites to which the log must be replicated before any answer produced since the
     /// last `take_sites` is sent.

@@ -153,9 +153,9 @@ impl Books {
         let rows = self.transfers.len();
         let (chapters, old) = self.transfers.rows_mut().chapters_and_old();
         if old.rows() == 0 {
-            // With the first horizon, the group stops writing upper-tier index chapters. The cut-off is
-            // derived from the row count, because replicas differ in how many chapters they have
-            // attached.
+            // When the horizon is first set, the group stops writing upper-tier index chapters. The
+            // last such chapter is determined by the row count, because replicas differ in how many
+            // chapters they have attached.
             chapters.end_indexes_after((rows >> chapters.row_bits().unwrap_or(0)) as u64);
             old.promised_at = rows as u64;
             self.pendings.outcomes_mut().date_all(rows);

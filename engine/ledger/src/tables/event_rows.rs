@@ -106,8 +106,8 @@ impl EventRows {
         self.sparse_from = Some(ordinal);
     }
 
-    /// Splits every top-tier index after the first `whole` into parts; see
-    /// [`crate::chapter::chapter_order::Shape::whole`].
+    /// Keeps the first `whole` top-tier indexes in one file each, and splits every later one into
+    /// parts; see [`crate::chapter::chapter_order::Shape::whole`].
     pub(crate) const fn split_after(&mut self, whole: u64) {
         self.chapter_set.split_after(Some(whole));
     }

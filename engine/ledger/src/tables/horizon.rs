@@ -55,7 +55,7 @@ pub(crate) struct Origin {
 )]
 #[repr(C)]
 pub(crate) struct Horizon {
-    /// The number of rows below the horizon, which fill whole volumes.
+    /// The number of rows below the horizon. They always fill a whole number of index volumes.
     pub(crate) rows: U64,
     pub(crate) timestamp_last: U64,
     pub(crate) id_max: U128,
@@ -76,8 +76,8 @@ pub(crate) struct PrefetchedRow {
 /// A group's view of the history below its horizon.
 pub(crate) struct OldRows {
     pub(crate) horizon: Horizon,
-    /// The number of rows when a reservation of a cross-group transaction was last made or ended. It is
-    /// meaningful only once the group has a horizon.
+    /// The group's row count at the time when a reservation of a cross-group transaction was last made
+    /// or ended. It is meaningful only once the group has a horizon.
     pub(crate) promised_at: u64,
     /// True if this replica has applied the group's whole log, and has seen no reservation in it.
     pub(crate) has_never_promised: bool,
@@ -144,7 +144,8 @@ impl OldRows {
         self.timestamps.clear();
     }
 
-    /// Adds a row. One that is not below the horizon is ignored, because the table has it.
+    /// Adds a prefetched row. A row at or above the horizon is ignored, because the transfer table
+    /// still has it.
     pub(crate) fn add_prefetched(&mut self, prefetched: &PrefetchedRow) {
         let (row, fields) = (prefetched.row.get() as usize, prefetched.event.fields());
         if row < self.rows() {

@@ -207,7 +207,7 @@ impl Intents {
 }
 
 impl Intent {
-    /// Returns the transfers that a post would store.
+    /// Returns the transfers that the intent stores if its transaction commits.
     pub(crate) fn transfers(&self) -> &[Transfer] {
         match self.head.objects() || self.head.context.has(Context::ACCOUNTS) {
             true => &[],

@@ -23,8 +23,9 @@ pub(crate) struct OpenTransactions {
     counts: BTreeMap<u32, u64>,
     /// The number of open reservations that debit or credit an account, keyed by account id.
     accounts: BTreeMap<u128, u64>,
-    /// The transactions that this group may still abort on its own, because it has not yet delegated
-    /// their outcome to the deciding cluster. It is their first group in the client's region.
+    /// The transactions that this group may still abort on its own, because it has not yet handed their
+    /// outcome over to the deciding cluster. This group is each transaction's first group in the
+    /// client's region.
     pub(crate) undelegated: BTreeSet<u128>,
     /// The reads in progress that must learn of each change to `since`.
     pub(crate) parked: Parked,
@@ -146,8 +147,9 @@ impl OpenTransactions {
             return;
         };
         let accounts = intent.escrows.iter().map(|(account, _)| *account);
-        // Waiters stop blocking younger chains while a payment is stuck. Passing 0 as the opening time
-        // restores the priority of every waiter when that payment makes progress.
+        // While a payment is stuck, the events that wait for its accounts let younger chains overtake
+        // them. When the payment makes progress, passing 0 as its opening time gives all these events
+        // their priority back.
         let opened_at = if is_stuck(intent, now) {
             0
         } else {

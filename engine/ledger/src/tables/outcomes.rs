@@ -115,7 +115,8 @@ impl ReservationOutcomes {
         Ended::from_number((self.lines.get(line).0[byte] >> shift & 3).into())
     }
 
-    /// Sets or clears an outcome. `rows` must be above the number of the row that does so.
+    /// Sets or clears the outcome of the pending transfer at `row`. `rows` must exceed the number of
+    /// the row that causes the change, such as a post.
     pub(crate) fn set(&mut self, row: TransferRow, outcome: Option<Ended>, rows: usize) {
         let (line, byte, shift) = locate(row);
         let (line, date) = self.lines.get_mut(line);

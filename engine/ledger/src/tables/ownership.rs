@@ -1,7 +1,8 @@
 //! A group's record of the ledgers that it has received and given away.
 //!
-//! After a split, both groups have all transfers from before it. Those of the other group's ledgers never
-//! change again, and only the stream of changes and the checks of ids still see them.
+//! After a split, both groups have all transfers from before the split. A group never changes the
+//! transfers of ledgers that the other group owns, and uses them only for the change stream and for
+//! checking ids.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::records::directory::{Directory, Listing};
 use crate::tables::lane::Lane;
 
-/// The ledgers of one group in one version of the directory.
+/// The ledgers that one group owns in one version of the directory, which maps ledgers to groups.
 pub(crate) struct OwnLedgers {
     pub(crate) group: u64,
     pub(crate) directory: Directory,
@@ -82,7 +83,8 @@ pub(crate) struct OwnershipTable {
     pub(crate) last_account: u64,
     /// The number of times that this instance has renumbered its accounts. No snapshot has it.
     pub(crate) renumberings: u32,
-    /// The number of open pending transfers in other groups' ledgers, which follows from the tables.
+    /// The number of open pending transfers in ledgers that other groups own. It can be recomputed from
+    /// the tables.
     pub(crate) foreign_pendings: u64,
 }
 

@@ -101,7 +101,7 @@ impl Counted {
 pub(crate) struct SumTable {
     serial: u32,
     pub(crate) sum: Sum,
-    /// The number of rows that each customer has. The index and the hints lead to the first.
+    /// The number of rows that each customer has. `index` and `hints` point to the first of them.
     ring: u32,
     rows: Freezing<Row>,
     index: IdIndex,

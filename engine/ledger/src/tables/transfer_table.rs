@@ -54,8 +54,8 @@ pub(crate) struct Counts {
     pub(crate) transfers: u64,
     pub(crate) spent: u64,
     pub(crate) expiries: u64,
-    /// The number of the audit trail's rows that have no id. Those that have an id as a lookup key
-    /// count as spent ids.
+    /// The number of audit-trail rows without an id. An audit-trail row that has an id, as its lookup
+    /// key, counts in `spent`.
     pub(crate) trail: u64,
     /// The sum of the hashes of all transfer ids, with which a client can verify that each transfer
     /// is stored exactly once.
@@ -313,7 +313,8 @@ impl TransferTable {
         self.strays.prefetch(self.hasher.hash(id));
     }
 
-    /// Loads the buckets of the first [`WARMED`] events' ids into the cache, unless the ids seem to rise.
+    /// Loads the hash-index buckets for the ids of the first [`WARMED`] events into the CPU cache,
+    /// unless the ids appear to be increasing.
     #[inline(never)]
     pub(crate) fn warm(&self, events: &[Transfer]) {
         let events = &events[..events.len().min(WARMED)];
@@ -371,8 +372,8 @@ impl TransferTable {
         row
     }
 
-    /// Appends transfers between open accounts, whose ids are new and rise, with these timestamps and with the balances
-    /// after each. The table must have room for them.
+    /// Appends transfers between open accounts, with these timestamps and the balances after each. The
+    /// transfers' ids must be new and increasing, and the table must have room for them.
     #[inline(always)]
     pub(crate) fn push_plain(
         &mut self,
@@ -611,8 +612,8 @@ impl TransferTable {
         self.unmap();
     }
 
-    /// Unmaps the chapters below the horizon that neither the in-memory indexes nor the making of
-    /// volumes need any more.
+    /// Unmaps the chapters below the horizon, unless they are still needed by the in-memory indexes or
+    /// for building index volumes.
     pub(crate) fn unmap(&mut self) {
         let kept = self.rows.first_kept().min(self.forgotten).min(self.pinned);
         let (chapters, old) = self.rows.chapters_and_old();

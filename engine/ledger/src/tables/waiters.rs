@@ -48,7 +48,8 @@ pub(crate) struct Waiter {
     id: U128,
     retried_at: U64,
     bars_until: U64,
-    /// 1 if it blocks no plain chain, and otherwise 0.
+    /// 1 if the waiter is passive, and otherwise 0. A passive waiter does not block chains that can
+    /// share their accounts.
     is_passive: U64,
 }
 

@@ -82,7 +82,7 @@ impl ChapterOrder {
         orders.any(|shape| Self::new(shape, Arc::default()).is_index(number))
     }
 
-    /// Returns whether the group has begun to keep old history, after which the order does not change.
+    /// Returns whether the order of chapters is final, which it is once the group has any old history.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         self.shape.indexed != u64::MAX

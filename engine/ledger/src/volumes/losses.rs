@@ -64,7 +64,8 @@ impl LostRows {
     }
 }
 
-/// Both lists are sorted, and no two records of a list overlap or touch.
+/// The records of completely lost volumes (`gaps`) and of individually lost chapters (`singles`). Both
+/// lists are sorted, and no two records of a list overlap or touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Losses {
     gaps: Vec<LostRows>,

@@ -61,8 +61,8 @@ struct View {
     horizon: u64,
     /// The ordinal and the chapters of the next volume to make, if they are mapped.
     next: Option<(u64, Vec<Chapter>)>,
-    /// The newest built volume for whose last chapter the ledger knows the checksum, and that
-    /// checksum.
+    /// The newest built volume that the ledger can verify, and the checksum that the volume's last
+    /// chapter must have.
     seal: Seal,
     losses: Arc<Losses>,
 }
@@ -74,7 +74,7 @@ struct State {
     view: View,
     /// The progress of the maintenance, or `None` until it has been read from the disk.
     progress: Option<Progress>,
-    /// The volumes that are built according to the progress file on the disk.
+    /// The volumes that the progress file on the disk lists as built.
     saved: Counts,
     /// The volumes that the store has. It is `None` until the store has answered.
     stored: Option<Counts>,

@@ -55,7 +55,8 @@ impl Piece {
         }
     }
 
-    /// Appends the entries that these pages of a child have for the piece with this number.
+    /// Appends those entries from a child's table `pages` that belong in the piece (file) with this
+    /// number.
     pub(super) fn add(&mut self, pages: &[u8], child: usize, number: u64) {
         let keys = table::keys_of(self.layout.piece_bits.get() as u32, number);
         table::read_keys(pages, keys, |key| self.entries.push((key, 1 << child)));

@@ -200,7 +200,7 @@ impl<'a> OldChapter<'a> {
     }
 
     /// Acts as [`Self::rows_with`], but takes bounded time. If many rows have the value, it shortens
-    /// `rows` to those that come first in the given direction. They must all be the chapter's.
+    /// `rows` to those that come first in the given direction. `rows` must lie within the chapter.
     pub(crate) fn next_rows_with(
         &self,
         key: Key,

@@ -225,7 +225,8 @@ impl Tasks {
         Err(lack)
     }
 
-    /// Makes a volume of height 1. Returns `None` if its chapters do not follow `previous`.
+    /// Builds a volume of height 1. Returns `None` if its chapters do not continue the hash chain of
+    /// `previous`.
     async fn make_first(
         &self,
         volume: Volume,
@@ -499,7 +500,8 @@ impl Tasks {
         };
         let previous = match neighbour {
             Ok(head) => head.map(|head| head.summary),
-            // While the roots are being read, they cannot supply the summary of the previous volume.
+            // Fall back to the summary in the ancestors' heads. That fails while the top-level volumes
+            // are still being read.
             Err(lack) => self.summary_before(volume).await.map_err(|_| lack)?,
         };
         let made = self.make_first(volume, previous).await?;

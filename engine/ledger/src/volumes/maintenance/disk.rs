@@ -245,8 +245,9 @@ impl Tasks {
         core::future::pending().await
     }
 
-    /// Fetches the index files of the volumes that have lost a chapter. If the store lost its only copy
-    /// of one, the other chapters of that volume would be lost with it.
+    /// Fetches the index files of the volumes that have lost a chapter, because those files cannot be
+    /// rebuilt. If the object store lost the only copy of such a file, the volume's other chapters
+    /// would be lost too.
     pub(super) async fn fetch_irreplaceable_indexes(&self) -> Result<Infallible, Restart> {
         let losses = self.look(|state| Arc::clone(&state.losses));
         for volume in losses.volumes_of_singles() {

@@ -31,8 +31,8 @@ pub(super) enum Part {
 impl Part {
     pub(super) const ALL: [Self; 2] = [Self::Rows, Self::Ids];
 
-    /// Returns for how many volumes of this height this part may be evicted, given that the volumes
-    /// `others` exist.
+    /// Returns the number of volumes of this height that may have this part evicted, given that the
+    /// volumes in `others` exist.
     pub(super) const fn superseded(self, others: &Counts, height: usize) -> u64 {
         match self {
             Self::Rows => others[height],

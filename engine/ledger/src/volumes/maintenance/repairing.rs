@@ -89,8 +89,8 @@ impl Flaws {
         self.files.values().any(|flaw| flaw.is_awaited)
     }
 
-    /// Schedules all suspect files for another examination, unless one has just ended. A file may
-    /// have reappeared, and an operator must then not accept its loss.
+    /// Schedules all suspect files for another examination, unless an examination has just ended. A
+    /// file may have reappeared, and an operator must then not accept its loss.
     pub(super) fn refresh(&mut self, now: u64) {
         if !self.are_awaited() && self.refreshed_at.is_none_or(|at| now > at + FRESH_NS) {
             for flaw in self.files.values_mut() {

@@ -26,7 +26,7 @@ use crate::volumes::names::{CHILD_BITS, HEIGHTS, Volume};
 /// The maximum number of listings in one scrub period, and also of files that are read in it.
 const REQUESTS_PER_PERIOD: u64 = 360;
 
-/// The number of chapters, spread over the whole history, whose ends are read after a start.
+/// The number of chapters whose last page is read at startup. They are spread over the whole history.
 const SAMPLES: u64 = 64;
 
 /// The progress of the search for all lost rows.
@@ -98,7 +98,8 @@ impl State {
         self.confirmed < self.away(1, Part::Rows).min(self.stored_volumes(1))
     }
 
-    /// Returns the file of a chapter if its end must be read before it counts as confirmed.
+    /// Returns a chapter's file number, if the chapter counts as confirmed only after its last page has
+    /// been read from the store.
     fn sample(&self, chapter: u64) -> Option<u64> {
         let reads_all = self.conditions.has_previous_store || !self.flaws.losses().is_empty();
         let distance = (self.stored_volumes(1) << CHILD_BITS).div_ceil(SAMPLES);
