@@ -49,8 +49,8 @@ struct Money {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) status: u32,
-    /// The index of the rule that refuses the transfer and, if that rule limits a total, how much of it
-    /// the customer had used.
+    /// The index of the rule that refuses the transfer. If that rule limits a customer's running sum,
+    /// the second value is the sum before this transfer.
     pub(crate) rule: Option<(u16, Option<u128>)>,
     pub(crate) sites: u8,
 }
@@ -422,8 +422,8 @@ impl Model {
         let forbidding = self
             .matching(client, pending)
             .filter(|(_, (rule, _))| forbids(rule));
-        // Any client may have created the pending transfer, even one that no rule names, so check the
-        // rules' totals for all of them.
+        // Any client may have created the pending transfer, even a client that no rule names. So check
+        // the limits on running sums that apply to any of the clients.
         let anybody = ["client/a", "client/b", "local", "other"].into_iter();
         let raised = anybody
             .flat_map(|one| self.matching(one, pending))

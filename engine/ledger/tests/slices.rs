@@ -21,7 +21,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use crate::commands::{attach_due, attach_next, command, execute, reply_to};
 
-/// The number of transactions that a bank may begin.
+/// The number of cross-group transactions that a `Bank` may begin.
 const TRANSACTIONS: u64 = 60;
 
 /// A ledger whose tables keep changing in every way.

@@ -203,7 +203,8 @@ fn no_chain_is_validated_behind_one_that_may_get_another_attempt() {
         ]
         .concat()
     };
-    // The first chain was voided, the ledger of the second has moved, and the third is valid.
+    // Try three predecessors for chain 4: one that was voided, one whose ledger has moved to another
+    // group, and a valid one.
     let states = [(1, 11), (2, 12), (3, 11)].map(|earlier| {
         let reply = apply(
             &mut ledger,

@@ -422,8 +422,9 @@ impl LeaderState {
     }
 
     /// Probes again, or repeats the snapshot offer, where a live member has not answered for an
-    /// election timeout. A member that has lost data is probed again too. It may have been told that
-    /// its log is repaired before it noticed the loss, and an idle group would never tell it again.
+    /// election timeout. A member that has lost data is probed again too. The leader may have declared
+    /// that member's log repaired before the member noticed the loss, and in an idle group nothing else
+    /// repeats the declaration.
     fn retry(&mut self, now: Time, timeout: u64, commit: Index) {
         if !self.retry_at.is_due(now) {
             return;

@@ -16,8 +16,8 @@ pub struct Grace {
     /// The extra time for a silent follower, before its leader steps down for lack of a quorum.
     pub as_follower: u64,
     /// The extra time for a silent leader, before its followers vote for another. A value up to a fifth
-    /// of the election timeout delays no campaign, because the follower of campaign rank 1 waits longer
-    /// than that anyway.
+    /// of the election timeout delays no campaign, because campaigns are staggered by rank, and rank 1
+    /// already adds a longer delay.
     pub as_leader: u64,
 }
 
@@ -130,8 +130,8 @@ impl Liveness {
     }
 
     /// Replaces the time at which a node was last heard from, and its grace period. A shard may hear
-    /// from several cores of that node. Before it passes the table to a group, it sets the values of
-    /// the remote core that runs the group.
+    /// from several cores of that node. Before the shard passes this table to a group, it therefore
+    /// sets the values for the remote core that runs that group.
     #[doc(hidden)]
     pub fn replace(&mut self, node: NodeId, heard_at: Time, grace: Grace) {
         if let Ok(at) = self.find(node) {

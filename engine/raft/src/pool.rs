@@ -1,8 +1,9 @@
-//! The *pool* is the set of all nodes in a cluster that keeps each group on only some of them.
+//! A cluster may keep each group on only some of its nodes. The *pool* is the set of all nodes of such
+//! a cluster.
 //!
 //! - Every group's configuration stores the pool beside the group's own *target* (the voters and quorum
-//!   sizes that an operator has requested). No group records where the others are, so none depends on
-//!   another.
+//!   sizes that an operator has requested). No group records which nodes hold the other groups, so no
+//!   group depends on another.
 //! - A node that leaves a group but stays in the pool may join that group again.
 //! - Once a group has a pool, it refuses any target that comes without one.
 

@@ -42,7 +42,8 @@ pub(crate) struct Recovery {
     /// The last entry of the log before the loss, if that is known. An undamaged replica uses the field
     /// as a floor: a candidate's log must reach this entry to get the replica's vote.
     lost_end: Option<EntryId>,
-    /// The last entry that is known to come from the lost log, the one that ended with `lost_end`.
+    /// The last entry that is known to belong to the log as it was before the loss, when it ended with
+    /// `lost_end`.
     last_on_lost_timeline: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
@@ -82,10 +83,10 @@ impl Raft {
         }
     }
 
-    /// Confirms a replica that runs on copied data, which may lack the original's last vote or last
-    /// entries. `term` is the highest term and `floor` the most up-to-date log end after all members
-    /// have reported theirs. The replica then votes only in later terms, and only for a log that
-    /// reaches `floor`.
+    /// Lets a replica that runs on copied data vote again. The copy may lack the original's last vote
+    /// or last entries, so all members must first have reported their terms and log ends. `term` is the
+    /// highest of those terms, and `floor` the most up-to-date log end. The replica then votes only in
+    /// later terms, and only for a log that reaches `floor`.
     pub fn confirm_copy(&mut self, term: Term, floor: EntryId, now: Time) {
         self.now = self.now.max(now);
         if term > self.term {
@@ -128,8 +129,8 @@ impl Raft {
             ..Recovery::default()
         };
         self.persist_hard_state_again();
-        // This replica has lost every election so far. Reset the backoff, so that it does not delay the
-        // election that the replica can win.
+        // Until the loss was accepted, this replica lost every election. Reset the backoff, which would
+        // delay the first election that the replica can win.
         self.election.closed(false);
         self.follow(term.max(self.term), None);
     }
@@ -170,8 +171,8 @@ impl Raft {
         self.recovery.lost_end = Some(last);
     }
 
-    /// Records that no leader has written to the log since the loss, so the lost entries still continue
-    /// the remaining ones.
+    /// Records that no leader has written to the log since the loss, so the lost entries can safely be
+    /// appended to the remaining ones.
     pub fn set_log_untouched(&mut self) {
         self.recovery.last_on_lost_timeline = Some(self.log.last_id());
     }
@@ -328,14 +329,15 @@ impl Raft {
         }
     }
 
-    /// Keeps a replica that lost its votes marked as damaged until the index `applied` is applied. The
-    /// caller thus still sees the loss while applying the earlier entries.
+    /// If the replica has lost its votes, keeps it marked as damaged until the index `applied` is
+    /// applied. The caller thus still sees the loss while applying the earlier entries.
     #[doc(hidden)]
     pub fn delay_repair_until(&mut self, applied: Index) {
         self.recovery.applied_min = self.recovery.applied_min.max(applied);
     }
 
-    /// Completes a repair that has waited for the entries after `before` to be applied.
+    /// Completes a repair that `delay_repair_until` has delayed, if enough entries are applied.
+    /// `before` is the previous applied index.
     #[inline]
     pub(crate) fn settle_delayed_repair(&mut self, before: Index) {
         if before < self.recovery.applied_min {

@@ -13,7 +13,7 @@
 use crate::ids::Index;
 use crate::ring::Ring;
 
-/// A closed span: its last index, and the total bytes proposed up to that index.
+/// A span other than the newest: its last index, and the total bytes proposed up to that index.
 #[derive(Clone, Copy, Debug, Default)]
 struct Span {
     last: Index,

@@ -40,7 +40,8 @@ enum Body {
         commit: u64,
     },
     Appended {
-        /// True if this is the reply to a snapshot, whose arrival no line of a trace can express.
+        /// True if this is the reply to a snapshot. The trace format has no event for the arrival of
+        /// such a reply.
         snapshot: bool,
         success: bool,
         matched: u64,

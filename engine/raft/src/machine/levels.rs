@@ -26,8 +26,9 @@ pub const LANES_LEVEL: u8 = 3;
 /// The first level at which indexes above tier 0 are sparse.
 pub const SPARSE_LEVEL: u8 = 4;
 
-/// The first level at which cross-group transactions prepare events as intents, without executing
-/// them. A repeated event also gets its true result, even after a restore.
+/// The first level at which cross-group transactions prepare their events without executing them
+/// (intents). From this level on, a retried event is also answered with what really happened to it,
+/// even after a restore.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
 /// The first level at which a group's manifest (its list of files) in the object store may be split
 /// into pages.
@@ -35,9 +36,10 @@ pub const MANIFEST_PAGES_LEVEL: u8 = 5;
 /// The first level at which a group accepts backup barriers, which are log entries up to which the log
 /// is uploaded at once.
 pub const BACKUP_LEVEL: u8 = 5;
-/// The first level whose nodes can compare their logs, which accepting a data loss requires.
+/// The first level whose nodes can compare their logs. An operator can accept a data loss only with
+/// that comparison.
 pub const COMPARISONS_LEVEL: u8 = 5;
-/// The first level at which the sessions of ledger clients belong to their certificates.
+/// The first level at which a ledger client's session is bound to the client's certificate.
 pub const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
 
 /// The first level at which a group has a horizon, below which its history is not memory-mapped.
@@ -85,9 +87,9 @@ pub struct Features {
     pub manifest_pages: bool,
     /// A group accepts backup barriers, which are log entries up to which the log is uploaded at once.
     pub backup: bool,
-    /// A node can compare its log and its keys with those of a peer.
+    /// A node can compare its log and its encryption keys with those of a peer.
     pub log_comparison: bool,
-    /// The sessions of ledger clients belong to their certificates.
+    /// A ledger client's session is bound to the client's certificate.
     pub certified_sessions: bool,
     /// A group has a horizon, below which its transfers are not memory-mapped.
     pub horizon: bool,

@@ -136,8 +136,9 @@ pub struct Conditions {
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Recall {
-    /// The request may be proposed directly after entries with these operations and payloads,
-    /// provided that the horizon is not moved before. Usually there are none.
+    /// The request may be proposed, provided that the horizon does not move first. The list has the
+    /// operation and the payload of each entry that must be proposed directly before the request, and
+    /// is usually empty.
     Ready(Vec<(u8, Vec<u8>)>),
     /// The search is not finished, and [`OldHistory::wait_of`] says when to continue.
     Unfinished,
@@ -178,9 +179,10 @@ pub struct Report {
     pub rows_in_memory: u64,
     /// The number of rows below the horizon.
     pub horizon: u64,
-    /// The number of the oldest rows that this replica can search without mapping them.
+    /// The number of rows, counted from the oldest, that this replica can search without memory-mapping
+    /// them.
     pub rows_indexed: u64,
-    /// The number of the oldest rows that this replica knows to be in the store.
+    /// The number of rows, counted from the oldest, that this replica knows to be in the object store.
     pub rows_stored: u64,
     /// The number of the first chapter that is not among `rows_stored`.
     pub chapters_stored: u64,
@@ -214,7 +216,8 @@ pub struct Report {
     /// True while some old history is neither on this node's disk nor known to be in the object store.
     /// This replica then cannot take the place of another replica.
     pub lacks_rows: bool,
-    /// True if the replica has indexed all of its old history, and its disk has what it should.
+    /// True if the replica has indexed all of its old history, and its disk has all the files that
+    /// belong there.
     pub is_complete: bool,
     /// True while some old history is not on this node's disk, and the store has not shown that it
     /// has that history.
@@ -246,8 +249,8 @@ pub trait OldHistory {
     /// Delivers the answer to a file command. Commands from before a restore must not be answered.
     fn answer(&mut self, token: u64, answer: FileAnswer);
 
-    /// Returns the operation and the payload of an entry that would move the horizon now, or begin a
-    /// new timeline.
+    /// Returns the operation and the payload of an entry that is due, if there is one. The entry either
+    /// moves the horizon or records the start of a new fork (timeline) of the history.
     fn due_horizon(&self) -> Option<(u8, Vec<u8>)>;
 
     /// Shows a leader's state machine a command that is in the log but is not applied yet, so that

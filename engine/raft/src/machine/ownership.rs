@@ -21,12 +21,13 @@ pub trait Ownership {
     /// Returns whether a write must not be executed here, because it needs another group's keys.
     fn refuses(&self, operation: u8, payload: &[u8]) -> bool;
 
-    /// Acts as [`Self::refuses`] for the events of a session's request, but also returns true for those
-    /// that only a transaction can execute correctly.
+    /// Acts as [`Self::refuses`] for the events of a request in a client's session. It also returns
+    /// true for events that only a cross-group transaction can execute correctly.
     fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool;
 
-    /// Returns the group that the entry at this index has split off, if the state machine has applied
-    /// that entry itself. The state after the entry is the new group's first state.
+    /// Returns the new group that the entry at this index has split off, provided that the state
+    /// machine applied that entry and did not get its effect from a snapshot. The state after the entry
+    /// is the new group's first state.
     fn child_at(&self, index: Index) -> Option<u64>;
 
     /// Returns the splits that this group knows, which include its own origin and those of its ancestors.
@@ -64,7 +65,8 @@ pub fn is_misrouted(number: u64, ownership: Option<&dyn Ownership>) -> bool {
         // The sender has chosen the group itself.
         0 => false,
         VERSIONED => number as u32 != version,
-        // The coordinators of earlier releases send their session's number, and know no directory.
+        // Transaction coordinators of earlier releases send their session's number. They know no
+        // directory, so their reads are misrouted once the group's keys have changed.
         _ => version > 0,
     }
 }

@@ -1,7 +1,7 @@
 //! The facts about the sender of a request, by which a state machine limits what the request may do.
 
-/// The holder of a client's or an auditor's certificate, as the node that receives its request
-/// knows it.
+/// The facts that a node knows about the sender of a request, who holds a client's or an auditor's
+/// certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sender {

@@ -139,9 +139,9 @@ impl<'a> QuerySlice<'a> {
 /// implementation must therefore not use clocks, random numbers, floating-point arithmetic or the
 /// iteration order of hash maps.
 ///
-/// The methods of this trait are frozen, because every state machine that wraps another one must
-/// forward each of them. A new capability becomes a small trait behind one accessor, as
-/// [`Residency`] is behind [`StateMachine::residency`].
+/// Avoid adding methods to this trait, because every state machine that wraps another one must forward
+/// each of them. A new capability becomes a small trait behind one accessor, as [`Residency`] is behind
+/// [`StateMachine::residency`].
 pub trait StateMachine {
     /// Validates a request and classifies it as a write or a read. The leader calls this before it
     /// proposes, so that a malformed request takes no log entry. A refusal is sent to the client.

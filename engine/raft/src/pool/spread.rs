@@ -131,7 +131,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Moves one voter of the group to a site with fewer of them. Returns false if there is none.
+    /// Moves one voter of the group to a site that has fewer of the group's voters. Returns false if it
+    /// finds no such move.
     fn separate(&mut self, group: usize) -> bool {
         let is_up = |node: &usize| self.candidates[*node].is_up;
         let voters = self.voters[group].iter().copied().filter(is_up);
@@ -147,8 +148,8 @@ impl<'a> Plan<'a> {
         is_better
     }
 
-    /// Moves one copy from the fullest node that can give one to the emptiest that can take it.
-    /// Returns false if no move makes the nodes more equal.
+    /// Moves one replica from the most loaded node that can give one up to the least loaded node that
+    /// can take it. Returns false if no move improves the balance.
     fn level_copies(&mut self) -> bool {
         let load = |node: &usize| self.groups[*node].len();
         let nodes = (0..self.candidates.len()).filter(|node| self.candidates[*node].is_up);
