@@ -813,7 +813,8 @@ fn quorum_sizes_do_not_jump() {
     caught(Mutant::IncompatibleQuorumStep, &jump);
 }
 
-/// Lowering the commit size before raising the election size must be refused (rule Q4).
+/// Lowering the commit size before raising the election size must be refused (rule Q4 in
+/// `src/requests.rs`).
 #[test]
 fn quorum_sizes_change_in_the_right_order() {
     let model = Model {

@@ -198,8 +198,8 @@ impl Policy {
         })
     }
 
-    /// Returns the index of the first rule that limits each owner's sum over ledgers in different
-    /// groups. `are_parted` says whether a set of ledgers spans groups.
+    /// Returns the index of the first rule whose per-owner limit covers ledgers in more than one Raft
+    /// group. `are_parted` says whether a set of ledgers spans groups.
     #[doc(hidden)]
     #[must_use]
     pub fn total_over(&self, are_parted: impl Fn(&Numbers) -> bool) -> Option<usize> {

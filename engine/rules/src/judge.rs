@@ -171,8 +171,8 @@ impl Judge {
     }
 
     /// Returns whether the rule with this index matches a transfer. Without a caller, it returns
-    /// whether the rule may match for some caller. That is a false positive if `unless` excepts every
-    /// client that `when` names.
+    /// whether the rule may match for some caller. That answer is a false positive if the rule's
+    /// `unless` clause exempts every client that its `when` clause names.
     #[must_use]
     pub fn matches(&self, rule: usize, caller: Option<&Caller>, facts: &Facts) -> bool {
         let ([when, unless], rule) = (self.marks[rule], &self.policy.rules[rule]);

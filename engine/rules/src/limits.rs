@@ -7,7 +7,7 @@ pub const POLICY_BYTES_MAX: usize = 640 << 10;
 
 /// The maximum number of rules in a file.
 pub const RULES_MAX: usize = 512;
-/// The maximum number of rules that name one ledger, which is the width of a bit mask.
+/// The maximum number of rules that apply to one ledger. Each of them takes one bit of a 64-bit mask.
 pub const LEDGER_RULES_MAX: usize = u64::BITS as usize;
 /// The maximum number of rules for one ledger that have a total (a limit on a customer's sum).
 pub const LEDGER_TOTALS_MAX: usize = 4;

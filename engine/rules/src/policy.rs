@@ -163,8 +163,9 @@ impl Sum {
         self.per.key(self.per.party(facts))
     }
 
-    /// Returns whether this sum can continue from the stored values of `earlier`. A calendar with a
-    /// time zone may follow one with another zone or offset, because the periods keep their dates.
+    /// Returns whether this sum can continue from the stored values of `earlier`. If this sum's
+    /// calendar has a time zone, `earlier` may have a different zone or UTC offset, because the periods
+    /// keep their dates.
     fn continues(&self, earlier: &Self) -> bool {
         let mut moved = *earlier;
         if self.calendar.zone.is_some() {
@@ -311,8 +312,8 @@ impl Rule {
         [&self.when].into_iter().chain(&self.unless)
     }
 
-    /// Returns the total that the rule enforces and the total above which it reports. Either may be
-    /// absent.
+    /// Returns the rule's enforced limit on a customer's sum, and the threshold above which a sum is
+    /// reported. Either may be absent.
     #[doc(hidden)]
     pub fn totals(&self) -> impl Iterator<Item = &Total> {
         let reported = match &self.report {

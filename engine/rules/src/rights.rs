@@ -18,7 +18,8 @@ pub enum Right {
     Open,
     /// The client may set credit limits.
     Credit,
-    /// The client may add amounts that a customer has used elsewhere to a sum that a rule limits.
+    /// The client may raise a customer's running sum under a rule's limit, to account for amounts that
+    /// the customer has used elsewhere.
     Count,
     /// The client may set marks, which are labels such as `frozen` on accounts or owners.
     Mark,

@@ -83,7 +83,8 @@ pub enum Event {
         /// The time from which the version is valid according to its file.
         from: u64,
     },
-    /// An account or an owner has been changed, or a held transfer has been released.
+    /// An account or an owner has been changed, or a transfer that a rule held pending has been posted
+    /// (released).
     Change(Box<Change>),
     /// An event has been refused.
     Refusal(Box<Refusal>),

@@ -68,14 +68,15 @@ pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// in nanoseconds. It is then disconnected.
 pub const READ_DEAF_NS: u64 = 2_000_000_000;
 
-/// The time budget for reads in a short turn while the core also handles writes, in nanoseconds. A
+/// The minimum time budget for reads in one turn while the core also handles writes, in nanoseconds. A
 /// write needs about three turns on its leader, and reads may delay each of them by this much.
 pub const READ_SLICE_NS: u64 = 50_000;
 
-/// The time budget for reads in a short turn while the core handles no writes, in nanoseconds.
+/// The minimum time budget for reads in one turn while the core handles no writes, in nanoseconds.
 pub const READ_SLICE_NS_IDLE: u64 = 200_000;
 
-/// In a long turn, reads may take the duration of the turn's other work divided by this number.
+/// Reads may take the duration of the turn's other work divided by this number, if that exceeds their
+/// minimum budget.
 pub const READ_SHARE: u64 = 3;
 
 /// The bytes of applied and durable entries that one core keeps in memory for followers that lag
@@ -201,8 +202,8 @@ pub const SEAL_TRIES_CORRUPT: u32 = 150;
 /// The time for which a snapshot is kept after a peer last requested part of it, in nanoseconds.
 pub const PIN_NS: u64 = 30_000_000_000;
 
-/// The maximum number of snapshots that are kept for fetching peers. The least recently used one is
-/// released first.
+/// The maximum number of snapshots that are kept because peers are fetching them. The least recently
+/// used one is released first.
 pub const PINS_MAX: usize = 64;
 
 /// The bytes of entries that sealing compresses in one step, which takes about a tenth of a
@@ -239,8 +240,8 @@ pub const SEAL_BUSY_NS: u64 = 1_000_000;
 /// The maximum number of concurrent uploads from one core to the object store.
 pub const UPLOADS_MAX: usize = 4;
 
-/// The time for which work that frees a full log may make no progress before clients get "storage
-/// full", in nanoseconds.
+/// Clients of a full log get "storage full" once the work that frees log space has made no progress for
+/// this many nanoseconds.
 pub const ROOM_PATIENCE_NS: u64 = 5_000_000_000;
 
 /// The pause before a failed upload to the object store is retried, in nanoseconds.
@@ -312,13 +313,13 @@ pub const PULSE_AGAIN_NS: u64 = 1_000_000_000;
 /// session evicts an idle one.
 pub const SESSIONS_MAX: usize = 256;
 
-/// The maximum number of client identities, such as certificates or addresses, for each of which a
-/// group remembers the highest session that it has evicted.
+/// A group remembers the highest evicted session number of each client identity, such as a certificate
+/// or an address. This is the maximum number of such identities.
 pub const SESSION_FLOORS_MAX: usize = 256;
 
-/// The maximum size in bytes of the reply that a session keeps. It fits a 16-byte result for each
-/// 128-byte event of a full request, the counts of the most batches that a request may have, and
-/// the trailing `Verdict`.
+/// The maximum size in bytes of the reply that a session keeps. It has room for a 16-byte result for
+/// each 128-byte event of a full request, a count for each batch that a request may have, and the
+/// trailing `Verdict`.
 pub const SESSION_REPLY_MAX: usize = 256 * 1024;
 
 const _: () = assert!(

@@ -73,8 +73,8 @@ impl<M> Replica<M> {
         self.raft.persist_hard_state_again();
     }
 
-    /// Returns whether the group does not rely on this replica, which is outside or still a learner.
-    /// Its state then says nothing about the health of the group or of the node.
+    /// Returns whether this replica is a non-member or still a learner. The group does not rely on such
+    /// a replica, so the replica's state says nothing about the health of the group or of the node.
     #[doc(hidden)]
     #[must_use]
     pub fn is_absent(&self) -> bool {

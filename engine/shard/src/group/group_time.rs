@@ -8,9 +8,9 @@
 //! - The group's time never goes back. While it is ahead, it is slewed to nine tenths of real
 //!   speed, so that the clocks catch up. A pending transfer is then held a ninth longer, and never
 //!   shorter.
-//! - The group's time follows the times that leaders wrote into entries. A request may move a state
-//!   machine's time a little beyond that of its entry. If the next entry continued from there, such
-//!   steps would add up without bound.
+//! - The group's time follows the times that leaders wrote into entries, and not the state machine's
+//!   time. A request may move the state machine's time a little beyond the time of the request's entry.
+//!   If the next entry continued from there, such steps would add up without bound.
 //! - Like the wall clock, it is only a hint to the state machine, which decides by the times in the
 //!   log.
 

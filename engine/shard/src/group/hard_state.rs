@@ -45,8 +45,8 @@ const FETCHED: u32 = 4;
 pub struct HardStateRecord {
     /// The replica's current term and its vote in that term.
     pub state: HardState,
-    /// An index that is known to be committed. A restart may apply the entries that precede this
-    /// record up to this index.
+    /// An index that is known to be committed. A restart may apply the entries up to this index,
+    /// provided that they precede this record in the log.
     pub commit: Index,
     /// The kind of data that this replica has lost and not yet recovered.
     pub damage: Damage,

@@ -37,8 +37,8 @@ pub(crate) struct Prefetches {
     /// The writes that were refused while they waited for the object store or a peer, oldest first.
     /// They are kept so that a retry can continue their search.
     pub(crate) deferred: VecDeque<ParkedWrite>,
-    /// The term and the value of `Replica::restores` when the unapplied entries were last shown to the
-    /// state machine. From those entries it learns how earlier leaders moved the horizon.
+    /// The term and the value of `Replica::restores` at the time when the state machine last previewed
+    /// the unapplied entries. The preview tells it how earlier leaders moved the horizon.
     pub(crate) shown: (Term, u64),
     /// The term and the index of the entry with which this replica has last moved the horizon.
     pub(crate) moved: (Term, Index),

@@ -107,8 +107,8 @@ pub struct Replica<M> {
     /// The numbers of older chapters (immutable files of state) that stay in the page cache because the
     /// state machine will read them again.
     pub(crate) warm: Vec<u64>,
-    /// The log index and the number of the first chapter file of each older snapshot in
-    /// `files.retired`.
+    /// For each older snapshot in `files.retired`, its log index and the number of its first chapter
+    /// file.
     pub(crate) first_chapters: Vec<(u64, u64)>,
     /// The highest format level that was passed to the state machine.
     pub level: u8,
@@ -122,8 +122,8 @@ pub struct Replica<M> {
     pub is_void: bool,
     /// The number of times that a snapshot began to replace the state machine's state.
     pub(crate) restores: u64,
-    /// The log index of the last split of this group for which the replica has offered its state to the
-    /// new group.
+    /// The log index of the latest split at which this replica has offered its state to the newly
+    /// created group.
     pub(crate) handed_down_at: Index,
     /// The number of group splits that the replica had handled before the snapshot installation in
     /// progress. It is `None` if the replica may have lost votes.
@@ -229,8 +229,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns whether chapter files must be written urgently, because the unwritten state in memory
-    /// approaches one of two bounds. One is half of its limit, where a learner stops accepting entries.
-    /// The other is the reduced limit that applies before a snapshot.
+    /// approaches one of two bounds. One is half of the state machine's limit, at which a learner stops
+    /// accepting entries. The other is the reduced limit that applies before a snapshot.
     pub(crate) fn needs_chapters_soon(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.machine.backlog();
         8 * waits > 3 * most || 4 * waits > 3 * self.backlog(snapshot_bytes).1
@@ -338,7 +338,8 @@ impl<M> Replica<M> {
             writes: self.writes,
             cuts: self.cuts + 1,
             restores: self.restores + 1,
-            // Requests that arrived just before are still queued, and get their refusals from the new replica.
+            // Reads that arrived just before the reset stay queued, so that the vacant replica refuses
+            // them.
             waiting_reads: std::mem::take(&mut self.waiting_reads),
             is_asking: self.is_asking,
             is_ready: self.is_ready,

@@ -266,9 +266,9 @@ impl SealedSegments {
     /// Returns the first file with entries that are not in the object store, and the range of those
     /// entries.
     ///
-    /// If the store has entries from the middle of the file, the range is the part after them. The part
-    /// before them is handled last: files are named by their first entry, so the file made from that
-    /// part replaces the original.
+    /// If the store already has entries from the middle of the file, the range is the part after those
+    /// entries. The part before them must come last, because files are named by their first entry, so a
+    /// file made from that part replaces the original file.
     pub(crate) fn next_to_store(&self) -> Option<(&SealedSegment, (u64, u64))> {
         self.files.iter().find_map(|file| {
             let (first, last) = self.stored.rest_of(file.first, file.last)?;

@@ -30,8 +30,8 @@ pub(crate) fn child_at(machine: &impl StateMachine, applied: Index) -> Option<u6
     machine.ownership()?.child_at(applied)
 }
 
-/// Keeps a replica that lost its votes marked as damaged until every split among these entries is
-/// applied, so that it does not hand down its state.
+/// If the replica has lost its votes, keeps it marked as damaged until every split among these entries
+/// is applied. It then does not offer its state to the new groups.
 #[inline]
 pub(crate) fn expect_splits<'a>(raft: &mut Raft, entries: impl IntoIterator<Item = &'a Entry>) {
     for entry in entries {
@@ -58,8 +58,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns the groups that were split off this one by entries that a snapshot installation has
-    /// skipped. This node has never voted in them.
+    /// Returns the groups that were split off this one by entries that the replica skipped when it
+    /// installed a snapshot. This node has never voted in those groups.
     pub(crate) fn take_skipped_heirs(&mut self) -> Vec<u64> {
         let before = self.splits_before.take_if(|_| !self.is_void);
         let splits = before

@@ -127,8 +127,9 @@ impl ArchivedLogs {
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
     fn gap<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let options = self.sealing.options.as_ref()?;
-        // If the group has moved here, its former nodes keep their copies until this backfill ends. So
-        // reserve no room for a full file, which would block the backfill under a small `bytes_max`.
+        // If the group has moved here, its former nodes keep their copies until this backfill ends, so
+        // the backfill must not stall. Waive the usual headroom of one full file, which a small
+        // `bytes_max` would not leave.
         let is_awaited = self.offloading.has_store() && replica.raft.membership().pool().is_some();
         let reserve = if is_awaited { 0 } else { options.file_bytes };
         let has_room = self.sealing.bytes + reserve <= options.bytes_max / 2;

@@ -52,9 +52,9 @@ impl Offloading {
 
 impl ArchivedLogs {
     /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands. If
-    /// the group has moved to other nodes, its log is also sealed up to that move. The former nodes
-    /// keep their copies until the new nodes or the object store have the whole log, and the new nodes
-    /// may lack the space to backfill it.
+    /// the group has moved to other nodes, its log is also sealed up to that move, so that it gets
+    /// uploaded. The former nodes keep their copies until the new nodes or the object store have the
+    /// whole log, and the new nodes may lack the space for it.
     pub(crate) fn follow_barrier<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -89,9 +89,9 @@ impl ArchivedLogs {
         }
         let sealed = &replica.files.sealed;
         let log = context.io.wal.entries(replica.group.0);
-        // The wanted entry may have been uploaded to another object store and truncated here. Upload a
-        // later entry then: only that lets the backup see the gap when it makes a restore point, and
-        // ask for a new snapshot.
+        // The wanted entry may have been uploaded to another object store and truncated here. In that
+        // case, upload a later entry. Only then does the backup see the gap in the stored log when it
+        // makes a restore point, and request a new snapshot.
         let wanted = match log {
             Some((first, _)) if sealed.last_index() < wanted => wanted.max(first),
             _ => wanted,

@@ -224,8 +224,8 @@ pub(crate) struct Offloading {
     pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
     pub(super) peer_stores: PeerStores,
-    /// The id (*origin*) of the cluster's timeline, if a peer has reported it. The node needs it to
-    /// recognize its object store.
+    /// The id (*origin*) of this fork of the cluster's history, if a peer has reported it. The node
+    /// needs the id to recognize its object store.
     pub(crate) peers_origin: Option<u64>,
     /// The number of the cluster, once it was sent to the store client.
     pub(crate) cluster: Option<u64>,

@@ -1,7 +1,8 @@
 //! The messages between a shard and its object store client, by which a leader checks the stored log
-//! and stores snapshots. A store's *identity* is an object in it that names the cluster and
-//! its *origin*, which is the recorded time at which the cluster's timeline began. *Old history* is the
-//! past transfers that are not kept in memory.
+//! and stores snapshots. A *timeline* is one fork of a cluster's history, such as a restore begins, and
+//! its *origin* is the recorded time at which it began. A store's *identity* is an object in the store
+//! that names the cluster and the origin. *Old history* is the past transfers that are not kept in
+//! memory.
 //!
 //! ```text
 //! Survey -> Surveyed -> Accept or Refuse

@@ -1,5 +1,5 @@
-//! Passes the *origin* of the cluster's timeline, which is the recorded time at which it began, to
-//! nodes that have no replica of group 0.
+//! Passes the cluster's *origin* to nodes that have no replica of group 0. The origin is the recorded
+//! time at which this fork (timeline) of the cluster's history began.
 //!
 //! Group 0 records the origin, and a node uses its object store only if the identity object in that
 //! store names the same one. Any node that has verified the store can pass the origin on.

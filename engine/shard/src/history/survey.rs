@@ -47,7 +47,7 @@ pub(crate) enum Survey {
     Passed,
 }
 
-/// A leader tracks its group's files in the object store here, and starts over in each Raft term.
+/// A leader's record of its group's files in the object store. It is reset in each Raft term.
 pub(crate) struct LedGroup {
     pub(crate) term: Term,
     pub(crate) survey: Survey,
