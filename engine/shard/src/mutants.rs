@@ -109,7 +109,8 @@ pub enum Mutant {
     /// Changing a node's number of cores copies the entries to the new logs, but neither the hard
     /// states nor the groups' watermarks.
     CoreChangeForgetsVotes,
-    /// A node deletes its copy of a group that has moved away without asking the new voters.
+    /// After a group has moved away, a node deletes its copy without asking the new voters whether
+    /// theirs are complete.
     CopiesUnconfirmed,
     /// A node keeps the files of a group that has moved away.
     FilesLeftBehind,

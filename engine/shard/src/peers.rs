@@ -47,7 +47,7 @@ use crate::peers::stalls::Stalls;
 const FAILURES: usize = 3;
 const FAILURES_NS: u64 = 15_000_000_000;
 
-/// The connection to a core of another node, and what this core knows about that one.
+/// A core of another node: the connection to it, and what is known about it.
 #[derive(Debug)]
 pub struct Peer {
     /// The id of the node.

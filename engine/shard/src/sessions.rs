@@ -21,8 +21,8 @@
 //! - A group executes each request number at most once, and repeats its reply byte for byte.
 //! - An evicted session is never mistaken for a new one. A group refuses an unknown session unless its
 //!   number is above the highest one evicted for its client identity.
-//! - A request from a gateway's client is executed only if the tables have capacity for all its
-//!   events, because those clients know no status for a full table.
+//! - A request from a gateway's client is executed only if the tables have capacity for all its events,
+//!   because those clients use TigerBeetle's protocol, which has no status for a full table.
 //! - A request is not executed while the inner state machine says that its events must wait for
 //!   unfinished work, such as an open cross-group transaction. The client retries it later.
 //! - In a group whose requests carry their callers' names, a session that belongs to a

@@ -86,9 +86,9 @@ pub struct Setup {
     pub stopwatch: bool,
     /// The bytes of applied entries that each group keeps in memory for lagging followers.
     pub window_bytes: usize,
-    /// True if the disk is known to be new, or older than the node's last votes and
-    /// acknowledgements. No replica on this node then votes until its group has committed something
-    /// without it. A node usually detects this situation by itself.
+    /// True if the disk is known to be new, or older than the node's last votes and acknowledgements.
+    /// Each replica on this node then votes only after the rest of its group has committed a new entry.
+    /// A node usually detects this situation by itself.
     pub is_rejoining: bool,
     /// The options for snapshots and the truncation of the log.
     pub retention: RetentionOptions,

@@ -313,8 +313,8 @@ fn decide_all(
         }
         let is_crowded = snapshot_bytes > 0 && replica.is_crowded(snapshot_bytes);
         if is_crowded && leads && !expects_space {
-            // Only writing state to chapter files frees memory, and that makes no progress. So the
-            // clients get an error instead of waiting.
+            // Memory is freed only by writing state to chapter files, and those writes are making no
+            // progress. So refuse the waiting requests as "busy".
             turn.waiting.forget(&replica.waiting);
             decide::refuse(replica, &mut turn.replies, Status::Busy);
         }

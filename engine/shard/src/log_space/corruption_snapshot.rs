@@ -9,12 +9,12 @@
 //!   them. Later entries are in the log or still in memory.
 //! - If the node restarts before the snapshot is durable, it finds the damage as usual. The replica
 //!   then neither votes nor counts in quorums until its peers have sent the missing entries, so no
-//!   acknowledgement is broken.
+//!   acknowledged entry is lost.
 //! - A corrupt record whose group cannot be read may belong to any group, so every group of the
 //!   core takes a snapshot.
 //! - These snapshots are taken even if regular snapshots are off (`snapshot_bytes` is 0).
-//! - A state machine without snapshots gets the entries from its peers at the next start. The
-//!   ledger supports snapshots.
+//! - If a state machine does not support snapshots, its replica gets the entries from its peers at the
+//!   next start. That does not concern the ledger, which supports them.
 
 use raft::ids::{EntryId, Index, Time};
 use wal::Damage;

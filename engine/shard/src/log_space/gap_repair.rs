@@ -188,8 +188,8 @@ impl LogSpace {
             let end = one.behind_hole.unwrap_or(one.lost_end);
             one.from = context.other_peer(one.from);
             one.requested_at = now;
-            // The request identifies `end` by its 32-bit distance from the wanted entry. That
-            // suffices, because no log has more entries after a loss.
+            // The request identifies `end` by its 32-bit distance from the wanted entry. That suffices,
+            // because no log has 2^32 entries after a lost one.
             let distance = usize::try_from(end.index.0 - next).unwrap_or(usize::MAX);
             let distance = distance.min(u32::MAX as usize);
             one.request_id =

@@ -19,8 +19,8 @@ pub(crate) enum SpaceLeft {
     Enough,
     /// The log has reached its size limit, or the disk is full.
     Full,
-    /// The object store accepts no sealed segments, and the log's remaining space is reserved for
-    /// upload receipts.
+    /// The object store accepts no sealed segments. The log's remaining space is reserved for the
+    /// entries that confirm uploads (receipts).
     HeldUp,
 }
 

@@ -124,7 +124,8 @@ impl Health {
         }
     }
 
-    /// Returns the number of this node's links if their joint state is `bad` or worse, or else 0.
+    /// Returns the number of links to report as unsteady: all of this node's links if their overall
+    /// state is `bad` or worse, and otherwise 0.
     fn links_from(&self, bad: Links) -> u8 {
         if self.links.0 >= bad { self.links.1 } else { 0 }
     }

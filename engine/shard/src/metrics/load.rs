@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 /// The shortest interval of a measurement. It is longer if the report takes longer to cover all groups.
 pub const INTERVAL_NS: u64 = 2_000_000_000;
-/// The most replicas that a node lists, and the most ledgers. Each core has an equal share of
-/// them, but at least `LISTED_MIN`.
+/// The maximum number of replicas, and also of ledgers, that a node's load report lists. Each core gets
+/// an equal share of that number, but at least `LISTED_MIN`.
 const LISTED_MAX: usize = 512;
 const LISTED_MIN: usize = 8;
 /// The number of rows that one refresh samples. Each group has an equal share of them, but at least

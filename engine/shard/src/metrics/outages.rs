@@ -1,9 +1,9 @@
 //! Detects that a node's own links flap, so that the node can give up its leaderships.
 //!
 //! - An *outage* is a time in which most peers are silent at once. The node cannot commit meanwhile.
-//! - Links that stall independently (jitter) sometimes stall together, but far more often only one of
-//!   them is silent. Outages therefore count as flapping only if peers rarely fall silent outside of
-//!   them. That keeps jitter from moving a leader.
+//! - Links that stall independently (jitter) sometimes stall together, but far more often only one link
+//!   is silent. Outages therefore count as flapping only if peers rarely fall silent at other times.
+//!   That keeps jitter from causing a change of leader.
 
 use std::collections::VecDeque;
 

@@ -20,8 +20,9 @@ use crate::peers::cluster::Cluster;
 use crate::peers::request_kinds::CLOCK;
 use crate::setup::Setup;
 
-/// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups
-/// adopt it. The ledger's requests compensate for a smaller difference themselves.
+/// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups adopt
+/// that time. A smaller difference needs no adoption, because the ledger's requests carry the
+/// timestamps that they have seen from group to group.
 pub(crate) const APART_NS: u64 = 1_000_000_000;
 
 impl Cluster {

@@ -26,7 +26,7 @@ const BETTER_NS: u64 = 30 * SECOND;
 /// The smallest [margin](margin_ns), in nanoseconds.
 const EQUAL_NS: u64 = 500_000;
 
-/// Returns the difference below which another commit latency counts as equal to this one.
+/// Returns the margin within which another commit latency counts as equal to `latency_ns`.
 pub(crate) fn margin_ns(latency_ns: u64) -> u64 {
     (latency_ns / 10).max(EQUAL_NS)
 }

@@ -47,8 +47,8 @@ pub(crate) const ENCRYPTION: u8 = 32;
 /// The request kind that reports the sender's site. It gets no reply.
 pub(crate) const SITE: u8 = 33;
 
-/// The request kind that reports the id (*origin*) of the cluster's timeline in the field `number`. If
-/// `number` is 0, it asks the receiver for that id.
+/// The request kind that reports, in the field `number`, the id (*origin*) of this fork of the
+/// cluster's history. If `number` is 0, it asks the receiver for that id.
 pub(crate) const ORIGIN: u8 = 34;
 /// The request kind with which a leader announces its groups. It gets no reply.
 pub(crate) const ANNOUNCEMENTS: u8 = 36;

@@ -25,8 +25,9 @@ pub(crate) struct RoundTrip {
 impl RoundTrip {
     pub(crate) fn hear(&mut self, heartbeat: &Heartbeat, now: Time) {
         let back_at = heartbeat.echo.saturating_add(heartbeat.echo_delay);
-        // Ignore an echo that implies a negative round trip. Tolerate 1% of `echo_delay`, which the
-        // peer's clock has measured, because that clock's drift can exceed a short round trip.
+        // Ignore an echo that implies a negative round trip, but tolerate an error of 1% in
+        // `echo_delay`. The peer's clock measured that delay, and its drift can exceed a short round
+        // trip.
         if heartbeat.echo == 0 || back_at - heartbeat.echo_delay / 100 > now.0 {
             return;
         }

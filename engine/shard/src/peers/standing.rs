@@ -23,8 +23,8 @@ pub(crate) const IS_COMPLETE: u64 = 2;
 pub(crate) const HAS_VOTES: u64 = 4;
 /// The flag that says that the replica is the leader.
 pub(crate) const IS_LEADER: u64 = 8;
-/// The flag that says that the replica reaches a quorum, but too few of its members are undamaged
-/// for the group to work.
+/// The flag that says that the replica can reach a quorum, but the group cannot work because too many
+/// of those replicas are damaged.
 pub(crate) const IS_HALTED: u64 = 16;
 /// The flag in a reply that says that the replier's log contains the requester's last entry.
 pub(crate) const HAS_LAST: u64 = 32;

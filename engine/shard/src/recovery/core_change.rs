@@ -155,8 +155,8 @@ impl CoreChange {
                 .filter_map(|one| position_marks::decode(&one, old));
             for (owner, position) in decoded {
                 let key = match owner {
-                    // Keep a position that the node has stored for itself, which records that its disk
-                    // is newer than the cluster.
+                    // Keep a log position that the node has stored under its own id. Such a position
+                    // records that the node's disk is newer than the cluster.
                     Owner::Core(node, _) if node == self.node => (node, own),
                     Owner::Core(node, core) if own.is_peer_of(core) => (node, core),
                     Owner::Predecessor { core, was_settled } if !log.was_settled => {

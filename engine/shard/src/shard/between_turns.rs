@@ -28,8 +28,9 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.slow.refresh(copy, now);
     }
 
-    /// Returns whether a chapter that is read in place has become unreadable. When the shard is
-    /// opened again, it reports the chapter, and the affected groups recover from their peers.
+    /// Returns whether a chapter (an immutable file of state that is read in place) has become
+    /// unreadable. When the shard is opened again, it reports the chapter, and the affected groups
+    /// recover from their peers.
     pub fn has_lost_file(&mut self) -> bool {
         self.io.archive.has_lost()
     }

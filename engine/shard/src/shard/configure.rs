@@ -118,8 +118,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         admission.check_own_address(shared, positions, transport, address, is_fixed);
     }
 
-    /// Sets the callback that saves a copy of everything that an accepted loss discards. Without a
-    /// callback, no copy is saved.
+    /// Sets the callback that saves a copy of everything that is discarded when an operator accepts a
+    /// loss of data. Without a callback, no copy is saved.
     pub fn set_aside_with(&mut self, set_aside: SetAside) {
         self.disk_loss.comparisons.set_aside = Some(set_aside);
     }

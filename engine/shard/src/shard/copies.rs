@@ -1,5 +1,5 @@
-//! Follows the groups that live on other nodes, and gives up this node's copies of them. It is idle
-//! unless the cluster has a [pool](raft::pool).
+//! Tracks the groups that live on other nodes, and deletes this node's copies of them. It is idle
+//! unless the cluster keeps each group on only some nodes of a [pool](raft::pool).
 
 pub(crate) mod announcements;
 pub(crate) mod vacating;

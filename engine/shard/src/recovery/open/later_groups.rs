@@ -26,8 +26,8 @@ pub(super) fn up_to(setup: &Setup, last: u64) -> impl Iterator<Item = GroupId> +
     net::placement::groups_of(setup.core, setup.cores, groups).map(GroupId)
 }
 
-/// Adopts the files that split groups offered to their new groups before the node stopped, and returns
-/// the names of all files in the archive.
+/// Adopts the files that a parent group offered to a newly split-off group before the node stopped.
+/// Returns the names of all files in the local file archive.
 pub(super) fn files_with_offers(
     archive: &mut dyn Archive,
 ) -> Result<Vec<(Name, u64)>, ArchiveError> {

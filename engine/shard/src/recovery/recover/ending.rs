@@ -108,8 +108,8 @@ impl<M: StateMachine> Recovering<M> {
         self.behind_loss = first.behind_loss.clone();
     }
 
-    /// Returns whether the hard state must be rewritten, because the former end of the log that it
-    /// records does not match the loss that was found.
+    /// Returns whether the hard state must be rewritten. It records where the log ended before a loss,
+    /// and is outdated if the replay has found a different end.
     pub(crate) fn outdates_loss(&self, damage: Damage) -> bool {
         let end = self.lost_end.filter(|_| damage == Damage::Entries);
         self.hard_state.damage == Damage::Entries && end != self.recorded_end
@@ -180,9 +180,9 @@ impl<M: StateMachine> Recovering<M> {
     fn reach(&mut self) {
         let reaches = self.log.term_at(self.applied.index) == Some(self.applied.term);
         if !reaches {
-            // The log ends before the snapshot or conflicts with it. The older entries stay valid
-            // only if a hard state names this snapshot as its base, because a peer's snapshot may
-            // reach the disk before that record does.
+            // The log ends before the snapshot or conflicts with it. The older entries stay valid only
+            // if a hard state names this snapshot as its base. Without such a hard state, the snapshot
+            // may be a peer's that reached the disk before it was recorded.
             let base = self.hard_state.base.map(|base| base.last);
             let is_own = base == Some(self.applied) && !self.is_ambiguous;
             if !is_own {

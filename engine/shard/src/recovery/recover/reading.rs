@@ -287,7 +287,8 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Empties the replayed log so that it begins after the entry `begins`, which the state covers.
+    /// Empties the replayed log so that it begins after the entry `begins`, which the restored state
+    /// already includes.
     pub(super) fn restart(&mut self, begins: EntryId) {
         self.is_adrift = false;
         self.tail.clear();

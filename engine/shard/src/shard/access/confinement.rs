@@ -4,11 +4,10 @@
 //! The transport has already checked that the holder's role may send the operation. This module
 //! deals with what the permitted operations could do beyond their purpose.
 //!
-//! - The state machine replaces what a request claims about its sender, such as the client identity
-//!   of its session or a timestamp that it has seen ([`StateMachine::confine`]).
+//! - The state machine corrects a request's claims about its sender, such as the session's client
+//!   identity or the latest timestamp that the sender has seen ([`StateMachine::confine`]).
 //! - A request gets "busy" while it needs a later timestamp than its sender is allowed to use yet.
-//! - An auditor's write is refused, unless the state machine has made it harmless by replacing what it
-//!   claims about its sender.
+//! - An auditor's write is refused, unless the state machine has made it harmless by such a correction.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.
 //! - A client's registrations and an auditor's writes are rate limited. Further ones get "busy".
 //!

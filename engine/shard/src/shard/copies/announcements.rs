@@ -31,7 +31,8 @@ use crate::shard::shared_state::SharedState;
 use crate::shard::status::condition;
 
 const EVERY_NS: u64 = 1_000_000_000;
-/// The bytes of configurations after which the remaining ones wait for the next heartbeat.
+/// The bytes of group configurations that are announced at one heartbeat. The remaining configurations
+/// wait for the next heartbeat.
 const CONFIGURATION_BYTES_MAX: usize = 256 << 10;
 /// The size at which a frame is sent, and the next one begun.
 const FRAME_BYTES: usize = 256 << 10;

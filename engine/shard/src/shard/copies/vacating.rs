@@ -6,8 +6,8 @@
 //! ```
 //!
 //! - All voters must confirm their copies within one round of requests. A voter confirms only if it has
-//!   the state, the old history and the archived log. Until then this node may have the last copy of
-//!   some of that data, and keeps serving it.
+//!   the state, the old history (past transfers) and the archived log. Until all have confirmed, this
+//!   node may have the last copy of some of that data, and keeps serving it.
 //! - If a crash leaves files behind, the voters must confirm their copies again before those files are
 //!   deleted.
 //! - A replica does not rejoin its group until its old files are deleted, because the new files would
@@ -180,7 +180,8 @@ pub(crate) fn vacate_empty<I: Interfaces>(context: &mut Context<'_, I>, now: Tim
     }
 }
 
-/// Makes a replica leave its group or return to it, if that was announced.
+/// Makes a replica leave its group or rejoin it, according to the configuration that a peer has last
+/// announced.
 fn follow_announcement<I: Interfaces>(
     context: &mut Context<'_, I>,
     background: &mut Background,
@@ -203,7 +204,8 @@ fn follow_announcement<I: Interfaces>(
     let logged = (raft.last_known_id().term, raft.membership().generation());
     let is_outdated = (announced.term, announced.membership.generation()) < logged;
     // If the cluster's only founding node has its disk formatted again, it elects itself even in a
-    // group that has moved to other nodes. Such a leader must give way to the announcement.
+    // group that has moved to other nodes. Such a leader must accept the announced configuration and
+    // leave the group.
     let is_refounded = raft.membership().target().is_none()
         && raft
             .membership()
@@ -247,8 +249,8 @@ fn has_data<I: Interfaces>(context: &Context<'_, I>, slot: u32) -> bool {
         || context.io.wal.entries(replica.group.0).is_some()
 }
 
-/// Returns whether the replica has data of a group that has settled on other nodes. A node that was
-/// removed from the cluster keeps its folder as it is.
+/// Returns whether the replica has data of a group that has finished moving to other nodes. It returns
+/// false on a node that was removed from the cluster, which keeps its data folder unchanged.
 fn has_needless_data<I: Interfaces>(context: &Context<'_, I>, slot: u32) -> bool {
     let replica = &context.groups[slot];
     let announced = replica.announced.as_ref().filter(|_| replica.is_outside());
