@@ -8,8 +8,8 @@
 //! - The state in memory was built while the entries were intact, so a snapshot of it can replace
 //!   them. Later entries are in the log or still in memory.
 //! - If the node restarts before the snapshot is durable, it finds the damage as usual. The replica
-//!   then neither votes nor counts in quorums until its peers have sent the missing entries, so no
-//!   acknowledged entry is lost.
+//!   then counts in no commit quorum until its peers have sent the missing entries, and votes only for
+//!   a candidate whose log is as up to date as its own was. So no acknowledged entry is lost.
 //! - A corrupt record whose group cannot be read may belong to any group, so every group of the
 //!   core takes a snapshot.
 //! - These snapshots are taken even if regular snapshots are off (`snapshot_bytes` is 0).

@@ -108,7 +108,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// snapshot into its state machine, and replays the log after it.
     ///
     /// Damage does not prevent opening, and the returned `Opening` lists it. The affected replicas
-    /// recover from their peers, and neither vote nor count in quorums until then.
+    /// recover from their peers. Until then they count in no commit quorum, and vote only if they have
+    /// kept their votes and know where their logs ended.
     ///
     /// `machine` creates the empty state machine of a group. `setup` may allow groups that have
     /// lost data to continue from the most up-to-date log that is left
