@@ -180,23 +180,23 @@ fn a_node_without_a_leader_serves_stale_reads_to_a_client_that_knows_no_split() 
         .with_durability(Durability::Copies(3))
         .expect("a client");
     assert!(results_of(writer.create_accounts(&[Account::new(1, 2, 1)]))[0].is_created());
-    let read = |freshness| {
+    let read = || {
         results_of(
             ledger
-                .with_freshness(freshness)
+                .with_freshness(Freshness::WithinMs(600_000))
                 .expect("a client")
                 .lookup_accounts(&[1]),
         )
         .len()
     };
-    assert_eq!(read(Freshness::Quorum), 1);
+    assert_eq!(read(), 1);
     // A new client tries the nodes in turn, so node 2 has served that lookup. Kill the other two.
     cluster.kill(0);
     cluster.kill(2);
     until("node 2 knows no leader", || {
         cluster.group(1)["leader"].as_u64().unwrap_or(0) == 0
     });
-    assert_eq!(read(Freshness::WithinMs(600_000)), 1);
+    assert_eq!(read(), 1);
 }
 
 #[test]

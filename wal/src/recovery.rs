@@ -190,8 +190,7 @@ pub(crate) fn recover<D: Source>(
     let mut window = Window::new(device);
     let survey = survey::survey(&mut window, &slots, options, watermark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, watermarks));
-    // If the watermarks belong to a different log, that log's files have been replaced, and the records
-    // that it acknowledged are lost.
+    // Watermarks of a different log show that its files, with acknowledged records, were replaced.
     let is_exchanged = watermark.is_some_and(|watermark| watermark.birth != life.birth);
     let watermark = watermark.filter(|_| !is_exchanged);
     let mut walk = Walk {

@@ -203,8 +203,8 @@ fn no_chain_is_validated_behind_one_that_may_get_another_attempt() {
         ]
         .concat()
     };
-    // Try three predecessors for chain 4: one that was voided, one whose ledger has moved to another
-    // group, and a valid one.
+    // Each request has another chain before chain 4. Chain 4 must wait behind a voided chain, and behind
+    // one whose ledger has moved, but not behind a valid one.
     let states = [(1, 11), (2, 12), (3, 11)].map(|earlier| {
         let reply = apply(
             &mut ledger,

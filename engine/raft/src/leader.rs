@@ -207,9 +207,8 @@ impl Raft {
             progress.damaged = false;
         }
         if reply.damaged && !progress.damaged {
-            // A member that has lost data votes again only after it has an entry that was committed
-            // after the loss. A no-op that was proposed for another member's recovery is too old, so a
-            // new one is due.
+            // A member's recovery ends with an entry that was committed after it lost its data. A no-op
+            // that was proposed for another member's recovery is too old for that.
             leader_state.proof_at = self.now;
         }
         if reply.damaged || progress.damaged {

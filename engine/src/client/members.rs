@@ -103,8 +103,8 @@ pub fn format_joining(
     format_joining_with_origin(dir, options, endpoint, nodes, None)
 }
 
-/// Formats a folder like [`format_joining`], for a cluster that may have been restored. `origin` is
-/// what [`Origin::noted_in`] finds in [`Progress::founding`].
+/// Formats a folder like [`format_joining`], for a cluster that may have been restored. `origin` names
+/// the backup from which it was restored, and [`Origin::noted_in`] finds it in [`Progress::founding`].
 ///
 /// # Errors
 /// Returns the errors of [`crate::log::format`].

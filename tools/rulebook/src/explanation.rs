@@ -242,9 +242,9 @@ impl Versions {
     }
 }
 
-/// Explains every refusal of an event with this id by a rule or for a missing right, in a cluster with
-/// this many groups. For an event that may be sent again, such as the creation of an account, it
-/// explains the first refusal.
+/// Explains why a rule or a missing right has refused the events with this id, in a cluster with this many
+/// groups. If one event was refused repeatedly, as the creation of an account can be, only its first
+/// refusal is explained.
 ///
 /// A refusal that left the transfer's id usable is not indexed by that id. If the lookup finds
 /// nothing, the newest 10,000 audit records of each group are therefore scanned.

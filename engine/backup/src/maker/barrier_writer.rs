@@ -124,10 +124,25 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    /// Waits until another node requests a restore point, as a node does when it shuts down.
+    /// Waits until another node requests a restore point, as a node does when it shuts down, or until
+    /// a group that was split off needs its first snapshot, without which no restore point is stored.
     async fn listen(&self) {
         loop {
             self.shared.store.pause(LISTEN_NS).await;
+            let needs_first_snapshot = |group: usize| {
+                self.shared.summaries[group]
+                    .get()
+                    .is_some_and(|summary| summary.newest.is_none() && summary.lacks_base)
+                    && self.wants_snapshot(group)
+            };
+            if self
+                .shared
+                .splits
+                .iter()
+                .any(|split| needs_first_snapshot(split.child as usize))
+            {
+                return;
+            }
             let barrier_status = self.send_to::<Marks>(0, GET_MARKS, None).await;
             if barrier_status.is_ok_and(|barrier_status| self.is_request(barrier_status)) {
                 return;

@@ -98,8 +98,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             }
         }
         Write::Resolve(parts) => {
-            // A transaction that is still prepared (an open intent) has no stored record yet, so old
-            // history need not be searched for it.
+            // A transaction that is only prepared has no stored record to search for.
             let numbers = parts.iter().map(|one| one.number.get());
             let ended = numbers.filter(|number| books.transactions.intents.get(*number).is_none());
             ended.for_each(|number| need(Need::Id(number)));
@@ -115,8 +114,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::AdoptRules(_)
         | Write::MarkPartnerPayments(_) => {}
     }
-    // The keys of refusals come last, so that the other `Need`s keep their positions if the group gets
-    // its first rules during a search.
+    // The keys of refusals come last, so that rules which arrive during a search shift no other `Need`.
     if books.rules.exists() {
         refusal_keys(request, |subject, id| {
             need(Need::Id(refusal_key(subject, id.get())))

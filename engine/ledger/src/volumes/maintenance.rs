@@ -173,8 +173,8 @@ impl State {
 enum Restart {
     /// The replica has taken over volumes that another one has made, or a loss was accepted.
     NewRoots,
-    /// A volume belongs to a different fork of the history, or the saved progress lists one that no
-    /// source has. An interrupted restore to a later time can cause both.
+    /// A volume belongs to a different fork of the history, or the progress file lists a volume that can be
+    /// fetched from nowhere. Both can be left by an interrupted restore that went further than the present state.
     Foreign,
 }
 

@@ -2,9 +2,9 @@
 //!
 //! - Every restore point can be restored as soon as it is stored, and for as long as retention
 //!   keeps its time. So can every time that the catalog has listed.
-//! - A restored group equals the original group after one of its entries. No entry up to that one began
-//!   after the restored time, and every later change to the ledger ended after that time. The only
-//!   exception is a change in an idle group that a slow clock dated before an existing restore point.
+//! - A restored group equals the original group after one of its entries. No entry up to that one has its
+//!   first timestamp after the restored time, and every later change has its last timestamp after it. Only a
+//!   change in an idle group, which a slow clock dated before an existing restore point, may be missing.
 //! - After a restore, a payment within the cluster is either absent, or complete once the resolvers
 //!   have finished its transaction.
 //! - A restore only reads the store.

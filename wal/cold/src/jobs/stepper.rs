@@ -1,5 +1,5 @@
-//! The adapter that presents a procedure as a [`super::Job`], whose caller performs and retries the
-//! tasks.
+//! Presents a future that uses the object store as a [`super::Job`], whose caller sends and retries the
+//! requests to the store.
 
 use std::fmt;
 use std::task::Poll;

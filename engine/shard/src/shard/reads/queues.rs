@@ -447,14 +447,12 @@ impl Reads {
             head.operation != SESSION_OF && is_misrouted(head.number, replica.machine.ownership());
         if is_ended || is_unnamed || is_misrouted || read.wait(replica) == Wait::Failed {
             self.end(queue, kind, read);
-            let status = match is_ended {
-                true => Status::Unavailable,
-                false if is_misrouted => Status::UnknownGroup,
-                false => Status::Busy,
+            let (status, leader) = match is_ended {
+                true => (Status::Unavailable, leader),
+                // Without a leader, this status would mean that the node lacks the group.
+                false if is_misrouted => (Status::UnknownGroup, leader.or(Some(replica.raft.id()))),
+                false => (Status::Busy, leader),
             };
-            // Name some node as the leader, because `UnknownGroup` without a leader would mean that
-            // this node lacks the group.
-            let leader = leader.or(is_misrouted.then(|| replica.raft.id()));
             (serving.replies).refuse(connection, &head, status, leader);
             return true;
         }
@@ -469,10 +467,8 @@ impl Reads {
             None => queue.running.push_back(read),
             Some(_) if !may_send => queue.finished.push_back(read),
             Some(index) => {
-                let stamps = Stamps {
-                    applied: now,
-                    ..read.request.stamps
-                };
+                let mut stamps = read.request.stamps;
+                stamps.applied = now;
                 let body = self.end(queue, kind, read);
                 let bytes = body.len().max(REPLY_BYTES_MIN);
                 meter.spend_on_reply(body.len());

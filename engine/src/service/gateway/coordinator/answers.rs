@@ -29,6 +29,12 @@ const fn is_permanent(status: Status) -> bool {
     )
 }
 
+/// Returns whether a group has refused a read because it has another version of the directory. A node
+/// that names no leader merely lacks the group, and the next try goes to another node.
+fn has_other_version(head: &ReplyHead) -> bool {
+    head.status == Status::UnknownGroup && head.leader != 0
+}
+
 impl Coordinator {
     /// Handles the answer to a sub-request. `from` is 0 for a core of this cluster. For the peering
     /// port of a remote region, it is the lower 32 bits of that region's cluster number.
@@ -93,10 +99,7 @@ impl Coordinator {
             return;
         };
         let is_refused = is_permanent(head.status);
-        // If the node names no leader, it may merely lack the group. The sub-request then does not
-        // count as misrouted, and its next try goes to another node.
-        let is_misrouted =
-            head.status == Status::UnknownGroup && head.leader != 0 && sub_request.names_version;
+        let is_misrouted = sub_request.names_version && has_other_version(head);
         match sub_request.in_flight {
             0 => return self.sub_requests.end_poll(head.id),
             CALL => {
