@@ -97,6 +97,16 @@ fn the_last_node_warns_of_changes_in_a_group_that_was_split_off() {
     let mut cluster = start(3);
     cluster.remote().await_health();
     cluster.remote().text("cluster split --ledgers 3");
+    let split_at = engine::clock::SystemClock.wall();
+    until("a restore point has the new group", || {
+        // A barrier in group 0 requests a restore point.
+        _ = cluster
+            .client(2)
+            .request(GroupId(0), operation::MARK_MOMENT, vec![0; 8]);
+        (0..3).any(|node| {
+            cluster.status(node)["beside"]["backup"]["newest_ns"].as_u64() > Some(split_at)
+        })
+    });
     // This stop brings the founding groups into the backup.
     assert!(!stop(&mut cluster, &[2]));
     let account = engine::Account::new(9, 3, 1).as_bytes().to_vec();
