@@ -179,7 +179,7 @@ struct Node {
     store: Option<serde_json::Map<String, serde_json::Value>>,
     /// The totals of the node's sealed log segments, summed over its cores.
     sealed: SealedTotals,
-    /// Where the past transfers of the node's groups are stored.
+    /// Says where the past transfers of the node's groups are stored.
     history: Places,
     /// The node's location, load and round-trip times. Older versions report none.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,5 @@
-//! What the restore point maker knows about one group's snapshots and log in the object store.
+//! Tracks which snapshots and log entries of one group the object store has, so that the backup publishes
+//! only restore points that can be restored.
 //!
 //! This knowledge comes from the store itself and not from upload receipts. A *survey* lists the stored
 //! snapshots and reads the log's manifest from the base snapshot on. Between surveys only new edits of

@@ -16,9 +16,9 @@ pub(crate) struct IndexMerge {
     /// The tier-0 chapters that hold the rows. A part of a split index reads no rows, and has none.
     row_chapters: Vec<Chapter>,
     row_bits: u32,
-    /// Whether the chapter is a sparse index, and whether it omits ids; see [`Chapter::is_sparse`] and
-    /// [`Chapter::omits_ids`].
+    /// True if the merged index is sparse, as [`Chapter::is_sparse`] defines it.
     pub(crate) is_sparse: bool,
+    /// True if the merged index leaves out transfer ids; see [`Chapter::omits_ids`].
     pub(crate) omits_ids: bool,
     collisions: Collisions,
 }

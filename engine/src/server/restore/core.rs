@@ -25,7 +25,7 @@ use crate::storage::log;
 /// The function that creates the empty state machine of a group.
 pub(super) type NewMachine<'a> = &'a (dyn Fn(u64) -> Sessions<Ledger> + Sync);
 
-/// How a restore treats the old history, which is the past transfers that a node does not keep in
+/// Selects how a restore treats the old history, which is the past transfers that a node does not keep in
 /// memory.
 #[derive(Clone, Copy)]
 pub(super) struct OldHistory {

@@ -27,8 +27,8 @@ const ATTEMPTS_LOOKED_UP: u32 = 8;
 struct Due {
     case: usize,
     leg: usize,
-    /// Whether the counter-entry must reverse (clear) the leg's amount on the debit account, and
-    /// whether on the credit account. A leg is one transfer of the payment.
+    /// The first value is true if the correcting transfer must reverse the amount on the debit account of
+    /// the original transfer. The second says the same for its credit account.
     sides: [bool; 2],
     attempt: u32,
 }
