@@ -1,5 +1,7 @@
 //! Embeds Quorate in a Rust program.
 //!
+#![doc = include_str!("../README.md")]
+//!
 //! - [`Server`] runs the complete ledger server, and [`LedgerClient`] moves money in it.
 //! - [`Node`] replicates a [`StateMachine`] of your own, and [`Client`] sends requests to it.
 //!
@@ -36,7 +38,10 @@ pub use crate::telemetry::notices;
 pub use ledger;
 pub use ledger::account::{Account, AccountFlags};
 pub use ledger::change::{Change, ChangeKind};
-pub use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+pub use ledger::details::{Details, HoldState, LedgerDefinition, StoredDetails, id_of_name};
+pub use ledger::status::{
+    CreateAccountStatus, CreateResult, CreateTransferStatus, DetailStatus, PutStatus,
+};
 pub use ledger::transfer::{Transfer, TransferFlags};
 pub use net::demand::{Durability, Freshness};
 pub use net::tls::name::Holder;
@@ -57,7 +62,7 @@ pub use crate::folder::FormatOptions;
 pub use crate::ledger_client::{LedgerClient, LedgerClientError, Pending};
 pub use crate::log::format;
 pub use crate::node::{Node, NodeBuilder};
-pub use crate::server::{Server, ServerBuilder, ServerStopper};
+pub use crate::server::{Server, ServerBuilder, ServerStopper, TestLedger};
 
 // Former names, for programs that use them.
 #[doc(hidden)]

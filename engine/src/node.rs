@@ -72,6 +72,7 @@ impl Node {
             location: String::new(),
             stale_reads_ms: None,
             front_ends: Default::default(),
+            clock: Default::default(),
         }
     }
 

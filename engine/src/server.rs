@@ -9,6 +9,7 @@ mod builder;
 mod ledgers;
 mod rebuilding;
 pub mod restore;
+mod test_ledger;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,11 +18,12 @@ use std::thread::JoinHandle;
 
 use crate::client::Client;
 use crate::config::Layout;
-use crate::config::clock::SystemClock;
+use crate::config::clock::{NodeClock, SystemClock};
 use crate::config::error::EngineError;
 use crate::network::tls::Tls;
 use crate::runtime::core::Stopper;
 pub use crate::server::builder::ServerBuilder;
+pub use crate::server::test_ledger::TestLedger;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError};
 use crate::service::restore_points::FinalRestorePoint;
 use crate::telemetry::front_ends::FrontEnds;
@@ -51,6 +53,7 @@ pub struct Server {
     gateway: Option<SocketAddr>,
     tls: Option<Tls>,
     front_ends: FrontEnds,
+    clock: NodeClock,
     stopper: ServerStopper,
     thread: Option<JoinHandle<Result<(), EngineError>>>,
 }
@@ -78,6 +81,13 @@ impl Server {
     #[must_use]
     pub fn front_ends(&self) -> FrontEnds {
         self.front_ends.clone()
+    }
+
+    /// Returns the clocks by which the ledgers go.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn clock(&self) -> NodeClock {
+        self.clock.clone()
     }
 
     /// Returns a new typed client of this server's cluster. With TLS it uses the node's certificate.

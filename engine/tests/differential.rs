@@ -5,8 +5,12 @@
 //! the same order only within a ledger. `QUORATE_EVENTS` sets the number of transfers.
 
 mod cluster;
+mod details;
 #[path = "../transaction/tests/sequences/events.rs"]
 mod events;
+#[expect(dead_code, reason = "the tests of the ledger use the rest")]
+#[path = "../ledger/tests/reference.rs"]
+mod reference;
 mod splitter;
 
 use std::collections::BTreeMap;
@@ -233,12 +237,18 @@ fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
     assert!(mean_groups >= 3);
 }
 
+fn events_wanted() -> usize {
+    let requested = std::env::var("QUORATE_EVENTS");
+    requested
+        .map_or(0, |n| n.parse().expect("QUORATE_EVENTS is a number"))
+        .max(EVENTS)
+}
+
 /// Runs seeds on the clusters that `make` returns. Returns the mean number of groups with which they have ended.
 fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
-    let requested = std::env::var("QUORATE_EVENTS");
-    let events = requested.map_or(EVENTS, |n| n.parse().expect("QUORATE_EVENTS is a number"));
+    let events = events_wanted();
     let (mut seed, mut groups, mut statuses) = (0, 0, BTreeMap::new());
-    while statuses.values().sum::<usize>() < events.max(EVENTS) {
+    while statuses.values().sum::<usize>() < events {
         let pair = Pair::run(seed, make(seed), statuses);
         (seed, groups, statuses) = (
             seed + 1,

@@ -39,3 +39,4 @@ mod server;
 #[path = "../../tools/tests/skipping.rs"]
 mod skipping;
 mod slow_reads;
+mod test_ledger;

@@ -373,6 +373,7 @@ impl Endpoint {
                     self.close(id, Refusal::UnknownNode(node));
                 }
             }
+            PeerChange::Readmit(node) => self.demands.removed.retain(|one| *one != node),
             PeerChange::Require(level) => {
                 self.demands.level = level;
                 let (min, max) = levels_from(level);

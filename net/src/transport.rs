@@ -133,6 +133,8 @@ pub enum PeerChange {
         /// If this is true, the core dials no peer until it has reached itself at this address.
         is_required: bool,
     },
+    /// Accepts the node with this id again after [`Self::Refuse`].
+    Readmit(u32),
 }
 
 /// The result of [`PeerChange::CheckOwnAddress`].

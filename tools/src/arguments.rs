@@ -73,7 +73,7 @@ pub(crate) struct Cli {
 /// The subcommands, in the order in which the help lists them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Run a sample bank on three temporary nodes, to try the API and kill nodes
+    /// Run a sample bank on three temporary nodes, or an empty ledger for tests
     Demo(demo::Arguments),
     /// Benchmark a temporary or a running cluster, and verify the result
     Bench(Box<bench::Arguments>),
@@ -117,7 +117,7 @@ pub(crate) enum Verb {
     Payments(payments::Arguments),
     /// Examine data folders, log entries and running nodes
     Debug(debug::Arguments),
-    /// Create, renew, revoke and list TLS certificates
+    /// Create, renew, revoke and list TLS certificates, and make tokens
     Cert(cert::Arguments),
     /// Create, rotate and check the keys for encryption at rest
     Keys(keys::Arguments),

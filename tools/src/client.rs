@@ -153,6 +153,15 @@ impl<'a> Ledger<'a> {
         let results = call(&self.client).and_then(|pending| pending.wait_for(self.timeout));
         results.map_err(|error| failure(self.nodes, &error))
     }
+
+    /// Waits for a read that takes several calls.
+    pub(crate) fn read<T>(
+        &self,
+        work: impl AsyncFnOnce(&LedgerClient) -> Result<T, LedgerClientError>,
+    ) -> Result<T, Failure> {
+        api::books::wait_for(self.timeout, work(&self.client))
+            .map_err(|error| failure(self.nodes, &error))
+    }
 }
 
 /// Warns of each id that occurs in several ledgers. `records` yields pairs of id and ledger.
@@ -181,6 +190,10 @@ pub(crate) fn fresh_id(number: u128) -> u128 {
 fn failure(nodes: &Nodes, error: &LedgerClientError) -> Failure {
     let entry = match error {
         LedgerClientError::Busy => &cluster::BUSY,
+        LedgerClientError::TooMuch => &crate::catalogue::usage::COMMAND_LINE,
+        LedgerClientError::Refused(net::tigerbeetle::message::Reason::InvalidOperation) => {
+            &cluster::NOT_UPGRADED
+        }
         LedgerClientError::NoNode(Some(cause)) if is_forbidden(cause) => {
             &cluster::CERTIFICATE_REFUSED
         }

@@ -25,6 +25,8 @@ pub(crate) enum Cell {
     Time(String),
     /// One line of text that a user has written, or that quotes one.
     Text(String),
+    /// An amount with a decimal point.
+    Decimal(String),
 }
 
 impl Cell {
@@ -42,7 +44,10 @@ impl Cell {
     }
 
     const fn is_number(&self) -> bool {
-        matches!(self, Self::Number(_) | Self::Difference(..))
+        matches!(
+            self,
+            Self::Number(_) | Self::Difference(..) | Self::Decimal(_)
+        )
     }
 
     /// Formats the cell for CSV. An apostrophe precedes a number that a spreadsheet would round, and a
@@ -75,7 +80,7 @@ impl Display for Cell {
             Self::Flags(all, bits) => {
                 f.write_str(&Vec::from_iter(flag_names(all, *bits)).join(" "))
             }
-            Self::Time(text) | Self::Text(text) => f.write_str(text),
+            Self::Time(text) | Self::Text(text) | Self::Decimal(text) => f.write_str(text),
         }
     }
 }
@@ -94,16 +99,16 @@ impl Serialize for Cell {
 /// Rows of cells under named columns. In JSON it is a list of objects.
 #[derive(Debug)]
 pub(crate) struct Table {
-    columns: &'static [&'static str],
+    columns: Vec<&'static str>,
     /// The number of leading columns that the text shows. JSON and CSV have all.
     shown: usize,
     cells: Vec<Cell>,
 }
 
 impl Table {
-    pub(crate) const fn new(columns: &'static [&'static str]) -> Self {
+    pub(crate) fn new(columns: &'static [&'static str]) -> Self {
         Self {
-            columns,
+            columns: columns.to_vec(),
             shown: columns.len(),
             cells: Vec::new(),
         }
@@ -118,6 +123,42 @@ impl Table {
     pub(crate) fn push<const N: usize>(&mut self, row: [Cell; N]) {
         assert_eq!(N, self.columns.len(), "a row has a cell for each column");
         self.cells.extend(row);
+    }
+
+    /// Adds columns after the last one that text shows. `rows` must have an element for each row.
+    pub(crate) fn add_columns<const N: usize>(
+        &mut self,
+        names: [&'static str; N],
+        rows: impl IntoIterator<Item = [Cell; N]>,
+    ) {
+        let widened = self
+            .rows()
+            .zip(rows)
+            .flat_map(|(row, new)| [&row[..self.shown], &new, &row[self.shown..]].concat());
+        self.cells = widened.collect();
+        self.columns.splice(self.shown..self.shown, names);
+        self.shown += N;
+    }
+
+    /// Writes the numbers in these columns as decimals. `scale_of` gets the row's ledger, if the table has that column.
+    pub(crate) fn use_decimals<E>(
+        &mut self,
+        names: &[&str],
+        scale_of: impl Fn(Option<u32>) -> Result<u8, E>,
+    ) -> Result<(), E> {
+        for row in self.cells.chunks_mut(self.columns.len()) {
+            let ledger = self.columns.iter().position(|name| *name == "ledger");
+            let scale = scale_of(ledger.and_then(|at| row[at].to_string().parse().ok()))?;
+            for (_, cell) in self
+                .columns
+                .iter()
+                .zip(row)
+                .filter(|(name, cell)| names.contains(name) && cell.is_number())
+            {
+                *cell = Cell::Decimal(tables::notation::to_decimal(&cell.to_string(), scale));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -147,9 +188,12 @@ impl Table {
         };
         let (layouts, mut text) = (Vec::from_iter((0..self.shown).map(layout)), String::new());
         let header = Vec::from_iter(self.columns.iter().map(|name| name.replace('_', " ")));
-        let rows = self
-            .rows()
-            .map(|row| Vec::from_iter(row.iter().map(Cell::to_string)));
+        let rows = self.rows().map(|row| {
+            Vec::from_iter(
+                row.iter()
+                    .map(|cell| admin::words::printable(&cell.to_string())),
+            )
+        });
         for row in [header].into_iter().chain(rows) {
             for (cell, &(width, is_number)) in row.iter().zip(&layouts) {
                 _ = match is_number {
@@ -173,7 +217,7 @@ impl Table {
 }
 
 /// A row with the names of its columns.
-struct Row<'a>(&'static [&'static str], &'a [Cell]);
+struct Row<'a>(&'a [&'static str], &'a [Cell]);
 
 impl Serialize for Row<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -183,7 +227,7 @@ impl Serialize for Row<'_> {
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.rows().map(|row| Row(self.columns, row)))
+        serializer.collect_seq(self.rows().map(|row| Row(&self.columns, row)))
     }
 }
 

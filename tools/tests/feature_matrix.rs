@@ -10,6 +10,7 @@
 #![expect(clippy::print_stderr, reason = "a failure needs the steps before it")]
 
 mod deployment;
+mod details;
 mod features;
 mod interfaces;
 mod model;

@@ -1,11 +1,13 @@
 //! Tests the HTTP API on real nodes: its operations, its errors, its limits and its stream.
 
 pub(crate) mod client;
+mod details;
 mod duplicates;
 mod lists;
 mod outages;
 mod regions;
 pub(crate) mod roles;
+mod tokens;
 mod waiting;
 
 use std::process::Stdio;

@@ -440,6 +440,10 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     north.create_accounts(&[account(PAYER, 2)]);
     bank[THIRD].signal(0, Signal::STOP);
     bank[US].signal(0, Signal::CONT);
+    // The regions' periodic reports wait in that socket too, so its bytes alone may come too early.
+    until("the payee has reserved", || {
+        bank.has_open_transactions(US) == Some(true)
+    });
     let port = bank[THIRD].ports[0].peering.port();
     until("the decider is asked", || has_unread_bytes(port));
     request

@@ -296,7 +296,7 @@ pub const PROCEDURES: &[Fault] = &[
 #[derive(Clone, Copy, Debug)]
 pub struct Passed {
     /// The number of acknowledged transfers that were verified: on every node after a fault, or in
-    /// their region after a procedure.
+    /// their region after an operator's procedure, such as a restore.
     pub transfers: u64,
 }
 

@@ -26,7 +26,7 @@ use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
 use net::tigerbeetle::client::{self, Client};
 
-use self::calls::{Calls, HttpSession};
+use self::calls::{Attaching, Calls, HttpSession};
 use self::mix::{Mix, Stream};
 use self::sender::Sender;
 use crate::basics::clock::Clock;
@@ -121,6 +121,9 @@ pub struct ClientLoad {
     /// The number of requests in 100 in which one payment of the workload `bank` is refused.
     #[doc(hidden)]
     pub refusing: u8,
+    /// The bytes attached to each transfer. It needs the ledger client.
+    #[doc(hidden)]
+    pub attachment_bytes: u16,
     /// The cluster to load instead of a temporary one. Its accounts and transfers stay there for ever.
     pub existing: Option<Existing>,
     /// The first of the consecutive ledgers to use. `None` selects [`FIRST_LEDGER`].
@@ -154,10 +157,14 @@ impl ClientLoad {
             SESSIONS_MAX,
             "1 to 128 with this workload",
         )?;
+        let events_per_transfer =
+            1 + u32::from(self.attachment_bytes).div_ceil(ledger::pieces::PIECE_BYTES as u32);
         Ok(Options {
             // A request of the workload `bank` exceeds the batch size by one if it ends with a pair of
             // linked transfers.
-            batch: options.batch.min(BATCH_MAX - u32::from(self.is_bank)),
+            batch: options
+                .batch
+                .min(BATCH_MAX / events_per_transfer - u32::from(self.is_bank)),
             window: 1,
             accounts_max: options
                 .accounts_max
@@ -347,6 +354,9 @@ fn measure(
     for (number, (session, sent)) in sessions.iter().zip(&mut sent).enumerate() {
         let calls: Box<dyn Calls> = match http.iter().cycle().nth(number) {
             Some(address) => Box::new(HttpSession::connect(*address, options.settle_limit)?),
+            None if mix.attachment_bytes > 0 => {
+                Box::new(Attaching::new(session, mix.attachment_bytes))
+            }
             None => Box::new(session),
         };
         let sender = Sender {

@@ -178,12 +178,12 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
     newest.map(|newest| *manifest = newest).is_ok()
 }
 
-/// Returns false if the log of `route` has diverged from the log that a standby has applied up to the
+/// Returns false if the stored log that `route` would replay has diverged from the log that a standby has applied up to the
 /// restore point at `time`. `barriers` has the index and the time of each group's last entry in that
 /// restore point.
 ///
-/// If the store still has that restore point, its log has not diverged. Otherwise the stored log must
-/// have the entries in `barriers`. Where that part of the log is gone too, the route is accepted.
+/// If the store still has that restore point, nothing has diverged. Otherwise the stored log must
+/// have the entries in `barriers`. Where that part of the log is gone too, the result is true.
 ///
 /// # Errors
 /// Fails if the store fails.

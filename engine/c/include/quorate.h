@@ -153,6 +153,25 @@
 #define QUORATE_CREDIT_LIMIT_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNT 24u
 #define QUORATE_CREDIT_LIMIT_ACCOUNT_IS_UNLIMITED 1004u
 
+// The values of `status` in the result for an event with details; see docs/statuses.md.
+#define QUORATE_DETAIL_DETAILS_NEED_UPGRADE 1015u
+#define QUORATE_DETAIL_MALFORMED_DETAILS 1016u
+#define QUORATE_DETAIL_EXISTS_WITH_DIFFERENT_ATTACHMENT 1010u
+#define QUORATE_DETAIL_EXISTS_WITH_DIFFERENT_VALUE_DATE 1011u
+#define QUORATE_DETAIL_DEBIT_ACCOUNT_CHANGED 1012u
+#define QUORATE_DETAIL_CREDIT_ACCOUNT_CHANGED 1013u
+#define QUORATE_DETAIL_ATTACHMENT_MUST_NOT_LEAVE_REGION 1014u
+
+// The values of `status` in the result for a replaced attachment or a defined ledger; see docs/statuses.md.
+#define QUORATE_PUT_CREATED 4294967295u
+#define QUORATE_PUT_MALFORMED_DETAILS 1016u
+#define QUORATE_PUT_FORBIDDEN 1017u
+#define QUORATE_PUT_ACCOUNT_NOT_FOUND 21u
+#define QUORATE_PUT_EXISTS 46u
+#define QUORATE_PUT_EXISTS_WITH_DIFFERENT_ATTACHMENT 1010u
+#define QUORATE_PUT_SCALE_MUST_NOT_CHANGE 1018u
+#define QUORATE_PUT_FULL 1002u
+
 // The outcome of a call.
 typedef enum {
   // The cluster has answered. The status of each record is in that record's result.
@@ -341,6 +360,50 @@ typedef struct {
   QuorateU128 amount_min;
   QuorateU128 amount_max;
 } QuorateTransferFilter;
+
+// The details of a new transfer or account. Zeros mean "none", and an account can have only the attachment.
+typedef struct {
+  // Up to 4,096 bytes of the application.
+  const uint8_t *attachment;
+  // The number of those bytes.
+  size_t attachment_size;
+  // The value date, in nanoseconds since the Unix epoch.
+  uint64_t value_date;
+  // The `quorate_account_version` that the debit account must have.
+  uint64_t debit_version;
+  // The `quorate_account_version` that the credit account must have.
+  uint64_t credit_version;
+} QuorateDetails;
+
+// The stored details of a transfer or an account. All fields are zero if nothing was found.
+typedef struct {
+  // The balances that a transfer has left in its debit account and in its credit account.
+  QuorateBalance balances[2];
+  // The transfer that has posted or voided a pending transfer.
+  QuorateU128 ended_by;
+  // The time at which a pending transfer has ended.
+  uint64_t ended_at;
+  // The value date.
+  uint64_t value_date;
+  // The state of a pending transfer: 1 open, 2 posted, 3 voided or 4 expired.
+  uint32_t hold;
+  // The number of bytes in `attachment`.
+  uint32_t attachment_size;
+  // The attachment.
+  uint8_t attachment[4096];
+} QuorateStoredDetails;
+
+// The definition of a ledger. Its texts are UTF-8, and end with a zero.
+typedef struct {
+  // The ledger's number.
+  uint32_t ledger;
+  // The number of decimal places, up to 38. It can never change.
+  uint8_t scale;
+  // A code such as `EUR`.
+  char currency[33];
+  // A name for people.
+  char name[201];
+} QuorateLedger;
 
 #ifdef __cplusplus
 extern "C" {
@@ -581,6 +644,109 @@ QuorateStatus quorate_with_copies(const QuorateClient *client,
 QuorateStatus quorate_with_copy_on(const QuorateClient *client,
                                    uint32_t node,
                                    QuorateClient **chosen);
+
+// Acts as `quorate_create_transfers`, with an element of `details` for each transfer.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_create_transfers_with(const QuorateClient *client,
+                                            const QuorateTransfer *transfers,
+                                            const QuorateDetails *details,
+                                            size_t count,
+                                            QuorateResult *results,
+                                            uint64_t timeout_ms);
+
+// Acts as `quorate_create_accounts`, with an element of `details` for each account.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_create_accounts_with(const QuorateClient *client,
+                                           const QuorateAccount *accounts,
+                                           const QuorateDetails *details,
+                                           size_t count,
+                                           QuorateResult *results,
+                                           uint64_t timeout_ms);
+
+// Replaces the attachment of an account in this ledger by `size` bytes. The size 0 erases it.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_replace_attachment(const QuorateClient *client,
+                                         QuorateU128 account,
+                                         uint32_t ledger,
+                                         const uint8_t *attachment,
+                                         size_t size,
+                                         QuorateResult *result,
+                                         uint64_t timeout_ms);
+
+// Writes the details of each transfer to `details`. Only `id` and `ledger` are used, and the ledger 0 matches any.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_transfer_details(const QuorateClient *client,
+                                       const QuorateTransfer *transfers,
+                                       size_t count,
+                                       QuorateStoredDetails *details,
+                                       uint64_t timeout_ms);
+
+// Writes the attachment of each account to `details`.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_account_attachments(const QuorateClient *client,
+                                          const QuorateU128 *ids,
+                                          size_t count,
+                                          QuorateStoredDetails *details,
+                                          uint64_t timeout_ms);
+
+// Acts as `quorate_account_transfers`, but selects only open pending transfers.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_open_holds(const QuorateClient *client,
+                                 const QuorateAccountFilter *filter,
+                                 QuorateTransfer *rows,
+                                 size_t capacity,
+                                 size_t *found,
+                                 uint64_t timeout_ms);
+
+// Defines a ledger, or changes its name and its currency.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_define_ledger(const QuorateClient *client,
+                                    const QuorateLedger *ledger,
+                                    QuorateResult *result,
+                                    uint64_t timeout_ms);
+
+// Writes the definition of a ledger to `definition`, or zeros if it has none.
+//
+// # Safety
+// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many
+// elements as its count says, or for one.
+QuorateStatus quorate_ledger_definition(const QuorateClient *client,
+                                        uint32_t ledger,
+                                        QuorateLedger *definition,
+                                        uint64_t timeout_ms);
+
+// Returns a hash of an account's balances, which a transfer can demand to be unchanged.
+//
+// # Safety
+// `account` is null or can be read.
+uint64_t quorate_account_version(const QuorateAccount *account);
+
+// Returns the id that a name stands for. The name is given without an `@`. Null gives 0.
+//
+// # Safety
+// `name` is null or a zero-terminated string.
+QuorateU128 quorate_id_of_name(const char *name);
 
 // Connects like `quorate_connect`, but over TLS. `certificates` is the folder that
 // `quorate cert add client NAME` created, with `cert.pem`, `key.pem` and `nodes.pem`. The client

@@ -9,6 +9,7 @@
 
 mod calls;
 pub mod choices;
+pub mod details;
 pub mod records;
 pub mod secured;
 
@@ -22,6 +23,7 @@ use ledger::status::CreateResult;
 use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::details::quorate_open_holds;
 use crate::records::{
     QuorateAccount, QuorateAccountFilter, QuorateBalance, QuorateBalanceAt, QuorateCreditLimit,
     QuorateCreditLimitFilter, QuorateMoment, QuorateQueryFilter, QuorateResult, QuorateSums,

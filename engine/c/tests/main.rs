@@ -30,7 +30,9 @@ const HERE: &str = env!("CARGO_MANIFEST_DIR");
 fn constants() -> String {
     use ledger::account::AccountFlags;
     use ledger::filter::{AccountFilter, QueryFilter};
-    use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
+    use ledger::status::{
+        CreateAccountStatus, CreateTransferStatus, CreditLimitStatus, DetailStatus, PutStatus,
+    };
     use ledger::transfer::TransferFlags;
 
     let mut text = String::new();
@@ -63,6 +65,8 @@ fn constants() -> String {
     statuses!("an account" "QUORATE_ACCOUNT" CreateAccountStatus);
     statuses!("a transfer" "QUORATE_TRANSFER" CreateTransferStatus);
     statuses!("a credit limit" "QUORATE_CREDIT_LIMIT" CreditLimitStatus);
+    statuses!("an event with details" "QUORATE_DETAIL" DetailStatus);
+    statuses!("a replaced attachment or a defined ledger" "QUORATE_PUT" PutStatus);
     text.trim_end().to_owned()
 }
 
@@ -224,11 +228,14 @@ fn a_program_in_c_moves_money() {
 #[test]
 fn a_program_in_c_pays_over_two_groups_and_reads_the_past() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut program = compile("tests/books.c", folder.path());
     let (node, address) = node(folder.path(), &Security::default(), 2);
-    let run = program.arg(address.to_string()).output();
-    let run = run.expect("it can be run");
-    assert!(run.status.success(), "{run:?}");
+    for source in ["tests/books.c", "tests/details.c"] {
+        let run = compile(source, folder.path())
+            .arg(address.to_string())
+            .output();
+        let run = run.expect("it can be run");
+        assert!(run.status.success(), "{run:?}");
+    }
     node.stop().expect("it stops in order");
 }
 

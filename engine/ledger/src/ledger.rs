@@ -65,6 +65,7 @@ use crate::records::credit_limit::CreditLimit;
 use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
 use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces::is_piece;
 use crate::records::status::CreateResult;
 use crate::records::transaction::{Answer, Context, Reserve, State, addresses_a_gate};
 use crate::records::transfer::Transfer;
@@ -309,12 +310,11 @@ impl Ledger {
         let (start, time) = (reply.len(), after(request, command.time));
         match request {
             Write::Pulse(()) => _ = self.begin(time),
-            Write::CreateAccounts(events) => {
+            Write::CreateAccounts(events) => self.create_accounts(events, time, reply),
+            Write::PutAttachments(events) => {
                 let times = self.begin(time);
-                let mut creation = AccountCreation::new(&mut self.books, &mut self.digest);
-                batch::run(&mut creation, events, times, reply);
                 self.books
-                    .end_waits(events.iter().map(|one| one.id.get()), times.first);
+                    .put_attachments(&mut self.digest, events, times, reply);
                 self.took(times, events.len());
             }
             Write::CreateTransfers(events) => self.create_transfers(events, time, reply),
@@ -396,6 +396,7 @@ impl Ledger {
             )) if !self.books.features.rules => {}
             Ok(Request::Write(Write::ProposeReassignment(_) | Write::Reassign(_)))
                 if !self.books.features.directory => {}
+            Ok(Request::Write(Write::PutAttachments(_))) if !self.books.features.details => {}
             Ok(Request::Write(request)) if self.has_moved(&request) => {}
             Ok(Request::Write(request)) => {
                 match caller {
@@ -409,6 +410,15 @@ impl Ledger {
             Ok(Request::Read(request)) => self.read(&request, caller, command.payload, reply),
             Err(_) => self.apply_own(command),
         }
+    }
+
+    fn create_accounts(&mut self, events: &[Account], time: u64, reply: &mut Vec<u8>) {
+        let times = self.begin(time);
+        let mut creation = AccountCreation::new(&mut self.books, &mut self.digest, events);
+        batch::run(&mut creation, events, times, reply);
+        self.books
+            .end_waits(events.iter().map(|one| one.id.get()), times.first);
+        self.took(times, events.len());
     }
 
     fn create_transfers(&mut self, events: &[Transfer], time: u64, reply: &mut Vec<u8>) {
@@ -584,7 +594,14 @@ impl Ledger {
 fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
     let is_local = |head: &Reserve| head.context().has(Context::AT_HOME);
     match request {
-        Write::Pulse(()) | Write::CreateAccounts(_) => (true, false),
+        Write::Pulse(()) => (true, false),
+        Write::CreateAccounts(events) => (
+            true,
+            events
+                .iter()
+                .any(|one| is_piece(zerocopy::transmute_ref!(one))),
+        ),
+        Write::PutAttachments(_) => (features.details, true),
         Write::CreateTransfers(_) => (true, true),
         Write::Resolve(resolves) if addresses_a_gate(resolves) => (features.intents, true),
         Write::Reserve(resolves) if resolves.iter().any(|(head, _)| is_local(head)) => {

@@ -45,11 +45,11 @@ pub use crate::records::mark;
 #[cfg(feature = "mutants")]
 pub use crate::records::mutants;
 pub use crate::records::{
-    account, amendment, change, credit_limit, filter, limits, payment, period, regime, selection,
-    status, transaction, transfer,
+    account, amendment, change, credit_limit, details, filter, limits, payment, period, regime,
+    selection, status, transaction, transfer,
 };
 #[doc(hidden)]
-pub use crate::records::{directory, lost_rows};
+pub use crate::records::{detail_lookup, directory, lost_rows, pieces};
 pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;

@@ -1,7 +1,8 @@
 //! The reads of the ledger. Each is a cursor that can be interrupted after every small step.
 //!
 //! - A read changes nothing, and never sees a partly executed command.
-//! - Its reply reflects the state at a single instant, however many time slices the read takes.
+//! - Its reply reflects the state at a single instant, however many time slices the read takes. The
+//!   exceptions are details and open holds, where that is true of each result.
 //! - A step takes a time that does not grow with the tables.
 
 pub(crate) mod accounts;
@@ -9,6 +10,8 @@ pub mod audit;
 pub(crate) mod changes;
 pub(crate) mod credit_limits;
 pub(crate) mod customers;
+pub(crate) mod details;
+pub(crate) mod holds;
 pub(crate) mod payments;
 pub(crate) mod periods;
 pub(crate) mod trail;

@@ -4,6 +4,10 @@
 //! wire layouts and the status names with the ledger. It rolls back a failed chain by restoring a
 //! copy of its entire state.
 
+#[allow(dead_code, reason = "only the test with several groups uses it")]
+#[path = "reference/details.rs"]
+pub(crate) mod details;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::account::{Account, AccountFlags};

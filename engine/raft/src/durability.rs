@@ -162,7 +162,8 @@ impl Waits {
         }
     }
 
-    /// Returns whether the reply may be sent. `durable` gives the durable index of each class.
+    /// Returns whether the reply may be sent. For each class of durability, `durable` gives the last
+    /// index that has the copies which that class demands.
     #[must_use]
     pub fn released(&self, durable: impl Fn(u8) -> Index) -> bool {
         self.upto

@@ -178,6 +178,7 @@ impl Policy {
                 .iter()
                 .flatten()
                 .all(|site| is_name(&site.name))
+            && self.residency.attachments_to.iter().all(Numbers::is_sound)
             && self.rules.iter().all(Rule::is_well_formed)
     }
 

@@ -7,6 +7,8 @@
 //! - Format 2 is for a policy that needs the cluster's format level 6. It has the count of the policy's
 //!   sums as a little-endian u16, then a [`Zone`] for each sum (all zeros if the sum has none), and
 //!   then the rkyv archive.
+//! - Format 3 is for a policy that lets attachments leave the region, and needs level 6 too. It has a
+//!   little-endian u32, an rkyv archive of that length with the ledgers, and the rest in format 1 or 2.
 //!
 //! A policy is encoded in format 1 whenever possible, so that signatures over that encoding stay valid.
 //! A change to the layout of any type in the rkyv archive needs a new format number, and a reader for
@@ -25,6 +27,7 @@ use crate::zone::Zone;
 
 const FORMAT: u8 = 1;
 const LEVEL_6_FORMAT: u8 = 2;
+const ATTACHMENTS_FORMAT: u8 = 3;
 
 /// The content of one version of a region's file of rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
@@ -363,8 +366,22 @@ impl Policy {
     /// Returns the policy's encoding.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
+        let Some(ledgers) = &self.residency.attachments_to else {
+            return self.encode_rest();
+        };
+        let archive = rkyv::to_bytes::<Failure>(ledgers).expect("a policy is far below 2 GiB");
+        [
+            &[ATTACHMENTS_FORMAT],
+            &(archive.len() as u32).to_le_bytes()[..],
+            &archive,
+            &self.encode_rest(),
+        ]
+        .concat()
+    }
+
+    fn encode_rest(&self) -> Vec<u8> {
         let archive = rkyv::to_bytes::<Failure>(self).expect("a policy is far below 2 GiB");
-        if !self.needs_level_6() {
+        if !self.sums().any(Sum::needs_level_6) {
             return [&[FORMAT], archive.as_slice()].concat();
         }
         let zone = |sum: &Sum| sum.calendar.zone.unwrap_or_else(Zone::new_zeroed);
@@ -375,7 +392,14 @@ impl Policy {
 
     /// Decodes a policy. Returns `None` unless it is one that passes [`Self::check`].
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut attachments_to = None;
+        if let [ATTACHMENTS_FORMAT, rest @ ..] = bytes {
+            let (length, rest) = rest.split_first_chunk()?;
+            let archive;
+            (archive, bytes) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            attachments_to = Some(rkyv::from_bytes::<Numbers, Failure>(archive).ok()?);
+        }
         let (zones, archive) = match bytes {
             [FORMAT, archive @ ..] => (&[][..], archive),
             [LEVEL_6_FORMAT, low, high, rest @ ..] => {
@@ -393,6 +417,7 @@ impl Policy {
             true => zones.len() == policy.sums().count(),
             false => bytes[0] == FORMAT,
         };
+        policy.residency.attachments_to = attachments_to;
         (has_its_format && policy.check().is_ok()).then_some(policy)
     }
 
@@ -402,11 +427,12 @@ impl Policy {
     }
 
     /// Returns whether the policy uses a feature that nodes below format level 6 cannot read: a count
-    /// of transfers, a sum by credit account, a weekly or rolling period, or a time zone.
-    #[must_use]
+    /// of transfers, a sum by credit account, a weekly or rolling period, a time zone, or attachments that
+    /// leave the region.
     #[doc(hidden)]
+    #[must_use]
     pub fn needs_level_6(&self) -> bool {
-        self.sums().any(Sum::needs_level_6)
+        self.sums().any(Sum::needs_level_6) || self.residency.attachments_to.is_some()
     }
 
     /// Appends each mark that the rules name to `marks`, the list from earlier versions, unless it

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
+use crate::numbers::Numbers;
+
 /// The sites and object stores that may hold a region's data. A list that is `None` permits all of
 /// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
@@ -17,6 +19,9 @@ pub struct Residency {
     pub stores: Option<Vec<String>>,
     /// True if every node must encrypt its disk.
     pub is_encrypted: bool,
+    /// The ledgers of other regions whose transfers may take an attachment along. `None` permits none.
+    #[rkyv(with = rkyv::with::Skip)]
+    pub attachments_to: Option<Numbers>,
 }
 
 /// A permitted site.

@@ -7,6 +7,9 @@
 //! - A reading is one vDSO call (about 25 ns), and needs no system call on hardware with a usable
 //!   counter.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use raft::ids::Time;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
@@ -38,6 +41,43 @@ impl shard::clock::Clock for SystemClock {
 
     fn wall(&self) -> u64 {
         Self::wall(*self)
+    }
+}
+
+/// The clocks by which a node's ledgers go. They are the system's, unless a [`crate::TestLedger`] has advanced the wall clock.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct NodeClock {
+    pub(crate) of_test: Option<Arc<TestClock>>,
+}
+
+/// What a test ledger shares with its only core.
+#[derive(Debug, Default)]
+pub(crate) struct TestClock {
+    pub(crate) lead_ns: AtomicU64,
+    /// The next time at which a ledger has something to do, such as an expiry.
+    pub(crate) next_due: AtomicU64,
+}
+
+impl NodeClock {
+    /// Returns the nanoseconds since the Unix epoch.
+    #[must_use]
+    pub fn wall(&self) -> u64 {
+        let lead = self
+            .of_test
+            .as_ref()
+            .map_or(0, |clock| clock.lead_ns.load(Ordering::Relaxed));
+        SystemClock.wall().saturating_add(lead)
+    }
+}
+
+impl shard::clock::Clock for NodeClock {
+    fn now(&self) -> Time {
+        SystemClock.now()
+    }
+
+    fn wall(&self) -> u64 {
+        Self::wall(self)
     }
 }
 

@@ -9,6 +9,7 @@ use raft::state_machine::StateMachine;
 use wal::archive::folder::ArchiveThread;
 
 use crate::config::archive::OldHistoryOptions;
+use crate::config::clock::NodeClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::{Limits, Options};
@@ -48,6 +49,11 @@ pub struct NodeBuilder {
     /// The request latencies at the gateway and the HTTP API. Like the HTTP API itself, they outlast a
     /// restart of the node.
     pub(crate) front_ends: FrontEnds,
+    pub(crate) clock: NodeClock,
+}
+
+fn failed(source: std::io::Error) -> EngineError {
+    EngineError::Start { core: 0, source }
 }
 
 impl NodeBuilder {
@@ -119,7 +125,6 @@ impl NodeBuilder {
         let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
-        let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let (notices, skipped_splits) = (writer.notices(), Arc::default());
         // Helper threads start here, because a thread spawned by a core would inherit that core's CPU affinity.
@@ -176,6 +181,7 @@ impl NodeBuilder {
             newest_time: Arc::clone(&newest_time),
             skipped_splits: Arc::clone(&skipped_splits),
             gateway: Arc::clone(&counters),
+            clock: all.clock.clone(),
             backup: all.backup.clone(),
         })?;
         node.expected_store = offload_threads.first().map(OffloadThread::expectation);

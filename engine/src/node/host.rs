@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use ledger::instruction::operation::{CLOSE_TIME, MARK_MOMENT};
@@ -17,7 +17,7 @@ use shard::setup::Setup;
 use shard::shard::{NextTurn, SetAside, Shard};
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 
-use crate::config::clock::SystemClock;
+use crate::config::clock::{NodeClock, SystemClock};
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::origin::Origin;
@@ -96,11 +96,13 @@ pub(crate) struct Host<M> {
     pub(crate) gateway: Arc<Counters>,
     /// The state of the backup. A stopping core waits for the backup's final restore point.
     pub(crate) backup: Option<BackupAge>,
+    pub(crate) clock: NodeClock,
 }
 
 /// A core's shard, together with the receivers of its notices and reports.
 struct Hosted<M> {
     shard: Box<CoreShard<M>>,
+    clock: NodeClock,
     reporter: Option<Reporter>,
     core: u16,
     notices: Notices,
@@ -111,14 +113,23 @@ struct Hosted<M> {
 }
 
 impl<M: StateMachine> Turn for Hosted<M> {
-    fn turn(&mut self, clock: SystemClock) -> NextTurn {
+    fn turn(&mut self, _: SystemClock) -> NextTurn {
         if let Some(reporter) = &mut self.reporter {
             reporter.between_turns(&mut self.shard);
         }
         let (shard, lookup, notices) = (&mut *self.shard, &mut self.lookup, &self.notices);
         lookup.moved(|node, address| shard.name_found(node, address));
         wal::mapping::handler::keep();
-        let next = shard.turn(&clock);
+        let next = shard.turn(&self.clock);
+        if let Some(clock) = &self.clock.of_test {
+            let due = shard
+                .replicas()
+                .iter()
+                .filter_map(|one| Some(one.machine.due()?.0));
+            clock
+                .next_due
+                .store(due.min().unwrap_or(u64::MAX), Ordering::Release);
+        }
         if shard.lacks_keys_of().is_some() {
             return NextTurn::Stop;
         }
@@ -259,6 +270,7 @@ impl<M: StateMachine + 'static> Build for Host<M> {
             ErasedTransport(Box::new(io.transport)),
         );
         Ok(Hosted {
+            clock: self.clock.clone(),
             shard: Box::new(self.open(device, transport, &io.wake)?),
             reporter,
             core,

@@ -38,7 +38,7 @@ use crate::telemetry::notices::TARGET;
 /// Every setting has the default that it has in `quorate start`.
 #[must_use]
 pub struct ServerBuilder {
-    node: NodeBuilder,
+    pub(super) node: NodeBuilder,
     format: Option<FormatOptions>,
     memory: Memory,
     cold_every: Periods,
@@ -217,6 +217,7 @@ impl ServerBuilder {
     pub fn start(self) -> Result<Server, EngineError> {
         let (stopper, tls) = (self.stopper(), self.node.security.tls().cloned());
         let (front_ends, (started, first_start)) = (self.node.front_ends.clone(), mpsc::channel());
+        let clock = self.node.clock.clone();
         let thread = thread::Builder::new()
             .name("server".to_owned())
             .spawn(move || {
@@ -237,6 +238,7 @@ impl ServerBuilder {
             tls,
             front_ends,
             stopper,
+            clock,
             thread: Some(thread),
         })
     }

@@ -3,15 +3,20 @@
 //! new accounts of all groups.
 
 mod cursor;
+mod now;
 mod position;
 mod stream;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ledger::change::{Change, ChangesFilter};
+use ledger::detail_lookup::{DetailKey, DetailLookup};
+use ledger::details::StoredDetails;
 use ledger::directory::{Directory, Listing};
-use ledger::instruction::operation::GET_CHANGES;
-use ledger::instruction::operation::GET_DIRECTORY;
+use ledger::instruction::operation::{GET_CHANGES, GET_DIRECTORY, LOOKUP_DETAILS};
 use ledger::limits::CHANGES_MAX;
+use ledger::pieces::Subject;
 use net::request::Status;
 use raft::ids::GroupId;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
@@ -107,6 +112,45 @@ pub trait Source {
         records.map_err(|_| ClientError::Refused(Status::Malformed))
     }
 
+    /// Looks up details in one group. A group of an earlier release has none.
+    #[doc(hidden)]
+    fn details(
+        &mut self,
+        group: GroupId,
+        keys: Vec<DetailKey>,
+    ) -> Result<Vec<Option<StoredDetails>>, ClientError> {
+        let mut lookup = DetailLookup::new(keys);
+        while let Some(keys) = lookup.next_request() {
+            match self.records(group, LOOKUP_DETAILS, keys.as_bytes()) {
+                Err(error) if error.is_unknown_operation() => break,
+                parts => lookup.answered(&parts?),
+            }
+        }
+        Ok(lookup.finish())
+    }
+
+    /// Returns the attachments and value dates of those of a group's changes that have any, by the changes' numbers.
+    ///
+    /// # Errors
+    /// Fails like [`Self::query`].
+    fn details_of_changes(
+        &mut self,
+        group: GroupId,
+        changes: &[(Change, Cursor)],
+    ) -> Result<BTreeMap<u64, StoredDetails>, ClientError> {
+        let numbers = changes
+            .iter()
+            .filter(|(change, _)| change.has_details())
+            .map(|(change, _)| change.number.get());
+        let keys = numbers
+            .clone()
+            .map(|number| DetailKey::new(Subject::Change, number.into(), 0));
+        let found = numbers.zip(self.details(group, keys.collect())?);
+        Ok(found
+            .filter_map(|(number, details)| Some((number, details?)))
+            .collect())
+    }
+
     /// Acts as [`Client::changes`], but returns at most `most` changes. If `most` is below
     /// [`CHANGES_MAX`], a shorter list means that the group has no further change yet. The list leaves
     /// out the placeholder changes that only keep the numbering free of gaps.
@@ -122,13 +166,20 @@ pub trait Source {
         let mut read = |number: u64, limit: usize| {
             let mut filter = ChangesFilter::new_zeroed();
             (filter.number_min, filter.limit) = (number.into(), (limit as u32).into());
-            self.records::<Change>(group, GET_CHANGES, filter.as_bytes())
+            let mut quick = filter;
+            quick.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
+            match self.records::<Change>(group, GET_CHANGES, quick.as_bytes())? {
+                // This is also the answer of an earlier release.
+                none if none.is_empty() => self.records(group, GET_CHANGES, filter.as_bytes()),
+                page => Ok(page),
+            }
         };
         let (most, mut anchor) = (most.min(CHANGES_MAX), None);
         let (mut next, mut unverified) = (after.map_or(0, |after| after.next() - 1), after);
         let mut changes = Vec::new();
         loop {
-            let limit = CHANGES_MAX.min(most + usize::from(unverified.is_some()));
+            // The first change may be the cursor's own, or a placeholder.
+            let limit = CHANGES_MAX.min(most + 1);
             let page = read(next, limit)?;
             let mut rest = &page[..];
             if let Some(after) = unverified.take() {

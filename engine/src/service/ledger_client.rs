@@ -26,6 +26,7 @@
 mod call;
 pub mod choices;
 mod demands;
+mod details;
 #[doc(hidden)]
 pub mod dispatcher;
 mod gateways;
@@ -43,6 +44,7 @@ use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
 use ledger::instruction::operation;
 use ledger::operations::{Body, Operation};
 use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
+use ledger::pieces::Events;
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 use net::client::ClientError;
@@ -59,6 +61,7 @@ use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::call::QueuedCall;
+pub use crate::service::ledger_client::details::PendingDetails;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
 
@@ -287,6 +290,17 @@ impl LedgerClient {
         )
     }
 
+    /// Returns an account's open pending transfers that match the filter, in order of time.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn open_holds(
+        &self,
+        filter: &AccountFilter,
+    ) -> Result<Pending<Transfer>, LedgerClientError> {
+        self.submit(operation::GET_OPEN_HOLDS, std::slice::from_ref(filter))
+    }
+
     /// Returns an account's balance after each transfer that matches the filter. Only accounts with
     /// the flag `history` have results.
     ///
@@ -386,11 +400,31 @@ impl LedgerClient {
         operation: u8,
         elements: &[T],
     ) -> Result<Pending<R>, LedgerClientError> {
+        self.submit_events(
+            operation,
+            Events {
+                bytes: elements.as_bytes().to_vec(),
+                counts: Vec::new(),
+            },
+        )
+    }
+
+    /// Sends a call whose body is encoded already.
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    #[doc(hidden)]
+    pub fn submit_events<R>(
+        &self,
+        operation: u8,
+        events: Events,
+    ) -> Result<Pending<R>, LedgerClientError> {
         let shape = shape_of(operation).expect("it has a call");
-        if elements.len() > events_max(operation, shape) {
+        if events.bytes.len() / shape.event_bytes > events_max(operation, shape) {
             return Err(LedgerClientError::TooMuch);
         }
-        let (mut call, pending) = QueuedCall::new(operation, elements.as_bytes().to_vec());
+        let (mut call, pending) = QueuedCall::new(operation, events.bytes);
+        call.piece_counts = events.counts;
         (call.caller, call.read_option) = (self.caller, self.read_option);
         match Operation::find(operation).is_some_and(|row| row.writes) {
             true => self.worker.take(call)?,
@@ -435,7 +469,7 @@ fn explain(reason: Reason) -> &'static str {
         Reason::ReleaseTooLow => "this client is too old for the cluster",
         Reason::ReleaseTooHigh => "this client is too new for the cluster",
         Reason::InvalidOperation => {
-            "the operation is unknown; if the cluster runs a state machine of your own, put `engine::gateway::with_sessions` \
+            "the operation is unknown; run `quorate cluster upgrade`, or if the cluster runs a state machine of your own, put `engine::gateway::with_sessions` \
              around its ledger"
         }
         Reason::InvalidBody => "the request is invalid for its operation",

@@ -20,6 +20,7 @@
 //! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
 use ledger::instruction::operation;
+use ledger::pieces;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{
     Answer, CONCEALED, Context, MOVED, Reserve, Resolve, State, TELL, reserves, resolves,
@@ -168,6 +169,15 @@ impl Border<'_> {
             && !is_planted(Mutant::AnyIdPasses)
         {
             return Some(Reason::NotItsId(id));
+        }
+        if pieces::is_piece(event) {
+            // A condition would let the other region guess an account's balances, and hold up its payments.
+            let mut guarded = pieces::terms_of(event)
+                .into_iter()
+                .flat_map(|terms| terms.accounts);
+            return guarded
+                .find(|id| *id != 0)
+                .map(|id| Reason::NotItsAccount(id.get()));
         }
         let accounts = self.own.accounts_of.get(&from.name);
         let is_its = accounts.is_some_and(|accounts| accounts.contains(&debited));

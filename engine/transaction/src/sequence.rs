@@ -561,8 +561,9 @@ impl IntentCoordinator {
             .is_some_and(CommitAttempt::is_unrouted)
     }
 
-    /// Continues after the ledger directory was read again. Call it between two rounds, or instead of
-    /// passing the answers to a check of account ids. `groups` is the current number of groups, and
+    /// Continues after the ledger directory was read again. Call it between two rounds of requests. A round that
+    /// only checks whether account ids are free may be left unfinished for it.
+    /// `groups` is the current number of groups, and
     /// `is_settled` says that no further change of the directory is in progress.
     #[doc(hidden)]
     pub fn reroute(&mut self, later_groups: Vec<Vec<u64>>, groups: u64, is_settled: bool) {

@@ -43,7 +43,7 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, one: &[T], many: &[T]) -> Re
     }
 }
 
-/// Checks that each group has the changes that its ledgers have in a cluster of one group.
+/// Checks that every ledger has the same changes in the cluster with `many` groups as in that with `one`.
 fn same_changes(one: &Cluster, many: &Cluster) -> Result<(), String> {
     let all = one.changes(0);
     (0..many.groups.len() as u64).try_for_each(|group| {

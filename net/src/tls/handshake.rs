@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
 
 use crate::tls::credentials::{Credentials, Tally};
 use crate::tls::fault::Fault;
@@ -48,6 +49,14 @@ impl Handshake {
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config)
+    }
+
+    /// Returns the verifier for another configuration, in which a client may also come without a certificate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn optional_verifier(&self) -> Arc<dyn ClientCertVerifier> {
+        self.examiner.make_optional();
+        self.examiner.clone()
     }
 
     /// Returns the client, once rustls has completed the handshake.

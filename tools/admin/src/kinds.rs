@@ -35,6 +35,8 @@ pub(crate) fn spares_replication(what: &str) -> bool {
     matches!(
         what,
         STORE_FAILS | STORE_DAMAGED | STORES_DIFFER | BACKUP_OLD
-    ) || matches!(what, HISTORY_MISSING | HISTORY_UNCONFIRMED)
-        || concerns_other_regions(what)
+    ) || matches!(
+        what,
+        HISTORY_MISSING | HISTORY_UNCONFIRMED | API_CREDENTIALS
+    ) || concerns_other_regions(what)
 }

@@ -16,6 +16,7 @@ use crate::access::Access;
 use crate::kinds::{self, Finder};
 use crate::peers::{self, Peers};
 use crate::reading::NodeReading;
+use crate::summary::Trouble;
 use crate::systemd::Systemd;
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, printable};
@@ -119,6 +120,17 @@ impl Admin {
     pub fn change(&self, change: impl FnOnce(&mut Profile)) {
         change(&mut lock(&self.0.watch).profile);
     }
+
+    /// Shows what is wrong with the tokens or the certificate of the HTTP API, if anything is.
+    #[doc(hidden)]
+    pub fn report_api(&self, causes: &[String], is_failure: bool) {
+        let fix = "mend the named file or server, which the node reads again by itself; a restart would lose what it still has";
+        let warning = Trouble::warning(kinds::API_CREDENTIALS, causes.join("; "), fix);
+        lock(&self.0.watch).api_trouble = (!causes.is_empty()).then_some(Trouble {
+            is_failure,
+            ..warning
+        });
+    }
 }
 
 /// Takes a reading, publishes the summary, logs new events and notifies systemd. `logged` holds the
@@ -152,8 +164,10 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
         events::say(Level::Info, "snapshot.installed", text);
     }
     logged.retain(|_, seen| now.saturating_sub(*seen) < FORGOTTEN_NS);
-    let is_unlogged =
-        |what: &str| kinds::finder(what) == Finder::Watch && what != kinds::SETTINGS_NOT_TAKEN;
+    let is_unlogged = |what: &str| {
+        kinds::finder(what) == Finder::Watch
+            && ![kinds::SETTINGS_NOT_TAKEN, kinds::API_CREDENTIALS].contains(&what)
+    };
     for trouble in watch
         .troubles
         .iter()

@@ -40,6 +40,7 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
     let own = [
         (stuck, 0),
         (settings, 0),
+        (watch.api_trouble.clone(), 0),
         (no_answer(watch), delay),
         (no_leader(watch), delay + lag + 3),
         (leaders_move(watch), 0),

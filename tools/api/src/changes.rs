@@ -6,20 +6,22 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::Client;
-use engine::changes::{ChangesError, Position, Stream};
+use engine::changes::{ChangesError, Event, Position, Stream};
 use engine::clock::SystemClock;
+use engine::{Client, GroupId, LedgerClient};
 use hyper::http::request::Parts;
+
 use tokio::sync::{mpsc, oneshot};
 
 use crate::budget::Share;
-use crate::clients::{blocking, unavailable};
+use crate::caller::Caller;
+use crate::clients::{Class, blocking, caller_of, unavailable};
 use crate::decode::Parameters;
 use crate::encode;
 use crate::handler::{Handler, header};
-use crate::listener::Caller;
+use crate::presentation::Scales;
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
-use crate::records::TIMEOUT_MS_DEFAULT;
+use crate::records::{Options, TIMEOUT_MS_DEFAULT};
 use crate::response::{self, Body, Response};
 use crate::stopping::Stop;
 
@@ -31,6 +33,8 @@ const HEARTBEAT_NS: u64 = 15_000_000_000;
 const AHEAD: usize = 2_000;
 /// Buffered events are handed to the connection once they reach this size.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The time for which one page or one chunk skips the events that the filter does not select.
+const SEARCH_NS: u64 = 2_000_000_000;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
 
 pub(crate) async fn serve(
@@ -41,38 +45,88 @@ pub(crate) async fn serve(
     share: Share,
 ) -> Result<Response, Problem> {
     let after = header(request, "last-event-id").or(parameters.after.as_deref());
-    let parse = |text: &str| {
-        let refuse = |fix| UNKNOWN_CURSOR.because(format!("{} is no cursor; {fix}", quoted(text)));
-        text.parse().map_err(refuse)
-    };
-    let after: Position = after.map(parse).transpose()?.unwrap_or_default();
+    let begins_now = after == Some("now");
+
     let (groups, options) = (handler.clients.layout.groups, parameters.options);
     let (holder, stop) = (caller.holder()?, handler.stop.clone());
+    let after: Position = match (after, Arc::clone(&handler)) {
+        (Some("now"), handler) => {
+            blocking(move || {
+                handler
+                    .clients
+                    .with_groups(holder, TIMEOUT, Position::now)
+                    .map_err(problem)
+            })
+            .await?
+        }
+        _ => after.map(parse_cursor).transpose()?.unwrap_or_default(),
+    };
+    let feed = |ahead| -> Result<Feed, Problem> {
+        let stream = stream_for(&options, groups, after, ahead)?;
+        let client = handler
+            .clients
+            .plain(Class::Lookup)
+            .acting_for(caller_of(holder));
+        Ok(Feed {
+            stream,
+            options,
+            client,
+            scales: Arc::clone(&handler.scales),
+            is_behind: false,
+        })
+    };
     // When this channel closes, the thread knows that the request was dropped.
     let (begun, has_begun) = oneshot::channel();
     if !response::wants_events(&request.headers) {
         let limit = options.limit.get() as usize;
-        let stream = Stream::new(groups, after, limit).map_err(problem)?;
+        let feed = feed(limit)?;
         let until = SystemClock
             .now()
             .plus(u64::from(options.wait_ms.get()) * 1_000_000);
         let may_wait = move || SystemClock.now() < until && !begun.is_closed() && !stop.has_begun();
-        let read = move |client: &mut Client| page(client, stream, limit, may_wait);
+        let read = move |client: &mut Client| page(client, feed, limit, may_wait);
         return blocking(move || {
             let text = handler.clients.with_groups(holder, TIMEOUT, read);
-            Ok(response::json(text.map_err(problem)?, share))
+            // The credential may have ended during the wait.
+            caller.holder()?;
+            Ok(response::json(text?, share))
         })
         .await;
     }
-    let stream = Stream::new(groups, after, AHEAD).map_err(problem)?;
+    let feed = feed(AHEAD)?;
     let (chunks, events) = mpsc::channel(1);
+    if begins_now {
+        // An id without data is no event. It lets a reader that connects again go on from here.
+        drop(chunks.try_send(format!("id: {}\n\n", feed.stream.position()).into()));
+    }
     tokio::task::spawn_blocking(move || {
-        let work = |client: &mut Client| follow(client, stream, &caller, &stop, begun, &chunks);
+        let work = |client: &mut Client| follow(client, feed, &caller, &stop, begun, &chunks);
         handler.clients.with_groups(holder, TIMEOUT, work);
         drop(share);
     });
     has_begun.await.map_err(unavailable)??;
     Ok(response::events(Body::Events(events)))
+}
+
+fn parse_cursor(text: &str) -> Result<Position, Problem> {
+    text.parse()
+        .map_err(|fix| UNKNOWN_CURSOR.because(format!("{} is no cursor; {fix}", quoted(text))))
+}
+
+fn stream_for(
+    options: &Options,
+    groups: u64,
+    after: Position,
+    ahead: usize,
+) -> Result<Stream, Problem> {
+    let is_filtered = options.ledger != 0 || options.id != 0;
+    let stream =
+        Stream::new(groups, after, if is_filtered { AHEAD } else { ahead }).map_err(problem)?;
+    Ok(if options.details == 0 {
+        stream
+    } else {
+        stream.with_details()
+    })
 }
 
 fn problem(error: ChangesError) -> Problem {
@@ -82,26 +136,104 @@ fn problem(error: ChangesError) -> Problem {
     }
 }
 
+/// A stream with the filter and the presentation of its request.
+struct Feed {
+    stream: Stream,
+    options: Options,
+    client: LedgerClient,
+    scales: Arc<Scales>,
+    /// True if the last search for a selected event was interrupted before the end of the stream.
+    is_behind: bool,
+}
+
+impl Feed {
+    fn selects(&self, event: &Event) -> bool {
+        let of_account = event.account().map(|one| (one.ledger, [one.id; 2]));
+        let of_change = || {
+            event
+                .change()
+                .map(|one| (one.ledger, [one.debit_account.id, one.credit_account.id]))
+        };
+        let Options { ledger, id, .. } = self.options;
+        of_account
+            .or_else(of_change)
+            .is_some_and(|(own, accounts)| {
+                (ledger == 0 || own == ledger) && (id == 0 || accounts.contains(&id))
+            })
+    }
+
+    /// Returns the next event that the filter selects, unless the search takes until `until`.
+    fn next(
+        &mut self,
+        client: &mut Client,
+        until: u64,
+    ) -> Result<Option<(GroupId, Event)>, Problem> {
+        self.is_behind = false;
+        while !self.is_behind
+            && let Some((group, event)) = self.stream.read(client).map_err(problem)?
+        {
+            if self.selects(&event) {
+                return Ok(Some((group, event)));
+            }
+            self.is_behind = SystemClock.now().0 >= until;
+        }
+        Ok(None)
+    }
+
+    fn write(&self, out: &mut Vec<u8>, (group, event): &(GroupId, Event)) -> Result<(), Problem> {
+        let start = out.len();
+        encode::change(out, *group, event, None);
+        if !self.options.is_plain() {
+            let mut value: serde_json::Value =
+                serde_json::from_slice(&out.split_off(start)).map_err(unavailable)?;
+            if let Some(stored) = self.stream.details(*group, event) {
+                crate::details::add_stored(
+                    &mut value[if event.account().is_some() {
+                        "account"
+                    } else {
+                        "transfer"
+                    }],
+                    stored,
+                );
+            }
+            let presented = tokio::time::timeout(
+                TIMEOUT,
+                self.options.present(&self.client, &self.scales, &mut value),
+            );
+            tokio::runtime::Handle::current()
+                .block_on(presented)
+                .map_err(unavailable)??;
+            out.extend(crate::details::to_text(&value));
+        }
+        Ok(())
+    }
+}
+
 /// Returns the JSON of the next changes. If there is none, it waits while `may_wait` allows that.
 fn page(
     client: &mut Client,
-    mut stream: Stream,
+    mut feed: Feed,
     limit: usize,
     may_wait: impl Fn() -> bool,
-) -> Result<Vec<u8>, ChangesError> {
+) -> Result<Vec<u8>, Problem> {
     let (mut text, mut count) = (b"{\"changes\":[".to_vec(), 0);
+    let mut until = SystemClock.now().plus(SEARCH_NS);
     while count < limit {
-        match stream.read(client)? {
-            Some((group, event)) => {
+        match feed.next(client, until.0)? {
+            Some(event) => {
                 text.extend((count > 0).then_some(b','));
-                encode::change(&mut text, group, &event, None);
+                feed.write(&mut text, &event)?;
                 count += 1;
             }
-            None if count == 0 && may_wait() => thread::park_timeout(POLL),
+            None if count == 0 && may_wait() => {
+                thread::park_timeout(POLL);
+                until = SystemClock.now().plus(SEARCH_NS);
+            }
             None => break,
         }
     }
-    _ = writeln!(text, "],\"cursor\":\"{}\"}}", stream.position());
+    let more = if feed.is_behind { ",\"more\":true" } else { "" };
+    _ = writeln!(text, "],\"cursor\":\"{}\"{more}}}", feed.stream.position());
     Ok(text)
 }
 
@@ -109,7 +241,7 @@ fn page(
 /// to `begun` and becomes the response, and a later one becomes the last event.
 fn follow(
     client: &mut Client,
-    mut stream: Stream,
+    mut feed: Feed,
     caller: &Caller,
     stop: &Stop,
     begun: oneshot::Sender<Result<(), Problem>>,
@@ -117,7 +249,7 @@ fn follow(
 ) {
     let (mut begun, mut sent_at) = (Some(begun), SystemClock.now());
     while !chunks.is_closed() && !stop.has_begun() {
-        let read = next_chunk(client, &mut stream).map_err(problem);
+        let read = next_chunk(client, &mut feed);
         let read = read.and_then(|chunk| caller.holder().map(|_| chunk));
         // A send fails only if the reader has gone, which ends the loop.
         let chunk = match (read, begun.take()) {
@@ -130,7 +262,10 @@ fn follow(
                 chunk
             }
         };
-        let (now, has_more) = (SystemClock.now(), chunk.len() >= CHUNK_BYTES);
+        let (now, has_more) = (
+            SystemClock.now(),
+            chunk.len() >= CHUNK_BYTES || feed.is_behind,
+        );
         if !chunk.is_empty() || now.since(sent_at) >= HEARTBEAT_NS {
             let chunk = if chunk.is_empty() {
                 b":\n\n".to_vec()
@@ -146,13 +281,13 @@ fn follow(
     }
 }
 
-fn next_chunk(client: &mut Client, stream: &mut Stream) -> Result<Vec<u8>, ChangesError> {
-    let mut chunk = Vec::new();
+fn next_chunk(client: &mut Client, feed: &mut Feed) -> Result<Vec<u8>, Problem> {
+    let (mut chunk, until) = (Vec::new(), SystemClock.now().plus(SEARCH_NS));
     while chunk.len() < CHUNK_BYTES
-        && let Some((group, event)) = stream.read(client)?
+        && let Some(event) = feed.next(client, until.0)?
     {
-        _ = write!(chunk, "id: {}\ndata: ", stream.position());
-        encode::change(&mut chunk, group, &event, None);
+        _ = write!(chunk, "id: {}\ndata: ", feed.stream.position());
+        feed.write(&mut chunk, &event)?;
         chunk.extend_from_slice(b"\n\n");
     }
     Ok(chunk)

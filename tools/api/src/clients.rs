@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::addresses::place::Place;
-use engine::clock::SystemClock;
+use engine::clock::{NodeClock, SystemClock};
 use engine::gateway::route::group_of;
 use engine::ledger_client::choices::DemandError;
 use engine::monitor::front_ends::FrontEnds;
@@ -52,6 +52,7 @@ pub(crate) enum Class {
 /// All clients of a node's API.
 pub(crate) struct Clients {
     pub(crate) layout: Layout,
+    pub(crate) clock: NodeClock,
     front_ends: FrontEnds,
     tls: Option<Tls>,
     /// The clients of each class, which take turns.
@@ -123,6 +124,7 @@ impl Clients {
         let busy = server.layout().cores.div_ceil(CORES_PER_CLIENT);
         Ok(Self {
             layout: server.layout().clone(),
+            clock: server.clock(),
             tls: security.tls().cloned(),
             plain: [
                 clients(busy)?,

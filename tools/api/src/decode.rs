@@ -9,10 +9,13 @@ use std::fmt;
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor,
 };
+use serde_json::Value as Json;
 use serde_json::value::RawValue;
+use tables::notation;
 use tables::numbers::EXACT_MAX;
 use zerocopy::FromBytes;
 
+use crate::extras;
 use crate::plausible;
 use crate::problem::{MALFORMED, Problem, TOO_LARGE, quoted};
 use crate::records::{Field, FieldKind, Options, Record};
@@ -28,6 +31,17 @@ pub(crate) struct Parameters {
     /// The key or the filter of the operation, if the route has one.
     pub(crate) record: Vec<u8>,
     pub(crate) after: Option<String>,
+    /// The name that the path has in place of an id.
+    pub(crate) name: Option<String>,
+}
+
+impl Parameters {
+    /// Returns the id in the path as the request has written it, for a message.
+    pub(crate) fn named(&self, id: u128) -> String {
+        self.name
+            .as_ref()
+            .map_or_else(|| id.to_string(), |name| quoted(&format!("@{name}")))
+    }
 }
 
 /// Parses a query, and the text that the path has in place of the route's variable.
@@ -38,9 +52,16 @@ pub(crate) fn parameters(
 ) -> Result<Parameters, Problem> {
     let records = [Some(route.options()), route.parameters()];
     let mut filled = records.map(|record| vec![0; record.map_or(0, |record| record.bytes)]);
-    let fields = records.iter().enumerate();
-    let fields = fields.filter_map(|(at, record)| Some((at, (*record)?.fields)));
-    let fields = fields.flat_map(|(at, fields)| fields.iter().map(move |field| (at, field)));
+    let of_record = route
+        .parameters()
+        .into_iter()
+        .flat_map(|record| record.fields);
+    let fields = route
+        .option_fields()
+        .map(|field| (0, field))
+        .chain(of_record.map(|field| (1, field)));
+    let variable = percent_encoding::percent_decode_str(variable).decode_utf8();
+    let variable = &*variable.map_err(|_| MALFORMED.because("the path is not UTF-8"))?;
     let in_path = route.variable().map(|name| (name.into(), variable.into()));
     let in_query = url::form_urlencoded::parse(query.as_bytes());
     let (mut given, mut after) = (0_u32, None);
@@ -63,11 +84,18 @@ pub(crate) fn parameters(
         };
         let refuse = || format!("{name} is {}; give {}", quoted(&text), expected(field));
         if matches!(field.kind, FieldKind::Text) {
-            let decoded = percent_encoding::percent_decode_str(&text).decode_utf8_lossy();
-            field.set_text(&mut filled[at], &decoded);
+            field.set_text(&mut filled[at], &text);
         } else {
-            let value = of_text(field, &text).ok_or_else(|| MALFORMED.because(refuse()))?;
+            let value = match field.is_time() && notation::looks_like_date(&text) {
+                true => extras::time(&text, field.name != "timestamp_min", field.name)?.into(),
+                false => of_text(field, &text).ok_or_else(|| MALFORMED.because(refuse()))?,
+            };
             plausible::check_parameter(field.name, value)?;
+            if (field.name, value) == ("account_id", 0) {
+                return Err(crate::problem::IMPLAUSIBLE.because(
+                    "account_id: no account can have this id; use one from 1 to 2^128 - 2",
+                ));
+            }
             field.set(&mut filled[at], value);
         }
         given |= 1 << position;
@@ -84,6 +112,7 @@ pub(crate) fn parameters(
         options: Options::read_from_bytes(&options).expect("the record has its size"),
         record,
         after,
+        name: notation::name_in(variable).map(str::to_owned),
     })
 }
 
@@ -94,10 +123,15 @@ fn expected(field: &Field) -> String {
         FieldKind::Choice(names) => format!("one of {}", names.join(", ")),
         FieldKind::Flags(names) => format!("a list of names out of {}", names.join(", ")),
         FieldKind::Switch(_) => "true or false".to_owned(),
+        FieldKind::Object => "an object".to_owned(),
         _ if !field.is_wide() => format!("a whole number from {low} to {high}, without quotes"),
         kind => {
             let other = match (kind, field.bytes) {
-                (FieldKind::Amount, _) => " or \"max\"",
+                (FieldKind::Amount, _) => {
+                    " or \"max\", or with amounts=decimal a string such as \"12.50\""
+                }
+                _ if field.is_id() => ", a UUID, or @ and a name",
+                _ if field.is_time() => " or a time in ISO 8601",
                 (_, 16) => " or a UUID",
                 _ => "",
             };
@@ -116,21 +150,33 @@ fn of_text(field: &Field, text: &str) -> Option<u128> {
         (FieldKind::Switch(_), "false") => Some(0),
         (FieldKind::Switch(_) | FieldKind::Flags(_), _) => None,
         (FieldKind::Amount, "max") => Some(high),
+        (FieldKind::Choice(names), _) => {
+            Some(names.iter().position(|name| *name == text)? as u128 + 1)
+        }
         _ if is_decimal() => text.parse().ok().filter(|one| (low..=high).contains(one)),
+        _ if text.starts_with('@') && field.is_id() => notation::id_of_name(text),
         (FieldKind::Number, _) if field.bytes == 16 => tables::numbers::uuid(text),
         _ => None,
     }
 }
 
-/// Parses a JSON list of at most `most` records, and returns their bytes.
-pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Vec<u8>, Problem> {
+/// The elements of a body.
+#[derive(Debug, Default)]
+pub(crate) struct Parsed {
+    pub(crate) records: Vec<u8>,
+    /// The values that the records cannot hold as they are, each with the index of its element.
+    pub(crate) extras: Vec<(usize, &'static Field, Json)>,
+}
+
+/// Parses a JSON list of at most `most` records.
+pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Parsed, Problem> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    let (mut records, position) = (Vec::new(), Cell::new((None, None)));
+    let (mut records, position) = (Parsed::default(), Cell::new((None, None)));
     let mut parser = serde_json::Deserializer::from_slice(json);
     let visitor = List {
         record,
         most,
-        records: &mut records,
+        parsed: &mut records,
         position: &position,
     };
     let parsed = parser.deserialize_seq(visitor).and_then(|()| parser.end());
@@ -151,13 +197,33 @@ pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Vec<u8>,
     Err(MALFORMED.because(format!("{pointer}: {error}")))
 }
 
+/// Parses a body that is one JSON object.
+pub(crate) fn object(record: &Record, json: &[u8]) -> Result<Parsed, Problem> {
+    let json = document::<&RawValue>(json)?.get();
+    list(record, 1, format!("[{json}]").as_bytes()).map_err(|problem| {
+        problem
+            .kind
+            .because(problem.detail.replacen("/0", "the body", 1))
+    })
+}
+
+/// Parses a body that is one JSON object, with serde's rules.
+pub(crate) fn document<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
+    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return Err(MALFORMED.because("the body must be one object in { }"));
+    }
+    serde_json::from_slice(json)
+        .map_err(|error| MALFORMED.because(format!("the body: {:.500}", error.to_string())))
+}
+
 /// The index of the element and the name of the field that are being parsed.
 type ParsePosition = Cell<(Option<usize>, Option<&'static str>)>;
 
 struct List<'a> {
     record: &'a Record,
     most: usize,
-    records: &'a mut Vec<u8>,
+    parsed: &'a mut Parsed,
     position: &'a ParsePosition,
 }
 
@@ -179,24 +245,31 @@ impl<'de> DeserializeSeed<'de> for &mut List<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
-        let (start, record, position) = (self.records.len(), self.record, self.position);
+        let (start, record, position) = (self.parsed.records.len(), self.record, self.position);
         let index = start / record.bytes;
         position.set((Some(index), None));
         if index == self.most {
             return Err(Error::custom("too many elements"));
         }
-        self.records.resize(start + record.bytes, 0);
-        let bytes = &mut self.records[start..];
+        self.parsed.records.resize(start + record.bytes, 0);
+        let bytes = &mut self.parsed.records[start..];
         match record.bare() {
             Some(field) => field.set(bytes, Value(field).deserialize(parser)?),
-            None => parser.deserialize_map(Object(record, bytes, position))?,
+            None => {
+                parser.deserialize_map(Object(record, bytes, position, &mut self.parsed.extras))?
+            }
         }
         position.set((None, None));
         Ok(())
     }
 }
 
-struct Object<'a>(&'a Record, &'a mut [u8], &'a ParsePosition);
+struct Object<'a>(
+    &'a Record,
+    &'a mut [u8],
+    &'a ParsePosition,
+    &'a mut Vec<(usize, &'static Field, Json)>,
+);
 
 impl<'de> Visitor<'de> for Object<'_> {
     type Value = ();
@@ -206,13 +279,16 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        let (Self(record, bytes, position), mut given) = (self, 0_u32);
-        let (index, names) = (
+        let (Self(record, bytes, position, extras), mut given) = (self, 0_u32);
+        let (index, all) = (
             position.get().0,
-            record.fields.iter().map(|field| field.name),
+            record.fields.iter().chain(record.extras()),
         );
-        while let Some(at) = members.next_key_seed(OneOf(names.clone()))? {
-            let field = &record.fields[at];
+        while let Some(at) = members.next_key_seed(OneOf(all.clone().map(|field| field.name)))? {
+            let field = all.clone().nth(at).expect("it has that name");
+            let mut keep = |value: Option<Json>| {
+                extras.extend(value.map(|value| (index.unwrap_or(0), field, value)))
+            };
             position.set((index, Some(field.name)));
             if given >> at & 1 == 1 {
                 return Err(Error::custom("the field is repeated"));
@@ -223,6 +299,26 @@ impl<'de> Visitor<'de> for Object<'_> {
                     bytes,
                     members.next_value_seed(OneOf(names.iter().copied()))? as u128 + 1,
                 ),
+                FieldKind::String => {
+                    keep(members.next_value::<Option<String>>()?.map(Json::String))
+                }
+                FieldKind::Object => match members.next_value::<&RawValue>()?.get() {
+                    "null" => {}
+                    json if json.starts_with('{') => keep(Some(json.into())),
+                    json => return Err(invalid(field, json)),
+                },
+                _ if field.is_wide() => {
+                    let json = members.next_value::<&RawValue>()?.get();
+                    match wide(field, json)? {
+                        (number, text) if at < record.fields.len() => {
+                            field.set(bytes, number);
+                            keep(text);
+                        }
+                        (number, text) => {
+                            keep(text.or((json != "null").then(|| (number as u64).into())))
+                        }
+                    }
+                }
                 _ if field.default.is_some() => {
                     field.set(bytes, members.next_value_seed(OrNull(Value(field)))?)
                 }
@@ -305,13 +401,7 @@ impl<'de> DeserializeSeed<'de> for Value {
         }
         // A number is taken from its text, because a double could round it.
         let json = <&RawValue>::deserialize(parser)?.get();
-        of_json(self.0, json).ok_or_else(|| {
-            Error::custom(format!(
-                "{} is invalid; give {}",
-                quoted(json),
-                expected(self.0)
-            ))
-        })
+        of_json(self.0, json).ok_or_else(|| invalid(self.0, json))
     }
 }
 
@@ -331,6 +421,39 @@ impl<'de> Visitor<'de> for Value {
             bits |= 1 << bit;
         }
         Ok(bits)
+    }
+}
+
+fn invalid<E: Error>(field: &Field, json: &str) -> E {
+    E::custom(format!(
+        "{} is invalid; give {}",
+        quoted(json),
+        expected(field)
+    ))
+}
+
+/// Parses a field of more than 32 bits. It also returns the text if that is a decimal, a date, or the name of the element itself.
+fn wide<E: Error>(field: &Field, json: &str) -> Result<(u128, Option<Json>), E> {
+    let text = || serde_json::from_str::<String>(json).ok();
+    let is_deferred = |text: &String| match field.kind {
+        FieldKind::Amount => notation::has_decimal_point(text),
+        _ => field.is_time() && notation::looks_like_date(text),
+    };
+    match of_json(field, json) {
+        Some(id) if matches!(json.as_bytes(), [b'"', b'@' | b'\\', ..]) && field.name == "id" => {
+            Ok((id, text().map(Json::String)))
+        }
+        Some(number) => Ok((number, None)),
+        None if json == "null" && field.default.is_some() => Ok((0, None)),
+        None => Ok((
+            0,
+            Some(
+                text()
+                    .filter(is_deferred)
+                    .ok_or_else(|| invalid(field, json))?
+                    .into(),
+            ),
+        )),
     }
 }
 

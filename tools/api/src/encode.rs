@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use engine::StoredDetails;
 use engine::changes::{Event, Position};
 use engine::{Account, CreateResult, GroupId};
 use ledger::credit_limit::CreditLimit;
@@ -129,8 +130,32 @@ pub(crate) fn results(
     });
 }
 
+/// Adds details to the object with which `out` ends.
+#[doc(hidden)]
+pub fn add_details(out: &mut Vec<u8>, details: &StoredDetails) {
+    let mut members = serde_json::json!({});
+    crate::details::add_stored(&mut members, details);
+    let text = String::from_utf8(crate::details::to_text(&members)).expect("it is JSON");
+    if text != "{}" {
+        out.pop();
+        _ = write!(out, ",{}", &text[1..]);
+    }
+}
+
 /// Appends an event of the stream of changes as one JSON object, with the cursor if one is given.
 pub fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&Position>) {
+    change_with(out, group, event, None, cursor);
+}
+
+/// Acts as [`change`], and adds these details to the event's account or transfer.
+#[doc(hidden)]
+pub fn change_with(
+    out: &mut Vec<u8>,
+    group: GroupId,
+    event: &Event,
+    mut details: Option<&StoredDetails>,
+    cursor: Option<&Position>,
+) {
     let name = event.change().map_or(ACCOUNT_CREATED, type_name);
     _ = write!(out, "{{\"type\":\"{name}\",\"group\":{}", group.0);
     if event.timestamp() != 0 {
@@ -139,6 +164,9 @@ pub fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&
     let mut member = |name: &str, of: &Record, bytes: &[u8]| {
         _ = write!(out, ",\"{name}\":");
         record(out, of, bytes);
+        if let Some(details) = details.take() {
+            add_details(out, details);
+        }
     };
     match (event.account(), event.change()) {
         (Some(account), _) => member("account", &ACCOUNT, account.as_bytes()),

@@ -1,10 +1,13 @@
 //! Takes one request from its bytes to its response.
 
+mod adorning;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::Details;
 use engine::monitor::front_ends::FrontEnds;
 use engine::{Durability, GroupId, LedgerClient, LedgerClientError};
 use futures_lite::FutureExt;
@@ -14,26 +17,30 @@ use hyper::header::{
     ALLOW, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, EXPECT, HOST, HeaderValue, ORIGIN,
 };
 use hyper::http::request::Parts;
-use ledger::instruction::operation::{AMEND_ACCOUNTS, LOOKUP_TRANSFERS};
+use ledger::instruction::operation::{AMEND_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 use net::tls::name::Holder;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use transaction::mutants::{Mutant, is_planted};
 
+use self::adorning::send;
 use crate::budget::{Budget, Destination, Share};
+use crate::caller::Caller;
 use crate::changes;
 use crate::clients::{Class, Clients, blocking, call, caller_of, unavailable, unread};
 use crate::decode::{self, Parameters};
 use crate::limits::*;
-use crate::listener::Caller;
 use crate::paging::{NEXT_CURSOR, Page};
+use crate::presentation::Scales;
 use crate::problem::*;
 use crate::records::{FROM_LEADERS, Options, Record};
+use crate::resources::Resource;
 use crate::response::{self, Body, JSON, Response};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 use crate::stopping::{REQUEST_GRACE, Stop};
 use crate::timing::Timing;
-use crate::{encode, openapi, plausible, rules};
+use crate::{encode, openapi, rules};
+use crate::{extras, page};
 
 const DESCRIPTION_PATH: &str = "/openapi.json";
 
@@ -41,20 +48,22 @@ const DESCRIPTION_PATH: &str = "/openapi.json";
 pub(crate) struct Handler {
     pub(crate) clients: Clients,
     pub(crate) stop: Stop,
+    pub(crate) scales: Arc<Scales>,
     front_ends: FrontEnds,
     description: Bytes,
     reads: Arc<Budget>,
     writes: Arc<Budget>,
     slow_writes: Arc<Budget>,
+    resource_writes: Arc<Budget>,
     group_reads: Arc<Budget>,
 }
 
 /// A request whose route and parameters are valid, and which its sender may make.
-struct Admitted {
-    route: &'static Route,
-    parameters: Parameters,
-    holder: Option<Holder>,
-    deadline: Instant,
+pub(crate) struct Admitted {
+    pub(crate) route: &'static Route,
+    pub(crate) parameters: Parameters,
+    pub(crate) holder: Option<Holder>,
+    pub(crate) deadline: Instant,
 }
 
 pub(crate) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
@@ -63,19 +72,26 @@ pub(crate) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
 }
 
 impl Handler {
-    pub(crate) fn new(clients: Clients, front_ends: FrontEnds, stop: Stop) -> Self {
+    pub(crate) fn new(
+        clients: Clients,
+        front_ends: FrontEnds,
+        stop: Stop,
+        has_tokens: bool,
+    ) -> Self {
         let memory = |refusal| Budget::new(WRITE_MEMORY_BYTES_MAX, refusal);
         Self {
             clients,
             stop,
+            scales: Arc::default(),
             front_ends,
-            description: format!("{:#}\n", openapi::description()).into(),
+            description: format!("{:#}\n", openapi::description(has_tokens)).into(),
             reads: Budget::new(
                 MEMORY_BYTES_MAX,
                 "too many reads or their replies are waiting",
             ),
             writes: memory("too many writes are waiting"),
             slow_writes: memory("too many writes are waiting for other regions or for more copies"),
+            resource_writes: memory("too many transactions are waiting"),
             group_reads: Budget::new(GROUP_READS_MAX, "too many streams and audits are running"),
         }
     }
@@ -98,7 +114,8 @@ impl Handler {
             Ok(response) => response,
             Err(problem) => refuse(problem, &request, &mut body).await,
         };
-        if stop.has_begun() {
+        // An open connection would go on counting against the limit of a holder whose token is revoked.
+        if stop.has_begun() || response.status() == UNAUTHORIZED.status {
             (response.headers_mut()).insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -111,8 +128,10 @@ impl Handler {
         body: &mut Incoming,
         timing: &mut Timing,
     ) -> Result<Response, Problem> {
-        let holder = caller.holder()?;
-        refuse_web_pages(request, holder.is_some())?;
+        if let Some(file) = page::file(request) {
+            return Ok(file);
+        }
+        refuse_web_pages(request, caller.needs_credential())?;
         let path = request.uri.path();
         let method = Some(request.method.as_str()).filter(|method| *method != "HEAD");
         let method = method.unwrap_or("GET");
@@ -120,6 +139,7 @@ impl Handler {
         let Some((route, variable)) = routes.find_map(|one| Some((one, one.matches(path)?))) else {
             return self.without_route(method, path);
         };
+        let holder = caller.holder_with_new_keys().await?;
         check_rights(holder, route)?;
         let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
         let request_timeout = timeout_of(&parameters.options);
@@ -131,9 +151,25 @@ impl Handler {
         };
         timing.route = Some(route);
         let list = match &route.form {
-            Form::Write(event, _) => admitted.receive(&self.writes, event, request, body).await?,
-            Form::Lookup(key, _) => admitted.receive(&self.reads, key, request, body).await?,
-            _ => Vec::new(),
+            Form::Write(element, _) | Form::Lookup(element, _) => {
+                let budget = if route.writes() {
+                    &self.writes
+                } else {
+                    &self.reads
+                };
+                let (text, _shares) = admitted.receive(caller, budget, request, body).await?;
+                self.parse(&admitted, element, &text).await?
+            }
+            Form::Resource(resource)
+                if resource.has_body() || route.writes() && !body.is_end_stream() =>
+            {
+                let (text, _shares) = admitted
+                    .receive(caller, &self.writes, request, body)
+                    .await?;
+                timing.has_body();
+                return self.serve_resource(admitted, *resource, text).await;
+            }
+            _ => (Vec::new(), Vec::new()),
         };
         timing.has_body();
         self.execute(caller, request, admitted, list).await
@@ -145,7 +181,7 @@ impl Handler {
         caller: &Caller,
         request: &Parts,
         mut admitted: Admitted,
-        list: Vec<u8>,
+        (list, details): (Vec<u8>, Vec<Details>),
     ) -> Result<Response, Problem> {
         let (route, holder) = (admitted.route, admitted.holder);
         let request_timeout = timeout_of(&admitted.parameters.options);
@@ -153,7 +189,9 @@ impl Handler {
             Form::Write(event, statuses) if route.operation == AMEND_ACCOUNTS => {
                 blocking(move || self.amend(&admitted, event, statuses, &list)).await
             }
-            Form::Write(event, statuses) => self.write(&admitted, event, statuses, list).await,
+            Form::Write(event, statuses) => {
+                self.write(&admitted, event, statuses, list, details).await
+            }
             Form::Lookup(key, row) => {
                 let rows = list.len() / key.bytes;
                 admitted.parameters.record = list;
@@ -172,13 +210,16 @@ impl Handler {
             }
             Form::Refusals(_) | Form::Marked | Form::Totals { .. } => {
                 let share = self.group_reads.take(holder, 1)?;
-                let read =
-                    move |client: &mut _| rules::read(client, route, &admitted.parameters.record);
+                let now = self.clients.clock.wall();
+                let read = move |client: &mut _| {
+                    rules::read(client, route, &admitted.parameters.record, now)
+                };
                 let text =
                     blocking(move || self.clients.with_groups(holder, request_timeout, read))
                         .await?;
                 Ok(response::json([&text[..], b"\n"].concat(), share))
             }
+            Form::Resource(resource) => self.serve_resource(admitted, *resource, list).await,
             Form::Changes => {
                 let share = self.group_reads.take(holder, 1)?;
                 changes::serve(self, caller.clone(), request, admitted.parameters, share).await
@@ -209,18 +250,17 @@ impl Handler {
         event: &'static Record,
         statuses: &Statuses,
         events: Vec<u8>,
+        details: Vec<Details>,
     ) -> Result<Response, Problem> {
         let has_chain = || event.column("flags", &events).any(|flags| flags & 1 == 1);
         let ledgers = event.column("ledger", &events).map(|ledger| ledger as u32);
         let (mut destinations, is_remote) = self.clients.destinations(ledgers, has_chain);
         let durability = durability(&admitted.parameters.options, is_remote)?;
-        let is_slow = is_remote || durability.is_some();
-        let budget = if is_slow {
-            &self.slow_writes
-        } else {
-            &self.writes
-        };
-        let (options, rows) = (&admitted.parameters.options, events.len() / event.bytes);
+        let budget = self.budget_of_writes(is_remote || durability.is_some());
+        let (options, rows) = (
+            &admitted.parameters.options,
+            extras::event_count(&details).max(events.len() / event.bytes),
+        );
         let copies = Destination::Copies(options.copies.get(), options.copy_on.get());
         destinations.extend(durability.map(|_| copies));
         let share = budget.take_for(admitted.holder, memory_for(rows), Some(destinations))?;
@@ -235,7 +275,7 @@ impl Handler {
             .await
             .map_err(late)??;
         let client = client.acting_for(caller_of(admitted.holder));
-        let mut reply = call(&client, admitted.route.operation, &events).map_err(unsent)?;
+        let mut reply = send(&client, admitted.route.operation, &events, &details)?;
         let ((sender, answer), deadline) = (oneshot::channel(), admitted.deadline);
         tokio::spawn(async move {
             if let Ok(result) = timeout_at(deadline, &mut reply).await {
@@ -253,8 +293,20 @@ impl Handler {
         let results = result.map_err(failed_write)?;
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
+        if !options.is_plain() {
+            text = self.adorn_results(admitted, &events, &text).await?;
+        }
         text.push(b'\n');
         Ok(response::json(text, share))
+    }
+
+    /// Returns the budget for writes that wait for other regions or for more copies, or that for all others.
+    pub(crate) const fn budget_of_writes(&self, is_slow: bool) -> &Arc<Budget> {
+        if is_slow {
+            &self.slow_writes
+        } else {
+            &self.writes
+        }
     }
 
     /// Sends amendments of accounts, and blocks meanwhile.
@@ -279,6 +331,41 @@ impl Handler {
         Ok(response::json(text, share))
     }
 
+    /// Returns the client for a request's reads.
+    fn reader(&self, admitted: &Admitted) -> Result<LedgerClient, Problem> {
+        let route = admitted.route;
+        let class = match admitted.holder {
+            Some(Holder::Auditor(_)) => Class::Audit,
+            _ if admitted.parameters.options.by_value_date != 0 => Class::Scan,
+            _ if matches!(
+                route.form,
+                Form::Query(..) | Form::Resource(Resource::Statement | Resource::TrialBalance)
+            ) =>
+            {
+                Class::Scan
+            }
+            _ if [LOOKUP_TRANSFERS, CREATE_TRANSFERS].contains(&route.operation) => {
+                Class::TransferLookup
+            }
+            _ => Class::Lookup,
+        };
+        if matches!(route.form, Form::Write(..) | Form::Resource(_)) {
+            return Ok(self
+                .clients
+                .plain(class)
+                .acting_for(caller_of(admitted.holder)));
+        }
+        let client = match admitted.parameters.options.max_staleness_ms.get() {
+            FROM_LEADERS => self.clients.plain(class),
+            ms => self.clients.fresh(class, ms)?,
+        };
+        let client = client.acting_for(caller_of(admitted.holder));
+        Ok(match admitted.parameters.options.ledger.get() {
+            0 => client.with_duplicates(),
+            ledger => client.reading_group_of(ledger),
+        })
+    }
+
     /// Executes a lookup or a query that returns at most `rows` rows.
     async fn read(
         &self,
@@ -288,34 +375,33 @@ impl Handler {
         page: Option<Page>,
     ) -> Result<Response, Problem> {
         let (route, share) = (admitted.route, admitted.reserve(&self.reads, rows)?);
-        let class = match admitted.holder {
-            Some(Holder::Auditor(_)) => Class::Audit,
-            _ if matches!(route.form, Form::Query(..)) => Class::Scan,
-            _ if route.operation == LOOKUP_TRANSFERS => Class::TransferLookup,
-            _ => Class::Lookup,
-        };
-        let client = match admitted.parameters.options.max_staleness_ms.get() {
-            FROM_LEADERS => self.clients.plain(class),
-            ms => self.clients.fresh(class, ms)?,
-        };
-        let client = client.acting_for(caller_of(admitted.holder));
-        let client = match admitted.parameters.options.ledger.get() {
-            0 => client.with_duplicates(),
-            ledger => client.reading_group_of(ledger),
-        };
+        let client = self.reader(admitted)?;
         let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
-        let found = found.map_err(unavailable)?;
+        let mut found = found.map_err(unavailable)?;
+        if admitted.parameters.options.by_value_date != 0 {
+            admitted
+                .in_time(adorning::by_value_date(
+                    &client,
+                    admitted,
+                    &mut found,
+                    self.clients.clock.wall(),
+                ))
+                .await?;
+        }
         if let Form::Get(key, _) = route.form
             && found.is_empty()
         {
-            let id = key.fields[0].get(&admitted.parameters.record);
+            let id = admitted
+                .parameters
+                .named(key.fields[0].get(&admitted.parameters.record));
             let cause = format!("nothing has the id {id}, or had it at the given time");
             return Err(NOT_FOUND.because(cause));
         }
         let page = page.map(|page| page.with_splits(client.splits_max()));
         let is_long = found.len() > INLINE_ROWS_MAX * row.bytes;
-        let respond = move || {
+        let is_hold = matches!(route.form, Form::Get(..)) && adorning::is_hold(row, &found);
+        let encode = move || {
             let (rows, cursor) = page.map_or((&found[..], None), |page| page.cut(row, &found));
             let mut text = Vec::new();
             match route.form {
@@ -323,17 +409,22 @@ impl Handler {
                 Form::Lookup(..) => encode::found(&mut text, row, rows),
                 _ => encode::list(&mut text, row, rows),
             }
-            text.push(b'\n');
-            let mut response = response::json(text, share);
-            if let Some(Ok(cursor)) = cursor.map(HeaderValue::try_from) {
-                response.headers_mut().insert(NEXT_CURSOR, cursor);
-            }
-            Ok(response)
+            Ok((text, cursor))
         };
-        match is_long {
-            true => blocking(respond).await,
-            false => respond(),
+        let (mut text, cursor) = if is_long {
+            blocking(encode).await?
+        } else {
+            encode()?
+        };
+        if is_hold || !admitted.parameters.options.is_plain() {
+            text = self.adorn_rows(admitted, client, row, text).await?;
         }
+        text.push(b'\n');
+        let mut response = response::json(text, share);
+        if let Some(Ok(cursor)) = cursor.map(HeaderValue::try_from) {
+            response.headers_mut().insert(NEXT_CURSOR, cursor);
+        }
+        Ok(response)
     }
 
     /// Executes a read of one group, and blocks meanwhile.
@@ -376,23 +467,36 @@ impl Handler {
     }
 }
 
-const fn memory_for(rows: usize) -> usize {
+pub(crate) const fn memory_for(rows: usize) -> usize {
     REQUEST_BYTES + rows * ROW_BYTES
 }
 
 impl Admitted {
     fn reserve(&self, budget: &Arc<Budget>, rows: usize) -> Result<Share, Problem> {
-        budget.take(self.holder, memory_for(rows))
+        let weight = if self.parameters.options.details == 0 {
+            1
+        } else {
+            DETAILED_ROW_WEIGHT
+        };
+        budget.take(self.holder, memory_for(weight * rows))
     }
 
-    /// Reads the body, and parses it as a list of records.
+    /// Fails if some reads do not end before the request's deadline.
+    async fn in_time<T>(
+        &self,
+        reads: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        timeout_at(self.deadline, reads).await.map_err(late)?
+    }
+
+    /// Reads the body, and returns it with the shares of its memory.
     async fn receive(
         &self,
+        caller: &Caller,
         budget: &Arc<Budget>,
-        element: &Record,
         request: &Parts,
         body: &mut Incoming,
-    ) -> Result<Vec<u8>, Problem> {
+    ) -> Result<(Vec<u8>, Vec<Share>), Problem> {
         check_declaration(request)?;
         let too_large = || {
             let most = BODY_BYTES_MAX >> 20;
@@ -423,11 +527,12 @@ impl Admitted {
         let seconds = ARRIVAL_TIME.as_secs();
         let late = |_| BODY_LATE.because(format!("send the body within {seconds} s"));
         timeout(ARRIVAL_TIME, read).await.map_err(late)??;
+        // The credential may have ended while the body arrived.
+        caller.holder()?;
         if text.starts_with(&[0x1f, 0x8b]) {
             return Err(compressed("gzip"));
         }
-        let records = decode::list(element, self.route.elements_max(), &text)?;
-        plausible::check_list(element, &records).map(|()| records)
+        Ok((text, shares))
     }
 }
 
@@ -440,7 +545,7 @@ pub(crate) async fn discard(body: &mut Incoming) {
 }
 
 /// Returns the response to a request that has failed.
-async fn refuse(problem: Problem, request: &Parts, body: &mut Incoming) -> Response {
+pub(crate) async fn refuse(problem: Problem, request: &Parts, body: &mut Incoming) -> Response {
     if *problem.kind != BODY_LATE && !request.headers.contains_key(EXPECT) {
         discard(body).await;
     }
@@ -536,7 +641,7 @@ fn late(_: tokio::time::error::Elapsed) -> Problem {
     unavailable("the cluster has not answered in time")
 }
 
-fn unsent(error: LedgerClientError) -> Problem {
+pub(crate) fn unsent(error: LedgerClientError) -> Problem {
     match error {
         LedgerClientError::Busy => BUSY.because(error.to_string()),
         LedgerClientError::TooMuch => TOO_LARGE.because(error.to_string()),
@@ -552,16 +657,17 @@ fn check_rights(holder: Option<Holder>, route: &Route) -> Result<(), Problem> {
     match holder.filter(|holder| !is_allowed(holder)) {
         None => Ok(()),
         Some(holder) => Err(FORBIDDEN.because(format!(
-            "{holder} may not call {}; writes need a client's certificate, and reads an auditor's or, except for refusals, a client's",
+            "{holder} may not call {}; writes need a client's certificate or token, and reads an auditor's or, except for refusals, a client's",
             route.name
         ))),
     }
 }
 
 /// Refuses the requests that a web page makes through its visitor's browser, which can reach the
-/// loopback and may have a certificate.
-fn refuse_web_pages(request: &Parts, has_tls: bool) -> Result<(), Problem> {
-    let is_of_a_page = header(request, "sec-fetch-site").is_some_and(|site| site != "none");
+/// loopback and may have a certificate. Only the API's own page may read.
+pub(crate) fn refuse_web_pages(request: &Parts, needs_credential: bool) -> Result<(), Problem> {
+    let is_of_a_page = header(request, "sec-fetch-site")
+        .is_some_and(|site| site != "none" && (site != "same-origin" || request.method != "GET"));
     if is_of_a_page || request.headers.contains_key(ORIGIN) {
         return Err(FORBIDDEN.because("a web page may not use this API; call it from a server"));
     }
@@ -572,7 +678,7 @@ fn refuse_web_pages(request: &Parts, has_tls: bool) -> Result<(), Problem> {
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'));
     let name = name.map_or(host, |(name, _)| name).trim_matches(['[', ']']);
-    match has_tls || !name.contains('.') || name.parse::<IpAddr>().is_ok() {
+    match needs_credential || !name.contains('.') || name.parse::<IpAddr>().is_ok() {
         true => Ok(()),
         false => Err(FORBIDDEN.because(format!(
             "the host {} is refused without TLS; use localhost or an IP address, and let a proxy send  Host: localhost",

@@ -2,12 +2,22 @@
 //!
 //! ```text
 //! listener   spreads connections over the threads, and checks their certificates
+//! caller     finds out who has sent a request
+//! tokens     verifies bearer tokens, and follows their file and the identity provider's keys
+//! testing    resets a test ledger, and advances its clock
 //! handler    takes one request from its bytes to its response
 //! changes    the stream of changes, in pages and as server-sent events
 //! paging     the cursors of lists
 //! plausible  refuses values that are valid, but cannot be meant
 //! timing     records how long each request takes
 //! stopping   lets the requests in flight end before the API stops
+//! resources  ledgers, attachments, statements and trial balances, which take several calls of the ledger
+//! transactions  chains of transfers with one key and one outcome
+//! books      the computation of statements and of balances by value date
+//! extras     the fields of a request that need more than a parser: details, decimals and dates
+//! details    adds attachments, the states of holds and balances to a reply
+//! presentation  rewrites a reply's amounts, times and ids on request
+//! page       the page for browsing the books
 //! rules      amendments of accounts, and the explanations of refusals
 //! clients    the ledger clients that join requests into batches
 //! openapi    the description, generated from the two tables below
@@ -21,25 +31,36 @@
 //! - Every error but `outcome-unknown` means that the request has changed nothing.
 //! - Memory is reserved before a body is read and before a reply is built.
 
+#[doc(hidden)]
+pub mod books;
 mod budget;
+mod caller;
 mod changes;
 mod clients;
 mod decode;
+mod details;
 pub mod encode;
+mod extras;
 pub mod fuzz;
 mod handler;
 mod limits;
 mod listener;
 mod openapi;
+mod page;
 mod paging;
 mod plausible;
+mod presentation;
 mod problem;
 mod records;
+mod resources;
 mod response;
 mod routes;
 mod rules;
 mod stopping;
+mod testing;
 mod timing;
+mod tokens;
+mod transactions;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -54,7 +75,13 @@ use crate::budget::Budget;
 use crate::clients::Clients;
 use crate::handler::Handler;
 use crate::limits::CONNECTIONS_MAX;
-use crate::stopping::Stopper;
+use crate::listener::{Port, Service};
+use crate::stopping::{Stop, Stopper};
+#[doc(hidden)]
+pub use crate::testing::TestApi;
+pub use crate::tokens::Tokens;
+#[doc(hidden)]
+pub use crate::tokens::file as token_file;
 
 /// Returns the HTTP status of a write that was sent and has ended with this error, for the simulator's
 /// checks.
@@ -84,34 +111,66 @@ impl Api {
     /// # Errors
     /// Fails if the API [may not listen](Self::may_listen) there, or if a thread cannot be started.
     pub fn start(listener: TcpListener, server: &Server, security: &Security) -> io::Result<Self> {
-        if !Self::may_listen(listener.local_addr()?, security) {
+        Self::start_with_tokens(listener, server, security, None)
+    }
+
+    /// Acts as [`Self::start`], and also accepts these tokens. Every request then needs a token or a certificate.
+    ///
+    /// # Errors
+    /// Fails like [`Self::start`]. Tokens may cross a network with TLS, or [behind a proxy](Tokens::behind_proxy).
+    pub fn start_with_tokens(
+        listener: TcpListener,
+        server: &Server,
+        security: &Security,
+        tokens: Option<Tokens>,
+    ) -> io::Result<Self> {
+        let (clients, has_tokens) = (Clients::new(server, security)?, tokens.is_some());
+        let service = |stop| {
+            Service::Node(Arc::new(Handler::new(
+                clients,
+                server.front_ends(),
+                stop,
+                has_tokens,
+            )))
+        };
+        Self::serve(listener, server.layout().cores, security, tokens, service)
+    }
+
+    fn serve(
+        listener: TcpListener,
+        cores: u16,
+        security: &Security,
+        tokens: Option<Tokens>,
+        service: impl FnOnce(Stop) -> Service,
+    ) -> io::Result<Self> {
+        if !Self::may_listen(listener.local_addr()?, security)
+            && !tokens.as_ref().is_some_and(Tokens::may_cross_network)
+        {
             let cause = "without TLS, the HTTP API listens only on the loopback";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
         }
         let (stopper, stop, work) = Stopper::new();
-        let clients = Clients::new(server, security)?;
-        let handler = Arc::new(Handler::new(clients, server.front_ends(), stop.clone()));
-        let connections = Budget::new(CONNECTIONS_MAX, "too many connections are open");
+        let port = Arc::new(Port {
+            service: service(stop.clone()),
+            tls: security.tls().cloned(),
+            tokens: tokens.map(Arc::new),
+            connections: Budget::new(CONNECTIONS_MAX, "too many connections are open"),
+            stop: stop.clone(),
+        });
         let mut api = Self {
             stops: Vec::new(),
             stopper,
         };
         let (mut threads, mut first) = (Vec::new(), None);
-        for number in 0..server.layout().cores {
+        for number in 0..cores {
             let (runtime, (thread, streams)) = (api.spawn(number)?, mpsc::channel(1));
-            let (tls, handler) = (security.tls().cloned(), Arc::clone(&handler));
-            runtime.spawn(listener::receive(
-                streams,
-                tls,
-                Arc::clone(&connections),
-                handler,
-                work.clone(),
-            ));
+            runtime.spawn(listener::receive(streams, Arc::clone(&port), work.clone()));
             threads.push(thread);
             first.get_or_insert(runtime);
         }
         let runtime = first.expect("a server has a core");
         let _within = runtime.enter();
+        port.tokens.iter().for_each(Tokens::follow);
         listener.set_nonblocking(true)?;
         runtime.spawn(listener::accept(
             tokio::net::TcpListener::from_std(listener)?,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The most connections that are served at once. Each has one request at a time.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// The most connections of one thread that are in their TLS handshake or are being refused. A further one
+/// The most connections of one thread that are in their TLS handshake, lack a token or are being refused. A further one
 /// replaces the oldest, so that silent connections keep nobody out.
 pub(crate) const ARRIVALS_MAX: usize = 256;
 /// The size limit of a request's first line and headers, which may contain a long cursor.
@@ -26,6 +26,8 @@ pub(crate) const WRITE_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 pub(crate) const REQUEST_BYTES: usize = 32 << 10;
 /// The memory charged for an event or a result, which covers both its record and its JSON.
 pub(crate) const ROW_BYTES: usize = 1 << 10;
+/// The number of rows as which a row with details is charged.
+pub(crate) const DETAILED_ROW_WEIGHT: usize = 7;
 /// The most requests for changes, audits and limits that run at once. Each has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;
 

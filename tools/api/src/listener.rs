@@ -3,29 +3,32 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use engine::tls::Tls;
 use futures_lite::FutureExt;
+use hyper::HeaderMap;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net::tls::handshake::{Handshake, Peer};
-use net::tls::name::Holder;
+
 use socket2::{SockFilter, SockRef};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsAcceptor;
 
-use crate::budget::{Budget, Share};
-use crate::handler::{Handler, discard};
+use crate::budget::Budget;
+use crate::caller::{Caller, Connection};
+use crate::handler::Handler;
 use crate::limits::{ARRIVAL_TIME, ARRIVALS_MAX, HEAD_BYTES_MAX, IDLE_TIME};
-use crate::problem::{FORBIDDEN, Problem};
-use crate::response;
+use crate::problem::BUSY;
 use crate::stopping::{IDLE_GRACE, Stop, Work};
+use crate::testing::Testing;
+use crate::tokens::Tokens;
 
 /// The pause after a connection could not be accepted, for example for lack of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,19 +48,20 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// The other end of a connection, with its certificate if the node has TLS.
-#[derive(Clone, Debug)]
-pub(crate) struct Caller(Option<Arc<Mutex<Peer>>>);
+/// What answers the requests.
+#[derive(Clone)]
+pub(crate) enum Service {
+    Node(Arc<Handler>),
+    Test(Arc<Testing>),
+}
 
-impl Caller {
-    /// Returns the holder of the certificate. Fails if the certificate is revoked or expired.
-    pub(crate) fn holder(&self) -> Result<Option<Holder>, Problem> {
-        let check =
-            |peer: &Mutex<Peer>| peer.lock().unwrap_or_else(PoisonError::into_inner).check();
-        let checked = self.0.as_deref().map(check).transpose();
-        checked
-            .map_err(|error| FORBIDDEN.because(format!("{error}; connect with a new certificate")))
-    }
+/// What all connections share.
+pub(crate) struct Port {
+    pub(crate) service: Service,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) tokens: Option<Arc<Tokens>>,
+    pub(crate) connections: Arc<Budget>,
+    pub(crate) stop: Stop,
 }
 
 /// Accepts connections until the API stops, and hands them to the threads in turn.
@@ -94,9 +98,7 @@ pub(crate) async fn accept(
 /// Serves the connections that one thread gets.
 pub(crate) async fn receive(
     mut streams: mpsc::Receiver<std::net::TcpStream>,
-    tls: Option<Tls>,
-    connections: Arc<Budget>,
-    handler: Arc<Handler>,
+    port: Arc<Port>,
     work: Work,
 ) {
     // Dropping one of these senders closes a connection that has not been admitted yet.
@@ -112,16 +114,9 @@ pub(crate) async fn receive(
         }
         let (arrival, evicted) = oneshot::channel();
         arrivals.push_back(arrival);
-        let admission = admit(stream, tls.clone(), Arc::clone(&connections));
-        let (handler, work) = (Arc::clone(&handler), work.clone());
+        let (port, work) = (Arc::clone(&port), work.clone());
         tokio::spawn(async move {
-            let admission = admission.or(async { evicted.await.ok().and(None) });
-            if let Ok(Some((socket, caller, share))) =
-                tokio::time::timeout(ARRIVAL_TIME, admission).await
-            {
-                serve(socket, caller, handler).await;
-                drop(share);
-            }
+            port.run(stream, evicted).await;
             drop(work);
         });
         // Without TLS the task admits the connection at once, before a later one can replace it.
@@ -129,79 +124,116 @@ pub(crate) async fn receive(
     }
 }
 
-/// Completes the handshake and reserves a connection slot. If none is free, it answers one request
-/// with a refusal.
-async fn admit(
-    stream: TcpStream,
-    tls: Option<Tls>,
-    connections: Arc<Budget>,
-) -> Option<(Box<dyn Socket>, Caller, Share)> {
-    stream.set_nodelay(true).ok()?;
-    // The kernel then closes a connection whose reply is not read, which frees the reply's memory.
-    (SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_TIME))).ok()?;
-    let (socket, caller) = match tls {
-        None => (Box::new(stream) as Box<dyn Socket>, Caller(None)),
-        Some(tls) => secure(stream, &tls).await?,
-    };
-    let refusal = match connections.take(caller.holder().ok()?, 1) {
-        Ok(share) => return Some((socket, caller, share)),
-        Err(refusal) => refusal,
-    };
-    let refuse = |mut request: hyper::Request<Incoming>| {
-        let problem = refusal.kind.because(refusal.detail.clone());
-        async move {
-            discard(request.body_mut()).await;
-            Ok::<_, Infallible>(response::refusal(problem, request.headers()))
-        }
-    };
-    let connection = http()
-        .keep_alive(false)
-        .serve_connection(TokioIo::new(socket), service_fn(refuse));
-    connection.await.ok().and(None)
-}
+impl Port {
+    /// Serves a connection until it ends, or until a newer one replaces it before it was admitted.
+    async fn run(&self, stream: TcpStream, mut evicted: oneshot::Receiver<()>) -> Option<()> {
+        stream.set_nodelay(true).ok()?;
+        // The kernel then closes a connection whose reply is not read, which frees the reply's memory.
+        (SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_TIME))).ok()?;
+        let secured = self
+            .secure(stream)
+            .or(async { (&mut evicted).await.ok().and(None) });
+        let (socket, peer) = tokio::time::timeout(ARRIVAL_TIME, secured).await.ok()??;
+        let connection = Arc::new(Connection {
+            certificate: peer.map(Mutex::new),
+            tokens: self.tokens.clone(),
+            connections: Arc::clone(&self.connections),
+            share: Default::default(),
+            admitted: Default::default(),
+        });
+        // This admits the connection unless it needs a token.
+        let admission = Caller::new(&connection, &HeaderMap::new()).holder();
+        let keeps_alive = !admission.is_err_and(|problem| *problem.kind == BUSY);
+        let eviction = async {
+            connection
+                .admitted
+                .notified()
+                .or(async move { drop(evicted.await) })
+                .await;
+            if connection.share.get().is_some() {
+                std::future::pending::<()>().await;
+            }
+        };
+        eviction
+            .or(self.serve(socket, &connection, keeps_alive))
+            .await;
+        Some(())
+    }
 
-async fn secure(stream: TcpStream, tls: &Tls) -> Option<(Box<dyn Socket>, Caller)> {
-    let handshake = Handshake::accept(tls.credentials(), b"http/1.1").ok()?;
-    match TlsAcceptor::from(handshake.config())
-        .accept(stream)
-        .into_fallible()
-        .await
-    {
-        Ok(secured) => {
-            let peer = Arc::new(Mutex::new(handshake.succeed().ok()?));
-            Some((Box::new(secured), Caller(Some(peer))))
-        }
-        Err((_, mut stream)) => {
-            handshake.fail();
-            // Closing with unread data would reset the connection before the client reads the alert.
-            stream.shutdown().await.ok()?;
-            tokio::io::copy(&mut stream, &mut tokio::io::sink())
-                .await
-                .ok()
-                .and(None)
+    /// Completes the TLS handshake, if the port has TLS. Returns the client too if it has shown a certificate.
+    async fn secure(&self, stream: TcpStream) -> Option<(Box<dyn Socket>, Option<Peer>)> {
+        let accept = |tls: &Tls| Handshake::accept(tls.credentials(), b"http/1.1");
+        let handshake = self.tls.as_ref().map(accept).transpose().ok()?;
+        let config = match &self.tokens {
+            Some(tokens) => tokens.tls_config(handshake.as_ref()),
+            None => handshake.as_ref().map(Handshake::config),
+        };
+        let Some(config) = config else {
+            return Some((Box::new(stream), None));
+        };
+        match TlsAcceptor::from(config)
+            .accept(stream)
+            .into_fallible()
+            .await
+        {
+            Ok(secured) => {
+                let has_certificate =
+                    self.tokens.is_none() || secured.get_ref().1.peer_certificates().is_some();
+                let peer = handshake
+                    .filter(|_| has_certificate)
+                    .map(Handshake::succeed);
+                Some((Box::new(secured), peer.transpose().ok()?))
+            }
+            Err((_, mut stream)) => {
+                handshake.into_iter().for_each(Handshake::fail);
+                // Closing with unread data would reset the connection before the client reads the alert.
+                stream.shutdown().await.ok()?;
+                tokio::io::copy(&mut stream, &mut tokio::io::sink())
+                    .await
+                    .ok()
+                    .and(None)
+            }
         }
     }
-}
 
-async fn serve(socket: Box<dyn Socket>, caller: Caller, handler: Arc<Handler>) {
-    let stop = handler.stop.clone();
-    let answer = move |request| {
-        let response = Arc::clone(&handler).answer(caller.clone(), request);
-        async { Ok::<_, Infallible>(response.await) }
-    };
-    let mut connection = pin!(http().serve_connection(TokioIo::new(socket), service_fn(answer)));
-    // An error means that the client has gone or speaks no HTTP, and concerns nobody else.
-    let has_ended = async {
-        drop(connection.as_mut().await);
-        true
-    };
-    let is_due = async {
-        stop.after(IDLE_GRACE).await;
-        false
-    };
-    if !has_ended.or(is_due).await {
-        connection.as_mut().graceful_shutdown();
-        drop(connection.await);
+    async fn serve(
+        &self,
+        socket: Box<dyn Socket>,
+        connection: &Arc<Connection>,
+        keeps_alive: bool,
+    ) {
+        let (stop, service, connection) = (
+            self.stop.clone(),
+            self.service.clone(),
+            Arc::clone(connection),
+        );
+        let answer = move |request: hyper::Request<Incoming>| {
+            let (caller, service) = (Caller::new(&connection, request.headers()), service.clone());
+            async move {
+                Ok::<_, Infallible>(match service {
+                    Service::Node(handler) => handler.answer(caller, request).await,
+                    Service::Test(testing) => Box::pin(testing.answer(caller, request)).await,
+                })
+            }
+        };
+        let mut connection = pin!(
+            http()
+                .keep_alive(keeps_alive)
+                .serve_connection(TokioIo::new(socket), service_fn(answer))
+        );
+        // An error means that the client has gone or speaks no HTTP, and concerns nobody else.
+        let has_ended = async {
+            drop(connection.as_mut().await);
+            true
+        };
+        let is_due = async {
+            stop.after(IDLE_GRACE).await;
+            false
+        };
+        if !has_ended.or(is_due).await {
+            connection.as_mut().graceful_shutdown();
+            drop(connection.await);
+        }
     }
 }
 

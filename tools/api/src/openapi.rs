@@ -1,11 +1,14 @@
 //! Generates the OpenAPI 3.1 description from the tables of routes, records and problems.
 
+mod resources;
+
 use serde_json::{Map, Value, json};
 use tables::numbers::EXACT_MAX;
 
 use crate::decode::AFTER;
 use crate::encode::ACCOUNT_CREATED;
 use crate::paging::NEXT_CURSOR;
+use crate::presentation::Quantity;
 use crate::problem::{self, KINDS, TYPE_PREFIX};
 use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, FieldKind, Record, TRANSFER};
 use crate::response::{EVENTS, JSON};
@@ -30,17 +33,23 @@ enum ValueSite {
 #[derive(Default)]
 struct Schemas(Map<String, Value>);
 
-pub(crate) fn description() -> Value {
+pub(crate) fn description(has_tokens: bool) -> Value {
     let (mut schemas, mut paths) = (Schemas::default(), json!({}));
     for route in ROUTES {
         paths[route.path][route.method().to_lowercase()] = schemas.operation(route);
     }
-    json!({
+    let mut description = json!({
         "openapi": "3.1.0",
         "info": { "title": "Quorate", "version": "1", "description": INTRODUCTION },
         "paths": paths,
         "components": { "schemas": schemas.0 },
-    })
+    });
+    if has_tokens {
+        description["components"]["securitySchemes"]["token"] =
+            json!({ "type": "http", "scheme": "bearer" });
+        description["security"] = json!([{ "token": [] }]);
+    }
+    description
 }
 
 /// Returns a regular expression for the decimal numbers up to `most`.
@@ -63,6 +72,17 @@ fn digits(description: &str) -> Value {
     json!({ "type": "string", "pattern": "^[0-9]+$", "description": description })
 }
 
+/// Returns the schema of a reply's number with this name, in all forms that a request can choose.
+fn quantity(name: &str, description: &str) -> Value {
+    let pattern = match Quantity::named(name) {
+        Some(Quantity::Amount) => r"^-?[0-9]+(\.[0-9]+)?$".to_owned(),
+        Some(Quantity::Time) => "^([0-9]+|[0-9-]{10}T[0-9:.]{18}Z)$".to_owned(),
+        Some(Quantity::Id) => format!("^([0-9]+|{UUID})$"),
+        None => return digits(description),
+    };
+    json!({ "type": "string", "pattern": pattern, "description": description })
+}
+
 /// Returns the description of the cursor parameter, and adds the `Next-Cursor` header to `reply`. For
 /// the route that streams changes, it adds the media type of server-sent events in place of that
 /// header.
@@ -70,8 +90,10 @@ fn cursor(route: &Route, reply: &mut Value) -> Value {
     let schema = json!({ "type": "string" });
     let description = if matches!(route.form, Form::Changes) {
         reply["content"][EVENTS] = json!({ "schema": schema });
-        "The cursor after which to continue. Without it, the stream begins with the first change. The \
+        "The cursor after which to continue, or `now`. Without it, the stream begins with the first change. The \
          header `Last-Event-ID` overrides it."
+    } else if matches!(route.form, Form::Resource(_)) {
+        "The `cursor` of the page before, whose other parameters this request repeats."
     } else {
         let description =
             "The value of `after` for the next page. The list ends with a page that has none.";
@@ -89,8 +111,11 @@ impl Schemas {
     }
 
     fn operation(&mut self, route: &Route) -> Value {
-        let records = route.parameters().into_iter().chain([route.options()]);
-        let fields = records.flat_map(|record| record.fields);
+        let fields = route
+            .parameters()
+            .into_iter()
+            .flat_map(|record| record.fields)
+            .chain(route.option_fields());
         let mut parameters = Vec::from_iter(fields.map(|field| {
             let is_in_path = route.variable() == Some(field.name);
             json!({
@@ -110,6 +135,7 @@ impl Schemas {
             Form::Marked => self.page_of_marked(),
             Form::Totals { .. } => list(self.total_usage()),
             Form::Changes => self.page_of_changes(),
+            Form::Resource(resource) => self.reply_of(*resource),
         };
         let mut responses = self.problems(route);
         responses["200"] =
@@ -124,16 +150,29 @@ impl Schemas {
             "parameters": parameters,
             "responses": responses,
         });
-        if let Form::Write(element, _) | Form::Lookup(element, _) = route.form {
-            let mut schema = list(self.record(element, ValueSite::Request));
-            // The limit is not in the schema, because a longer list is refused as too large and not
-            // as malformed.
-            let most = route.elements_max();
-            schema["description"] = format!("A list of more than {most} elements gets 413.").into();
+        if let Some(schema) = self.body(route) {
             operation["requestBody"] =
                 json!({ "required": true, "content": { JSON: { "schema": schema } } });
         }
         operation
+    }
+
+    fn body(&mut self, route: &Route) -> Option<Value> {
+        match route.form {
+            Form::Write(element, _) | Form::Lookup(element, _) => {
+                // The limit is not in the schema, because a longer list is refused as too large and not
+                // as malformed.
+                let description = format!(
+                    "A list of more than {} elements gets 413.",
+                    route.elements_max()
+                );
+                Some(
+                    json!({ "type": "array", "items": self.record(element, ValueSite::Request), "description": description }),
+                )
+            }
+            Form::Resource(resource) => self.body_of(resource),
+            _ => None,
+        }
     }
 
     fn value(&mut self, field: &Field, site: ValueSite) -> Value {
@@ -154,7 +193,8 @@ impl Schemas {
                 None => json!({ "type": "boolean" }),
             },
             FieldKind::Choice(names) => json!({ "type": "string", "enum": names }),
-            FieldKind::Text => json!({ "type": "string" }),
+            FieldKind::Object => json!({ "type": "object" }),
+            FieldKind::Text | FieldKind::String => json!({ "type": "string" }),
             _ if !field.is_wide() => {
                 let (low, high) = (field.bounds().0 as u64, field.bounds().1 as u64);
                 let mut schema = json!({ "type": "integer", "minimum": low, "maximum": high });
@@ -165,10 +205,12 @@ impl Schemas {
                 }
                 schema
             }
-            _ if site == ValueSite::Reply => digits(field.description),
+            _ if site == ValueSite::Reply => quantity(field.name, field.description),
             kind => {
                 let (name, other) = match (kind, field.bytes) {
-                    (FieldKind::Amount, _) => ("Amount", "|max".to_owned()),
+                    (FieldKind::Amount, _) => ("Amount", r"|max|[0-9]+\.[0-9]+".to_owned()),
+                    _ if field.is_id() => ("IdOrName", format!(r"|{UUID}|@[\s\S]+")),
+                    _ if field.is_time() => ("Time", r"|[0-9]{4}-[\s\S]*".to_owned()),
                     (_, 16) => ("Number128", format!("|{UUID}")),
                     _ => ("Number64", String::new()),
                 };
@@ -188,7 +230,7 @@ impl Schemas {
             return self.value(field, site);
         }
         let (mut properties, mut required) = (json!({}), Vec::new());
-        for field in record.fields {
+        for field in record.fields.iter().chain(record.extras()) {
             let value = self.value(field, site);
             properties[field.name] = match site == ValueSite::Request && field.default.is_some() {
                 true => json!({ "anyOf": [value, { "type": "null" }] }),
@@ -206,6 +248,7 @@ impl Schemas {
                 "description": "In a lookup, the records with the same id in the ledgers of other groups, if there are any.",
             });
         }
+        self.add_details(record.name, &mut properties);
         let mut schema = object(properties, &required);
         if site == ValueSite::Request {
             schema["additionalProperties"] = false.into();
@@ -215,11 +258,12 @@ impl Schemas {
 
     fn result(&mut self, statuses: &Statuses) -> Value {
         let status = json!({ "type": "string", "enum": (statuses.all)() });
-        let properties = json!({
-            "id": digits("The id of the event."),
+        let mut properties = json!({
+            "id": quantity("id", "The id of the event."),
             "status": self.named(&statuses.name.replace("Result", "Status"), status),
-            "timestamp": digits("The event's time if it was created or exists, else that of the refusal."),
+            "timestamp": quantity("timestamp", "The event's time if it was created or exists, else that of the refusal."),
         });
+        self.add_details(statuses.name, &mut properties);
         self.named(
             statuses.name,
             object(properties, &["id", "status", "timestamp"]),
@@ -304,17 +348,18 @@ impl Schemas {
         let properties = json!({
             "type": self.named("ChangeType", json!({ "type": "string", "enum": types })),
             "group": { "type": "integer", "description": "The group in which it happened." },
-            "timestamp": digits("The time of the change. The type `id_failed` has none."),
+            "timestamp": quantity("timestamp", "The time of the change. The type `id_failed` has none."),
             "account": account,
             "transfer": self.record(&TRANSFER, ValueSite::Reply),
             "debit_account": account,
             "credit_account": account,
             "credit_limit": self.record(&CREDIT_LIMIT, ValueSite::Reply),
-            "id": digits("The id that a refused transfer has used up."),
+            "id": quantity("id", "The id that a refused transfer has used up."),
         });
         let change = self.named("Change", object(properties, &["type", "group"]));
         let properties = json!({
             "changes": { "type": "array", "items": change },
+            "more": { "type": "boolean", "description": "True if the page is short only because its filter has skipped many changes." },
             "cursor": { "type": "string", "description": "The value of `after` for the next page." },
         });
         self.named("Changes", object(properties, &["changes", "cursor"]))
@@ -333,12 +378,20 @@ impl Schemas {
         let is_possible = |kind: &&problem::ProblemKind| match **kind {
             problem::WRONG_METHOD => false,
             problem::NOT_FOUND => route.variable().is_some(),
-            problem::BODY_LATE | problem::TOO_LARGE | problem::NOT_JSON => route.method() == "POST",
+            problem::BODY_LATE | problem::TOO_LARGE | problem::NOT_JSON => {
+                matches!(route.method(), "POST" | "PUT")
+            }
             problem::UNKNOWN_CURSOR => route.has_cursor(),
             problem::IMPLAUSIBLE => matches!(
                 route.form,
-                Form::Write(..) | Form::Lookup(..) | Form::Get(..) | Form::Query(..)
+                Form::Write(..)
+                    | Form::Lookup(..)
+                    | Form::Get(..)
+                    | Form::Query(..)
+                    | Form::Changes
+                    | Form::Resource(_)
             ),
+            problem::CONFLICT => route.writes() && matches!(route.form, Form::Resource(_)),
             problem::IMPOSSIBLE | problem::OUTCOME_UNKNOWN => route.writes(),
             _ => true,
         };

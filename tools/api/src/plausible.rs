@@ -15,7 +15,7 @@ use crate::records::{NEW_TRANSFER, Record};
 const COUNTED_MAX: u64 = 10_000_000;
 const SECOND: u128 = 1_000_000_000;
 
-fn explained(fault: &Fault) -> String {
+pub(crate) fn explained(fault: &Fault) -> String {
     format!("{}; {}", fault.cause, fault.fix)
 }
 
@@ -29,11 +29,11 @@ pub(crate) fn check_parameter(name: &str, value: u128) -> Result<(), Problem> {
         ("ledger" | "code" | "user_data_128" | "user_data_64" | "user_data_32" | "amount_max" | "timestamp_max", 0) => {
             Some("the ledger takes 0 for no condition, and would select every row; leave the parameter out if that is meant".to_owned())
         }
-        ("timestamp" | "timestamp_min" | "timestamp_max", _) if value > TIMESTAMP_MAX.into() => {
+        ("timestamp" | "timestamp_min" | "timestamp_max" | "value_date", _) if value > TIMESTAMP_MAX.into() => {
             Some(format!("{value} is beyond the last timestamp, which is {TIMESTAMP_MAX}; leave the parameter out"))
         }
         ("timestamp" | "timestamp_min", _) => of_timestamp(value).as_ref().map(explained),
-        ("timestamp_max", _) => plausibility::of_timestamp(value as u64).as_ref().map(explained),
+        ("timestamp_max" | "value_date", _) => plausibility::of_timestamp(value as u64).as_ref().map(explained),
         ("interval", 1..SECOND) => {
             Some(format!("{value} nanoseconds are less than a second; a day is {}", 86_400 * SECOND))
         }

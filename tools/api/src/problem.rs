@@ -25,12 +25,14 @@ macro_rules! kinds {
 
 kinds! {
     MALFORMED BAD_REQUEST "malformed" "The request cannot be understood.";
+    UNAUTHORIZED UNAUTHORIZED "unauthorized" "The request has no valid token.";
     FORBIDDEN FORBIDDEN "forbidden" "The sender may not make this request.";
     NOT_FOUND NOT_FOUND "not-found" "There is nothing at this path.";
     WRONG_METHOD METHOD_NOT_ALLOWED "wrong-method" "The path does not support this method.";
     BODY_LATE REQUEST_TIMEOUT "body-late" "The body did not arrive in time.";
     UNKNOWN_CURSOR CONFLICT "unknown-cursor" "The ledger does not have the position of this cursor.";
     IMPOSSIBLE CONFLICT "impossible-durability" "The cluster cannot give this durability.";
+    CONFLICT CONFLICT "conflict" "The request contradicts what the ledger has stored.";
     TOO_LARGE PAYLOAD_TOO_LARGE "too-large" "The request is too large.";
     NOT_JSON UNSUPPORTED_MEDIA_TYPE "not-json" "The body is not plain JSON, or is not declared as such.";
     IMPLAUSIBLE UNPROCESSABLE_ENTITY "implausible" "A value cannot be meant as it stands.";

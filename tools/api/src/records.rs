@@ -12,7 +12,7 @@ use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
 use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use ledger::transfer::Transfer;
 use tables::fields::Event;
-use zerocopy::little_endian::{U32, U128};
+use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 use crate::limits::ROWS_MAX;
@@ -34,6 +34,9 @@ pub(crate) enum FieldKind {
     Choice(&'static [&'static str]),
     /// A text, padded with zeros. Such a field is no number, and occurs only in a request.
     Text,
+    /// A string of any length, or a JSON object. The record has no room for it, so the parser only passes it on.
+    String,
+    Object,
 }
 
 /// One field of a record, which is an unsigned little-endian number.
@@ -72,6 +75,15 @@ impl Field {
     /// Returns true if the value can have more bits than a double.
     pub(crate) const fn is_wide(&self) -> bool {
         self.bytes > 4
+    }
+
+    /// Returns whether a request may give a name in place of the value.
+    pub(crate) fn is_id(&self) -> bool {
+        self.bytes == 16 && (self.name.ends_with("id") || self.name == "user_data_128")
+    }
+
+    pub(crate) fn is_time(&self) -> bool {
+        self.name.starts_with("timestamp") || self.name == "value_date"
     }
 
     /// Returns the lowest and the highest value.
@@ -143,10 +155,21 @@ impl Record {
         })
     }
 
+    /// Returns the fields that a request may give besides the record's own.
+    pub(crate) fn extras(&self) -> &'static [Field] {
+        match self.name {
+            "NewTransfer" => EXTRAS.fields,
+            "NewTransaction" => &EXTRAS.fields[..3],
+            "NewAccount" | "NewAttachment" => &EXTRAS.fields[..2],
+            "NewLeg" => &EXTRAS.fields[3..],
+            _ => &[],
+        }
+    }
+
     /// Returns the field of a single-field record, which JSON shows as a bare value.
-    pub(crate) const fn bare(&self) -> Option<&'static Field> {
+    pub(crate) fn bare(&self) -> Option<&'static Field> {
         match self.fields {
-            [only] => Some(only),
+            [only] if self.extras().is_empty() => Some(only),
             _ => None,
         }
     }
@@ -219,6 +242,47 @@ record!(TRANSFER "Transfer" Transfer {
 pub(crate) const NEW_TRANSFER: Record = Record {
     name: "NewTransfer",
     ..TRANSFER
+};
+
+#[repr(C)]
+struct Extras {
+    description: (),
+    metadata: (),
+    value_date: U64,
+    debit_account_version: U64,
+    credit_account_version: U64,
+}
+
+record!(EXTRAS "Extras" Extras {
+    description "A text for people. Together with the name and the metadata, it may take 4,096 bytes as JSON." .being(FieldKind::String);
+    metadata "The application's own data." .being(FieldKind::Object);
+    value_date "The time from which the amount counts in statements by value date.";
+    debit_account_version "Refuse the transfer unless its debit account still has this version.";
+    credit_account_version "Refuse the transfer unless its credit account still has this version.";
+});
+
+record!(NEW_LEG "NewLeg" Transfer {
+    debit_account_id "The account that is debited. A post or a void may leave it out.";
+    credit_account_id "The account that is credited. A post or a void may leave it out.";
+    amount "The amount. A post of `max` posts all, and a void gives 0." .being(FieldKind::Amount) .required();
+    ledger "The ledger of both accounts. Without it, the ledger is looked up.";
+    code "The reason for the transfer, in the application's own numbers. It is 1 if it is left out.";
+    flags "The kind of transfer. The legs are always linked." .being(FieldKind::Flags(Transfer::FLAGS));
+    pending_id "The pending transfer that a post or a void resolves.";
+    timeout "The seconds after which a pending transfer expires, or 0 for never.";
+    user_data_128 "A value for the application's own use.";
+    user_data_64 "A value for the application's own use.";
+    user_data_32 "A value for the application's own use.";
+});
+
+record!(NEW_TRANSACTION "NewTransaction" Id {
+    id "The transaction's idempotency key, which is also the id of its first leg." .required();
+});
+
+pub(crate) const NEW_ATTACHMENT: Record = Record {
+    name: "NewAttachment",
+    bytes: 1,
+    fields: &[],
 };
 
 record!(CREDIT_LIMIT "CreditLimit" CreditLimit {
@@ -404,7 +468,42 @@ pub(crate) struct Options {
     pub(crate) limit: U32,
     pub(crate) wait_ms: U32,
     pub(crate) ledger: U32,
+    pub(crate) id: U128,
+    pub(crate) timestamp_min: U64,
+    pub(crate) timestamp_max: U64,
+    pub(crate) by_value_date: U32,
+    pub(crate) by_account: U32,
+    pub(crate) details: U32,
+    pub(crate) amounts: U32,
+    pub(crate) times: U32,
+    pub(crate) id_form: U32,
 }
+
+record!(PRESENTATION "Presentation" Options {
+    amounts "Whether amounts count the smallest unit, or are decimals in the scale of their ledger." .being(FieldKind::Choice(&["integer", "decimal"]));
+    times "The form of the times in the reply." .being(FieldKind::Choice(&["nanoseconds", "iso"]));
+    id_form "The form of the ids in the reply." .being(FieldKind::Choice(&["decimal", "uuid"]));
+    details "Add names, descriptions, metadata, value dates, the states of holds, versions, and the balances that transfers have left." .being(FieldKind::Switch(1));
+});
+
+record!(BY_VALUE_DATE "ByValueDate" Options {
+    by_value_date "Count each posted transfer at its value date, if it has one." .being(FieldKind::Switch(1));
+});
+
+record!(OF_ID "OfId" Options { id "The id, or `@` and the name." .required(); });
+
+record!(OF_LEDGER "OfLedger" Options { ledger "The ledger's number." .being(FieldKind::Between(1, u32::MAX)) .required(); });
+
+record!(STATEMENT_OPTIONS "StatementOptions" Options {
+    timestamp_min "The earliest time to include.";
+    timestamp_max "The latest time to include.";
+    limit "The most lines." .being(FieldKind::Between(1, 1_000)) .or(LIMIT_DEFAULT);
+});
+
+record!(TRIAL_BALANCE_OPTIONS "TrialBalanceOptions" Options {
+    timestamp_max "The time, or 0 for the present." .named("timestamp");
+    by_account "Give each account a line, and not each code." .being(FieldKind::Switch(1));
+});
 
 /// The value of `max_staleness_ms` for a read that goes to the leaders.
 pub(crate) const FROM_LEADERS: u32 = u32::MAX;
@@ -441,6 +540,8 @@ record!(GROUP_OPTIONS "GroupOptions" Options {
 });
 
 record!(CHANGES_OPTIONS "ChangesOptions" Options {
+    ledger "Select only the changes in this ledger." .being(FieldKind::Between(1, u32::MAX));
+    id "Select only the changes of this account." .named("account_id");
     limit "The most changes in a page." .being(FieldKind::Between(1, 2_000)) .or(LIMIT_DEFAULT);
     wait_ms "If there is no change yet, wait this long for one." .being(FieldKind::Between(0, 60_000));
 });

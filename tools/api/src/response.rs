@@ -7,13 +7,13 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use hyper::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER,
-    X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER,
+    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use tokio::sync::mpsc::Receiver;
 
 use crate::budget::Share;
-use crate::problem::{self, BUSY, Problem, UNAVAILABLE};
+use crate::problem::{self, BUSY, Problem, UNAUTHORIZED, UNAVAILABLE};
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const EVENTS: &str = "text/event-stream";
@@ -119,6 +119,16 @@ pub(crate) fn refusal(problem: Problem, request: &HeaderMap) -> Response {
     let text = problem.to_json() + "\n";
     let mut response = new(problem::MEDIA_TYPE, Body::Whole(Some(text.into())));
     *response.status_mut() = problem.kind.status;
+    if *problem.kind == UNAUTHORIZED {
+        // RFC 6750 gives no error code to a request without credentials.
+        let challenge = match request.contains_key(AUTHORIZATION) {
+            true => r#"Bearer realm="quorate", error="invalid_token""#,
+            false => r#"Bearer realm="quorate""#,
+        };
+        response
+            .headers_mut()
+            .insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+    }
     if *problem.kind == BUSY {
         response.headers_mut().insert(RETRY_AFTER, 1.into());
     }

@@ -4,11 +4,12 @@ use ledger::instruction::operation::*;
 use ledger::limits::MOMENTS_MAX;
 use ledger::operations::Operation;
 use ledger::status::{
-    AmendmentStatus, CreateAccountStatus, CreateTransferStatus, CreditLimitStatus,
+    AmendmentStatus, CreateAccountStatus, CreateTransferStatus, CreditLimitStatus, DetailStatus,
 };
 
 use crate::limits::ROWS_MAX;
 use crate::records::*;
+use crate::resources::Resource;
 
 /// The statuses with which the ledger answers one kind of event.
 #[derive(Debug)]
@@ -20,11 +21,11 @@ pub(crate) struct Statuses {
 }
 
 macro_rules! statuses {
-    ($name:literal $status:ty) => {
+    ($name:literal $($status:ty),+) => {
         Statuses {
             name: $name,
-            all: || <$status>::ALL.iter().map(|status| status.name()).collect(),
-            name_of: |number| <$status>::from_number(number).map(<$status>::name),
+            all: || [$(Vec::from_iter(<$status>::ALL.iter().map(|status| status.name()))),+].concat(),
+            name_of: |number| None$(.or(<$status>::from_number(number).map(<$status>::name)))+,
         }
     };
 }
@@ -53,6 +54,8 @@ pub(crate) enum Form {
         is_of_owner: bool,
     },
     Changes,
+    /// The request takes several calls of the ledger.
+    Resource(Resource),
 }
 
 /// One method on one path.
@@ -81,10 +84,10 @@ macro_rules! routes {
 
 pub(crate) const ROUTES: &[Route] = routes! {
     create_accounts "/v1/accounts" CREATE_ACCOUNTS
-        Form::Write(&NEW_ACCOUNT, statuses!("AccountResult" CreateAccountStatus)),
+        Form::Write(&NEW_ACCOUNT, statuses!("AccountResult" CreateAccountStatus, DetailStatus)),
         "Creates accounts.";
     create_transfers "/v1/transfers" CREATE_TRANSFERS
-        Form::Write(&NEW_TRANSFER, statuses!("TransferResult" CreateTransferStatus)),
+        Form::Write(&NEW_TRANSFER, statuses!("TransferResult" CreateTransferStatus, DetailStatus)),
         "Makes, posts and voids transfers, alone or in linked chains.";
     set_credit_limits "/v1/credit-limits" SET_CREDIT_LIMITS
         Form::Write(&NEW_CREDIT_LIMIT, statuses!("CreditLimitResult" CreditLimitStatus)),
@@ -119,6 +122,30 @@ pub(crate) const ROUTES: &[Route] = routes! {
     list_credit_limits "/v1/accounts/{account_id}/credit-limits" GET_CREDIT_LIMITS
         Form::Query(&CREDIT_LIMIT_FILTER, &CREDIT_LIMIT),
         "Lists the changes of an account's credit limit. The first is the limit in force.";
+    list_open_holds "/v1/accounts/{account_id}/holds" GET_OPEN_HOLDS Form::Query(&ACCOUNT_FILTER, &TRANSFER),
+        "Lists the open pending transfers of an account, in order of time.";
+    get_statement "/v1/accounts/{id}/statement" GET_ACCOUNT_TRANSFERS Form::Resource(Resource::Statement),
+        "Lists the transfers of an account with their descriptions and a running balance.";
+    get_available "/v1/accounts/{id}/available" LOOKUP_ACCOUNTS Form::Resource(Resource::Available),
+        "Returns how much an account may still spend.";
+    replace_attachment "/v1/accounts/{id}/attachment" PUT_ATTACHMENTS Form::Resource(Resource::ReplaceAttachment),
+        "Replaces the description and the metadata of an account.";
+    erase_attachment "/v1/accounts/{id}/attachment" PUT_ATTACHMENTS Form::Resource(Resource::EraseAttachment),
+        "Erases the stored name, the description and the metadata of an account.";
+    list_ledgers "/v1/ledgers" LOOKUP_DETAILS Form::Resource(Resource::Ledgers),
+        "Lists the ledgers that are defined.";
+    get_ledger "/v1/ledgers/{ledger}" LOOKUP_DETAILS Form::Resource(Resource::Ledger),
+        "Returns the name, the currency and the scale of a ledger.";
+    define_ledger "/v1/ledgers/{ledger}" PUT_ATTACHMENTS Form::Resource(Resource::DefineLedger),
+        "Gives a ledger a name, a currency and a scale. The scale can never change.";
+    get_trial_balance "/v1/ledgers/{ledger}/trial-balance" QUERY_ACCOUNTS Form::Resource(Resource::TrialBalance),
+        "Lists the debit and credit balances of a ledger at one instant.";
+    create_transaction "/v1/transactions" CREATE_TRANSFERS Form::Resource(Resource::CreateTransaction),
+        "Books all legs or none. A repetition gets the same outcome.";
+    get_transaction "/v1/transactions/{id}" LOOKUP_TRANSFERS Form::Resource(Resource::Transaction),
+        "Returns a transaction with its outcome and its legs.";
+    reverse_transaction "/v1/transactions/{id}/reversal" CREATE_TRANSFERS Form::Resource(Resource::ReverseTransaction),
+        "Books the opposite of a transaction, at most once.";
     list_changes "/v1/changes" GET_CHANGES Form::Changes,
         "Returns the changes of all groups after a cursor, as a page or as an endless stream of events.";
     explain_refusals "/v1/refusals/{id}" GET_REFUSALS Form::Refusals(&ID),
@@ -139,6 +166,7 @@ impl Route {
     pub(crate) const fn method(&self) -> &'static str {
         match self.form {
             Form::Write(..) | Form::Lookup(..) => "POST",
+            Form::Resource(resource) => resource.method(),
             _ => "GET",
         }
     }
@@ -153,7 +181,27 @@ impl Route {
             Form::Lookup(..) | Form::Get(..) | Form::Query(..) => &READ_OPTIONS,
             Form::Group(_) => &GROUP_OPTIONS,
             Form::Changes => &CHANGES_OPTIONS,
+            Form::Resource(_) => &RULES_OPTIONS,
         }
+    }
+
+    /// Returns all fields of `Options` that the request may set.
+    pub(crate) fn option_fields(&self) -> impl Iterator<Item = &'static Field> + Clone + use<> {
+        let more: &[Record] = match self.form {
+            Form::Resource(resource) => resource.options(),
+            Form::Get(..) if self.operation == GET_BALANCES_AT => &[BY_VALUE_DATE, PRESENTATION],
+            Form::Write(..) if self.operation == AMEND_ACCOUNTS => &[],
+            Form::Write(..)
+            | Form::Lookup(..)
+            | Form::Get(..)
+            | Form::Query(..)
+            | Form::Changes => &[PRESENTATION],
+            _ => &[],
+        };
+        [self.options()]
+            .into_iter()
+            .chain(more)
+            .flat_map(|record| record.fields)
     }
 
     /// Returns the record that the path and the query fill for the operation.
@@ -176,7 +224,10 @@ impl Route {
 
     /// Returns whether the request may continue after a cursor.
     pub(crate) const fn has_cursor(&self) -> bool {
-        matches!(self.form, Form::Query(..) | Form::Changes)
+        matches!(
+            self.form,
+            Form::Query(..) | Form::Changes | Form::Resource(Resource::Statement)
+        )
     }
 
     pub(crate) fn writes(&self) -> bool {

@@ -1,6 +1,5 @@
 //! Serves the routes that concern a region's rules. They block, so they run on a separate thread.
 
-use engine::clock::SystemClock;
 use engine::{Client, ClientError};
 use ledger::amendment::Amendment;
 use ledger::customers::{Marked, MarkedFilter, Name, TotalUsage, TotalsFilter};
@@ -19,9 +18,16 @@ use crate::routes::{Form, Route};
 const PAGE_MIN: usize = 1_000;
 
 /// Answers a read about the rules, whose parameters have filled `record`. Returns its JSON.
-pub(crate) fn read(client: &mut Client, route: &Route, record: &[u8]) -> Result<Vec<u8>, Problem> {
+pub(crate) fn read(
+    client: &mut Client,
+    route: &Route,
+    record: &[u8],
+    now: u64,
+) -> Result<Vec<u8>, Problem> {
     client
-        .with_directory(|client, directory| read_groups(client, directory.groups(), route, record))
+        .with_directory(|client, directory| {
+            read_groups(client, directory.groups(), route, record, now)
+        })
         .map_err(unread)?
 }
 
@@ -30,6 +36,7 @@ fn read_groups(
     groups: u64,
     route: &Route,
     record: &[u8],
+    now: u64,
 ) -> Result<Vec<u8>, Problem> {
     let reply = match route.form {
         Form::Marked => {
@@ -37,7 +44,7 @@ fn read_groups(
             marked(client, groups, name.text(record), after.get(record) as u64)?
         }
         Form::Totals { is_of_owner } => {
-            totals(client, groups, ID.fields[0].get(record), is_of_owner)?
+            totals(client, groups, ID.fields[0].get(record), is_of_owner, now)?
         }
         _ => return explain(client, groups, ID.fields[0].get(record)),
     };
@@ -85,8 +92,14 @@ fn marked(client: &mut Client, groups: u64, name: &str, mut cursor: u64) -> Resu
     Ok(page)
 }
 
-fn totals(client: &mut Client, groups: u64, id: u128, is_of_owner: bool) -> Result<Value, Problem> {
-    let filter = TotalsFilter::new(id, is_of_owner, SystemClock.wall());
+fn totals(
+    client: &mut Client,
+    groups: u64,
+    id: u128,
+    is_of_owner: bool,
+    now: u64,
+) -> Result<Value, Problem> {
+    let filter = TotalsFilter::new(id, is_of_owner, now);
     let found = customers::totals(client, groups, &filter).map_err(unanswered)?;
     let found = found.ok_or_else(|| NOT_FOUND.because(format!("there is no account {id}")))?;
     let one = |one: &TotalUsage| {

@@ -3,13 +3,16 @@
 use engine::GroupId;
 use engine::changes::Source;
 use ledger::account::Account;
+use ledger::detail_lookup::DetailKey;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{GET_BALANCES_AT, QUERY_ACCOUNTS};
 use ledger::limits::{MOMENTS_MAX, RESULTS_MAX};
 use ledger::period::{BalanceAt, Moment};
+use ledger::pieces::Subject;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::columns::{Column, ColumnKind};
+use crate::details::DetailsFile;
 use crate::error::ExportError;
 use crate::folder::{self, Folder};
 
@@ -18,6 +21,8 @@ const VERSION: &str = "quorate.version";
 
 /// An account, its balances, and the time at which it had them.
 struct Row(Account, BalanceAt, u64);
+
+impl crate::columns::Row for Row {}
 
 const COLUMNS: &[Column<Row>] = &[
     ("id", ColumnKind::Id, |row| row.0.id.get()),
@@ -61,9 +66,8 @@ pub(crate) fn update(
     time: u64,
     progress: &dyn Fn(u64),
 ) -> Result<u64, ExportError> {
-    let path = folder
-        .path
-        .join(format!("accounts/group={}/accounts.parquet", group.0));
+    let name = format!("group={}/accounts.parquet", group.0);
+    let path = folder.path.join("accounts").join(&name);
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
@@ -75,44 +79,65 @@ pub(crate) fn update(
     let Some(newest) = newest else {
         return Ok(0);
     };
-    let version = match directory_version {
+    let mut version = match directory_version {
         0 => format!("{time}-{newest}"),
         _ => format!("{time}-{newest}-{directory_version}"),
     };
+    let last = source.details(group, vec![DetailKey::new(Subject::LastReplacement, 0, 0)])?;
+    let attached_at = last
+        .into_iter()
+        .flatten()
+        .map(|one| one.timestamp)
+        .find(|time| *time > 0);
+    version.extend(attached_at.map(|time| format!("-a{time}")));
     if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
         return Ok(0);
     }
     (filter.limit, filter.flags) = ((RESULTS_MAX as u32).into(), 0.into());
     filter.timestamp_max = newest;
     let (mut file, mut rows) = (folder.begin(COLUMNS)?, 0);
+    let mut details = DetailsFile::new(folder);
     loop {
         let page: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
         let Some(last) = page.last() else { break };
         for accounts in page.chunks(MOMENTS_MAX) {
-            let older = accounts.iter().filter(|account| account.timestamp <= time);
-            let moments = Vec::from_iter(older.map(|account| Moment {
-                account_id: account.id,
-                timestamp: time.into(),
-                reserved: 0.into(),
-            }));
-            let balances: Vec<BalanceAt> = match moments[..] {
-                [] => Vec::new(),
-                _ => source.records(group, GET_BALANCES_AT, moments.as_bytes())?,
-            };
-            let mut balances = balances.into_iter().peekable();
-            for account in accounts {
-                let own = balances.next_if(|balance| balance.account_id == account.id);
-                file.push(Row(
-                    *account,
-                    own.unwrap_or_else(BalanceAt::new_zeroed),
-                    time,
-                ))?;
-            }
+            with_balances(source, group, accounts, time)?.try_for_each(|row| file.push(row))?;
+        }
+        let keys = page
+            .iter()
+            .filter(|_| attached_at.is_some())
+            .map(|one| DetailKey::new(Subject::Account, one.id.get(), 0));
+        for (account, stored) in page.iter().zip(source.details(group, keys.collect())?) {
+            details.push(account.id.get(), account.ledger.get(), stored)?;
         }
         filter.timestamp_min = last.timestamp + 1;
         rows += page.len() as u64;
         progress(page.len() as u64);
     }
+    details.finish(&folder.path.join("account_details").join(name))?;
     file.finish(&path, &[(VERSION, version)])?;
     Ok(rows)
+}
+
+fn with_balances(
+    source: &mut impl Source,
+    group: GroupId,
+    accounts: &[Account],
+    time: u64,
+) -> Result<impl Iterator<Item = Row>, ExportError> {
+    let older = accounts.iter().filter(|account| account.timestamp <= time);
+    let moments = Vec::from_iter(older.map(|account| Moment {
+        account_id: account.id,
+        timestamp: time.into(),
+        reserved: 0.into(),
+    }));
+    let balances: Vec<BalanceAt> = match moments[..] {
+        [] => Vec::new(),
+        _ => source.records(group, GET_BALANCES_AT, moments.as_bytes())?,
+    };
+    let mut balances = balances.into_iter().peekable();
+    Ok(accounts.iter().map(move |account| {
+        let own = balances.next_if(|balance| balance.account_id == account.id);
+        Row(*account, own.unwrap_or_else(BalanceAt::new_zeroed), time)
+    }))
 }

@@ -29,10 +29,24 @@ pub(crate) enum ColumnKind {
     Time,
     /// The word with this index.
     Word(&'static [&'static str]),
+    /// The text with this index among the row's [`Row::text`], or null.
+    Text,
+    /// A timestamp in microseconds, or null for 0.
+    Date,
 }
 
 /// The name and the kind of a field, and the function that takes it from a row.
 pub(crate) type Column<R> = (&'static str, ColumnKind, fn(&R) -> u128);
+
+/// A row of a file.
+pub(crate) trait Row {
+    /// The number of rows in a row group, all of which are in memory while it is written.
+    const GROUP_ROWS: usize = 1 << 16;
+
+    fn text(&self, _index: usize) -> Option<&str> {
+        None
+    }
+}
 
 /// Returns the schema in Parquet's text form.
 pub(crate) fn schema<R>(columns: &[Column<R>]) -> String {
@@ -48,13 +62,15 @@ pub(crate) fn schema<R>(columns: &[Column<R>]) -> String {
         ColumnKind::Time => {
             format!("required int64 {name} (TIMESTAMP(MICROS,true)); required int64 {name}_ns;")
         }
+        ColumnKind::Text => format!("optional binary {name} (STRING);"),
+        ColumnKind::Date => format!("optional int64 {name} (TIMESTAMP(MICROS,true));"),
         ColumnKind::Word(_) => format!("required binary {name} (STRING);"),
     });
     format!("message row {{ {} }}", String::from_iter(fields))
 }
 
 /// Writes rows as all columns of a row group.
-pub(crate) fn write<R>(
+pub(crate) fn write<R: Row>(
     group: &mut SerializedRowGroupWriter<'_, File>,
     columns: &[Column<R>],
     rows: &[R],
@@ -79,6 +95,16 @@ pub(crate) fn write<R>(
                 )?;
                 put::<Int64Type>(group, values.map(|nanos| nanos as i64), None)?;
             }
+            ColumnKind::Text => optional::<ByteArrayType>(
+                group,
+                rows.iter()
+                    .zip(values)
+                    .map(|(row, at)| Some(row.text(at as usize)?.into())),
+            )?,
+            ColumnKind::Date => optional::<Int64Type>(
+                group,
+                values.map(|nanos| (nanos > 0).then_some(nanos as i64 / 1_000)),
+            )?,
             ColumnKind::Word(words) => {
                 let word = |at: u128| Bytes::from_static(words[at as usize].as_bytes()).into();
                 put::<ByteArrayType>(group, values.map(word), None)?;
@@ -111,6 +137,16 @@ fn wide(
         (0..bytes.len()).step_by(16).map(value),
         Some(&levels),
     )
+}
+
+fn optional<T: DataType>(
+    group: &mut SerializedRowGroupWriter<'_, File>,
+    values: impl Iterator<Item = Option<T::T>>,
+) -> Result<(), ParquetError> {
+    let (levels, values): (Vec<_>, Vec<_>) = values
+        .map(|value| (i16::from(value.is_some()), value))
+        .unzip();
+    put::<T>(group, values.into_iter().flatten(), Some(&levels))
 }
 
 fn put<T: DataType>(

@@ -12,11 +12,9 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
-use crate::columns::{self, Column};
+use crate::columns::{self, Column, Row};
 use crate::error::ExportError;
 
-/// The number of rows in a row group, which are held in memory.
-const GROUP_ROWS: usize = 1 << 16;
 /// The names of the export's own files. Readers of Parquet skip names that begin with a dot.
 const LOCK: &str = ".lock";
 const UNFINISHED: &str = ".unfinished";
@@ -54,7 +52,8 @@ impl Folder {
         &self,
         columns: &'static [Column<R>],
     ) -> Result<Writer<'_, R>, ExportError> {
-        let path = self.path.join(UNFINISHED);
+        // A table and its details are written at the same time, and differ in their first column.
+        let path = self.path.join(format!("{UNFINISHED}-{}", columns[0].0));
         let schema = parse_message_type(&columns::schema(columns)).expect("the schema is valid");
         let mut properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
         for field in schema.get_fields() {
@@ -70,6 +69,7 @@ impl Folder {
             file: file.map_err(ExportError::at(&path))?,
             columns,
             rows: Vec::new(),
+            unfinished: path,
         })
     }
 }
@@ -126,11 +126,12 @@ pub(crate) struct Writer<'a, R: 'static> {
     file: SerializedFileWriter<File>,
     columns: &'static [Column<R>],
     rows: Vec<R>,
+    unfinished: PathBuf,
 }
 
-impl<R> Writer<'_, R> {
+impl<R: Row> Writer<'_, R> {
     pub(crate) fn push(&mut self, row: R) -> Result<(), ExportError> {
-        if self.rows.len() == GROUP_ROWS {
+        if self.rows.len() == R::GROUP_ROWS {
             self.flush().map_err(ExportError::at(self.folder))?;
         }
         self.rows.push(row);
@@ -158,7 +159,7 @@ impl<R> Writer<'_, R> {
         let publish = || {
             file.sync_all()?;
             fs::create_dir_all(path.parent().expect("it is in the folder"))?;
-            fs::rename(self.folder.join(UNFINISHED), path)?;
+            fs::rename(&self.unfinished, path)?;
             let mut parents = path
                 .ancestors()
                 .skip(1)

@@ -3,6 +3,8 @@
 //! ```text
 //! accounts/group=0/accounts.parquet                              all accounts, with their balances
 //! transfers/group=0/day=2026-06-30/00000000000000000000.parquet  named after its first change
+//! account_details/, transfer_details/                            the details of those files' rows
+//! ledgers/ledgers.parquet                                        names, currencies and scales
 //! ```
 //!
 //! - A file appears whole or not at all, and is durable before the next one is begun.
@@ -14,6 +16,7 @@
 
 mod accounts;
 mod columns;
+mod details;
 mod error;
 mod folder;
 mod losses;
@@ -80,6 +83,7 @@ impl Export {
         }
         let files = later("accounts")?
             .into_iter()
+            .chain(later("account_details")?)
             .map(|(_, dir)| dir.join("accounts.parquet"));
         files
             .filter(|file| file.exists())
@@ -109,6 +113,9 @@ impl Export {
         let (transfers, time) = transfers::update(&self.0, source, group, split_at, progress)?;
         let time = if time == 0 { born_at } else { time };
         let accounts = accounts::update(&self.0, source, group, version, time, progress)?;
+        if group.0 == 0 {
+            details::update_ledgers(&self.0, source)?;
+        }
         Ok(Written {
             accounts,
             transfers,

@@ -3,7 +3,7 @@
 //! The newest file is written again with the new rows until it is full, so that an export which
 //! follows the ledger leaves no small files.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use engine::GroupId;
@@ -11,6 +11,7 @@ use engine::changes::{Cursor, Source};
 use jiff::Timestamp;
 use jiff::tz::Offset;
 use ledger::change::{Change, ChangeEvent, ChangeKind};
+use ledger::details::StoredDetails;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::QUERY_TRANSFERS;
 use ledger::limits::CHANGES_MAX;
@@ -19,6 +20,7 @@ use tables::changes::{TYPES, moves_money};
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::columns::{Column, ColumnKind};
+use crate::details::DetailsFile;
 use crate::error::ExportError;
 use crate::folder::{self, Folder, Footer};
 
@@ -71,6 +73,8 @@ const COLUMNS: &[Column<ChangeEvent>] = &[
     }),
 ];
 
+impl crate::columns::Row for ChangeEvent {}
+
 /// The end of a group's exported rows, which the newest file's footer gives.
 #[derive(Clone, Copy, Debug, Default)]
 struct End {
@@ -121,6 +125,7 @@ struct Rows<'a, S> {
     /// The timestamp of the newest transfer when the update began.
     newest: u64,
     page: VecDeque<(Change, Cursor)>,
+    details: BTreeMap<u64, StoredDetails>,
     after: Option<Cursor>,
     has_ended: bool,
 }
@@ -136,6 +141,7 @@ impl<S: Source> Rows<'_, S> {
             let page = self.source.changes_after(self.group, self.after, PAGE)?;
             self.after = page.last().map(|(_, cursor)| *cursor).or(self.after);
             self.has_ended = page.len() < PAGE;
+            self.details = self.source.details_of_changes(self.group, &page)?;
             self.page.extend(
                 page.into_iter()
                     .filter(|(change, _)| moves_money(&change.event)),
@@ -173,6 +179,7 @@ pub(crate) fn update(
             .map_or(0, |newest| newest.timestamp.get())
             .max(split_at),
         page: VecDeque::new(),
+        details: BTreeMap::new(),
         after: end.last,
         has_ended: false,
     };
@@ -182,23 +189,24 @@ pub(crate) fn update(
         rows.seek(end.after);
     }
     while let Some((first, _)) = rows.peek()? {
-        let mut file = folder.begin(COLUMNS)?;
+        let (mut file, mut details) = (folder.begin(COLUMNS)?, DetailsFile::new(folder));
         (end.after, end.rows) = (end.last, 0);
         while let Some((row, cursor)) = rows.peek()?
             && (end.rows == 0 || end.has_room(row.event.timestamp.get()))
         {
             rows.page.pop_front();
             file.push(row.event)?;
+            let stored = rows.details.remove(&row.number.get());
+            details.push(row.event.transfer_id.get(), row.event.ledger.get(), stored)?;
             (end.last, end.time, end.rows) =
                 (Some(cursor), row.event.timestamp.get(), end.rows + 1);
             added += u64::from(row.number >= exported);
         }
         let instant = Timestamp::from_nanosecond(end.time.into()).expect("it has 63 bits");
         let (day, number) = (Offset::UTC.to_datetime(instant).date(), first.number.get());
-        file.finish(
-            &dir.join(format!("day={day}/{number:020}.parquet")),
-            &end.values(),
-        )?;
+        let name = format!("group={}/day={day}/{number:020}.parquet", group.0);
+        details.finish(&folder.path.join("transfer_details").join(&name))?;
+        file.finish(&folder.path.join("transfers").join(name), &end.values())?;
     }
     Ok((added, end.time))
 }

@@ -77,7 +77,7 @@ pub fn warnings(old: Option<&Policy>, new: &Policy, has_tls: Option<bool>) -> Ve
             .is_none_or(|all| all.iter().any(|one| one.client == name))
     };
     if has_tls == Some(false) && !listed(Caller::LOCAL.as_str()) {
-        warnings.push("The cluster has no certificates, so every client is `local`, which may do nothing under this version.".to_owned());
+        warnings.push("The cluster has no certificates, so every client without a token is `local`, which may do nothing under this version.".to_owned());
     }
     for rule in &new.rules {
         let named = rule

@@ -199,9 +199,14 @@ impl Reader<'_> {
     fn residency(&self, value: &Value<'_>) -> Result<Residency, FileError> {
         let mut residency = Residency::default();
         let table = self.table(value, "residency", "a section [residency]")?;
-        for (key, value) in self.entries(table, &["sites", "stores", "encrypted"])? {
+        for (key, value) in
+            self.entries(table, &["sites", "stores", "encrypted", "attachments_to"])?
+        {
             match key {
                 "sites" => residency.sites = Some(self.sites(value)?),
+                "attachments_to" => {
+                    residency.attachments_to = Some(self.numbers(value, key, u32::MAX)?)
+                }
                 "encrypted" => residency.is_encrypted = self.boolean(value, key)?,
                 _ => {
                     let store = |item: &Value<'_>| {

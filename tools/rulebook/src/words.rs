@@ -53,6 +53,16 @@ fn named(name: &String) -> String {
     }
 }
 
+fn attachments(to: &Numbers) -> (String, String) {
+    (
+        "attachments".to_owned(),
+        format!(
+            "An attachment may leave the region with a transfer in {}.",
+            ledgers(to)
+        ),
+    )
+}
+
 fn ledgers(set: &Numbers) -> String {
     match set.is_all() {
         true => "any ledger".to_owned(),
@@ -303,6 +313,7 @@ pub fn statements(policy: Option<&Policy>) -> Vec<(String, String)> {
     ];
     let mut all = Vec::from_iter(approvers.iter().map(approver));
     all.extend(general.map(|(part, text)| (part.to_owned(), text.to_owned())));
+    all.extend(residency.attachments_to.iter().map(attachments));
     all.extend(
         clients
             .iter()

@@ -372,6 +372,16 @@ mod list {
             &[10_000_001],
         ),
         (
+            "stack-drops-details",
+            Books(B::DetailsDropped),
+            &[10_004_000],
+        ),
+        (
+            "stack-lets-a-guarded-account-change",
+            Books(B::ConditionNotHeld),
+            &[10_004_000],
+        ),
+        (
             "stack-reads-on-after-a-restore",
             Chains(X::CursorUnchecked),
             &[10_000_000],

@@ -229,6 +229,11 @@ impl Plan {
             && self.seed % (FIRST_ROUTING_SEED - FIRST_SEED) >= FIRST_CLIENT_SEED - FIRST_SEED
     }
 
+    /// Returns whether payments have attachments, value dates and conditions.
+    pub(crate) const fn has_details(&self) -> bool {
+        self.seed >= crate::stack::FIRST_SEED && self.seed % 5_000 >= 4_000
+    }
+
     /// Returns whether the operator changes the numbers of cores of single nodes.
     pub(crate) fn has_core_changes(&self) -> bool {
         crate::actions::cores::are_changed_with(self.seed) && !self.has_store_losses()

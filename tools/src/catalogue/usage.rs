@@ -63,9 +63,15 @@ entries! {
             and nothing was changed. To process more transfers than that, read them as a stream with quorate changes." }
     HTTP_OPEN { code: "E1102", title: "the HTTP API would be open to others", exit: Usage,
         fix: ["listen on the loopback:  --http 127.0.0.1:8400",
-              "or give the node a certificate with --tls, and each client one from  quorate cert add client NAME"],
+              "or give the node a certificate with --tls, and each client one from  quorate cert add client NAME",
+              "or accept tokens with --http-tokens, and add --http-tls or --http-behind-proxy"],
         explanation: "Without TLS, anybody who can connect to the API can move money, and anybody on the way can read and \
             change everything. So it then listens only on the loopback." }
+    TOKENS { code: "E1103", title: "the tokens or the certificate of the HTTP API cannot be used", exit: Usage,
+        fix: ["correct the file; docs/tokens.md describes it",
+              "a new file of tokens comes from  quorate cert token add client NAME --file tokens.toml"],
+        explanation: "The file of tokens names an identity provider, or lists the hashes of the cluster's own tokens. The \
+            folder in --http-tls has a server certificate and its key." }
     RULES_FILE { code: "E1110", title: "the file of rules cannot be used", exit: Usage,
         fix: ["correct the line that the message names; `quorate examples rules` lists valid files"],
         explanation: "A file of rules is read as a whole before anything is sent, so the cluster's rules are unchanged. An \

@@ -255,7 +255,7 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
 pub(super) fn parse_id(text: &str) -> Result<u128, String> {
     let id = tables::numbers::plain(text.trim());
     id.filter(|id| (1..u128::MAX).contains(id)).ok_or_else(|| {
-        "expected an id above 0, as in 1001, in hexadecimal with 0x, as in 0x3e9, or a UUID"
+        "expected an id above 0, as in 1001, in hexadecimal with 0x, as in 0x3e9, a UUID, or @ and a name"
             .to_owned()
     })
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod account;
 pub(super) mod booking;
+mod details;
 pub(crate) mod load;
 mod statement;
 pub(crate) mod transfer;
@@ -59,34 +60,52 @@ enum DecimalMark {
 #[derive(Clone, Debug, Args)]
 struct Amounts {
     /// Number of decimal places of the ledger's smallest unit: with 2, both 12.5 and 12.50 mean 1250.
-    /// Ledgers that differ are named, as in 978=2,392=0 [default: amounts count smallest units]
-    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_decimals)]
-    decimals: Vec<(Option<u32>, u8)>,
+    /// Ledgers that differ are named, as in 978=2,392=0. The word `ledger` takes the places that
+    /// `quorate account ledger` has defined [default: amounts count smallest units]
+    #[arg(long, value_name = "PLACES", value_delimiter = ',', value_parser = parse_decimals)]
+    decimals: Vec<Decimals>,
 
     /// The mark before the decimals [default: either, and an amount such as 1.234 is refused]
     #[arg(long, value_name = "MARK", value_enum)]
     decimal_mark: Option<DecimalMark>,
 }
 
-fn parse_decimals(text: &str) -> Result<(Option<u32>, u8), &'static str> {
+fn parse_decimals(text: &str) -> Result<Decimals, &'static str> {
+    if text == "ledger" {
+        return Ok(Decimals::Defined);
+    }
     let (ledger, digits) = match text.split_once('=') {
         Some((ledger, digits)) => (ledger.trim().parse().ok().map(Some), digits),
         None => (Some(None), text),
     };
     let digits = digits.trim().parse().ok().filter(|digits| *digits <= 38);
-    (ledger.zip(digits))
-        .ok_or("expected a number from 0 to 38, or a ledger with its number, as in 978=2")
+    (ledger.zip(digits)).map(|(ledger, digits)| Decimals::Given(ledger, digits))
+        .ok_or("expected a number from 0 to 38, the word ledger, or a ledger with its number, as in 978=2")
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decimals {
+    /// The number of decimal places in one ledger, or in all.
+    Given(Option<u32>, u8),
+    /// Each ledger has the scale of its definition.
+    Defined,
 }
 
 impl Amounts {
     /// Returns the options with which the amounts are read.
-    fn options(&self) -> Result<Options, Failure> {
+    fn options(&self, connection: &Connection) -> Result<Options, Failure> {
         let mut options = Options::default();
         options.notation.mark = self.decimal_mark.map(|decimal_mark| match decimal_mark {
             DecimalMark::Point => '.',
             DecimalMark::Comma => ',',
         });
-        for (ledger, digits) in &self.decimals {
+        if self.decimals.contains(&Decimals::Defined) {
+            options.decimals_by_ledger = details::scales(&connection.open()?)?;
+        }
+        for one in &self.decimals {
+            let Decimals::Given(ledger, digits) = one else {
+                continue;
+            };
             let earlier = match ledger {
                 Some(ledger) => options.decimals_by_ledger.insert(*ledger, *digits),
                 None => options.notation.decimals.replace(*digits),
@@ -105,10 +124,15 @@ impl Amounts {
     /// Parses the amounts of a command line, each with its ledger or 0. `location` names their flag.
     fn parse<'a>(
         &self,
+        connection: &Connection,
+        ledger: &Ledger,
         all: impl Iterator<Item = (u32, &'a str)>,
         location: &str,
     ) -> Result<Vec<u128>, Failure> {
-        let options = self.options()?;
+        let mut options = self.options(connection)?;
+        if !self.decimals.is_empty() {
+            options.definitions = details::definitions(ledger)?;
+        }
         let mut reader = AmountReader::new(&options);
         let amounts: Result<Vec<_>, _> = all
             .map(|(ledger, text)| reader.read(ledger, text))

@@ -1,5 +1,7 @@
 //! `quorate cert` creates, renews, revokes and lists the TLS certificates of a cluster.
 
+mod token;
+
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -29,6 +31,7 @@ Examples:
   quorate cert renew tls/node-1 tls/node-2
   quorate cert revoke tls/client-payments
   quorate cert list tls
+  quorate cert token add client shop --file tokens.toml
 
 Each holder of a certificate gets its own folder, which is the value for --tls. The folder \
 `authority` can sign new certificates, so never copy it to a node.";
@@ -110,6 +113,8 @@ pub(crate) enum Action {
         #[arg(default_value = "tls", value_name = "DIR")]
         dir: PathBuf,
     },
+    /// Create and revoke bearer tokens for the HTTP API
+    Token(token::Arguments),
 }
 
 /// The flags for the output folder and the lifetime of new certificates.
@@ -212,6 +217,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             rows.collect::<Result<Vec<_>, _>>()?
         }
         Action::List { dir } => list(dir)?,
+        Action::Token(arguments) => return token::run(arguments, output),
     };
     let is_sound = rows
         .iter()
@@ -329,7 +335,7 @@ fn revoke(
                 .map(|line| format!("revoked {line}\n"))
                 .collect();
             format!(
-                "{lines}Copy {list} into the --tls folder of every node: within ten seconds it refuses them, and ends their connections.\n"
+                "{lines}Copy {list} into the --tls folder of every node: within ten seconds it refuses them, and ends their connections. Their tokens stay valid.\n"
             )
         }
     };

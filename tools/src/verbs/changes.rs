@@ -63,6 +63,10 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with_all = ["ledger", "first"])]
     pub(crate) all: bool,
 
+    /// Add the names, descriptions, metadata and value dates of accounts and transfers. It needs --all
+    #[arg(long, requires = "all")]
+    details: bool,
+
     /// Print the changes of the group that holds this ledger, including its other ledgers [default:
     /// group 0]
     #[arg(long, value_name = "LEDGER")]

@@ -37,7 +37,7 @@ pub(crate) struct Arguments {
     pub(crate) ledger: u32,
 
     /// Id of the account
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = parse_id_or_name)]
     pub(crate) account: u128,
 
     /// Set the credit limit, which is the amount by which the account may be overdrawn
@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     pub(crate) set: Option<u128>,
 
     /// Idempotency key of this change [default: derived from the clock]
-    #[arg(long, value_name = "ID", requires = "set")]
+    #[arg(long, value_name = "ID", requires = "set", value_parser = parse_id_or_name)]
     pub(crate) id: Option<u128>,
 
     /// Maximum number of past changes to show, newest first
@@ -147,4 +147,9 @@ fn render(account: u128, changes: &[CreditLimit]) -> String {
         _ = writeln!(text, "  {at}  {limit}  (id {id})");
     }
     text
+}
+
+fn parse_id_or_name(text: &str) -> Result<u128, String> {
+    text.parse()
+        .or_else(|_| crate::verbs::balance::parse_id(text))
 }

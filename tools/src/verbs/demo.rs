@@ -1,5 +1,8 @@
 //! `quorate demo` runs a sample bank on temporary nodes, and takes commands that break and mend it.
 
+mod customers;
+mod test_ledger;
+
 use std::io::{self, BufRead, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,6 +30,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate demo
   quorate demo --world
+  quorate demo --test
 
 The demo prints the addresses of its consoles and its HTTP API, and some commands to try. Ctrl-C \
 stops the nodes and removes their files.";
@@ -52,9 +56,15 @@ pub(crate) struct Arguments {
     /// I/O driver of the nodes [default: glommio where io_uring works, otherwise threads]
     #[arg(long, value_enum, env = "QUORATE_IO")]
     io: Option<Io>,
+
+    #[command(flatten)]
+    test: test_ledger::TestFlags,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    if arguments.test.test {
+        return test_ledger::run(&arguments.test);
+    }
     if output == Output::Json {
         let cause = "the demo prints only text";
         return Err(Failure::new(
@@ -72,6 +82,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (io, parent) = (driver(arguments.io), arguments.data_dir.clone());
     let commands = commands().map_err(failed)?;
     let demo = Demo::start(arguments.world, io, parent, Arc::clone(&stopped));
+    if let Ok(Err(cause)) = demo.as_ref().map(customers::add)
+        && !stopped.load(Ordering::Relaxed)
+    {
+        return Err(failed(io::Error::other(cause)));
+    }
     match demo.and_then(|demo| converse(demo, &commands, &stopped)) {
         // A signal from a terminal also reaches the nodes, so their end may be noticed first.
         Err(error) if !stopped.load(Ordering::Relaxed) => Err(refusal::of_bench(&error)),
@@ -253,6 +268,10 @@ fn welcome(demo: &Demo) -> String {
             node.name, node.address
         );
     }
+    text += &format!(
+        "\nBrowse the books at http://{}/books and search for bakery.\n",
+        first.api
+    );
     text + &format!(
         "\nTry these in another terminal:\n\n  \
          curl http://{}/v1/transfers -H 'content-type: application/json' -d '[{transfers}]'\n  \

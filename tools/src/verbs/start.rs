@@ -1,6 +1,6 @@
 //! `quorate start`: runs the node of a data folder until it is stopped.
 
-mod http;
+pub(crate) mod http;
 pub(crate) mod operation;
 mod options;
 mod reload;
@@ -42,8 +42,7 @@ Examples:
   quorate start --data-dir /var/lib/quorate --cluster 7 --cpus 2,3
   quorate start --data-dir ./alone --io threads
   quorate start --data-dir ./alone --cold file:///var/lib/quorate/cold --log-keep 1GiB --snapshot-after 512MiB
-  quorate start --data-dir ./alone --http 127.0.0.1:8400
-  quorate start --data-dir ./alone --tigerbeetle 127.0.0.1:3000
+  quorate start --data-dir ./alone --http 127.0.0.1:8400 --tigerbeetle 127.0.0.1:3000
   quorate start --data-dir /var/lib/quorate --tls /etc/quorate/node-1
   quorate start --data-dir /var/lib/quorate --map bank.toml --region-tls /etc/quorate/region-de
   quorate start --data-dir /var/lib/quorate --listen '[::]:4000' --nodes 2=db2.example:4000,3=10.0.0.9:4000
@@ -203,10 +202,13 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "cold", value_name = "TIME", default_value = "24h", value_parser = parse_positive_duration)]
     pub(crate) cold_grace: Duration,
 
-    /// Also serve the HTTP/JSON API, at this address. With --tls, its clients need certificates;
-    /// without, the address must be on the loopback [default: off]
+    /// Also serve the HTTP/JSON API, at this address. Beyond the loopback, its clients need
+    /// certificates (--tls) or tokens (--http-tokens) [default: off]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_HTTP")]
     pub(crate) http: Option<Place>,
+
+    #[command(flatten)]
+    pub(crate) tokens: http::TokenFlags,
 
     /// Also serve TigerBeetle clients, at this address. A client may list the nodes' addresses in
     /// any order, but the order of `quorate format --nodes` saves a network hop [default: off]
@@ -407,6 +409,7 @@ pub(crate) fn check(arguments: &Arguments) -> Result<Layout, Failure> {
         let (builder, _, security) = builder(arguments, Server::builder(dir))?;
         let (admin, api) = (operation.address()?, http::address(arguments, &security)?);
         operation.profile(admin)?;
+        arguments.tokens.open()?;
         let provider = arguments.key_provider().map(keys::provider).transpose()?;
         let layout = builder.check(provider, &Vec::from_iter(admin.into_iter().chain(api)));
         let layout = layout.map_err(|error| keys::failure(&error, &dir.display().to_string()))?;
@@ -443,6 +446,8 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let (builder, options, security) = builder(arguments, server)?;
     let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
     let (admin, api) = (operated.admin.clone(), http::address(arguments, &security)?);
+    let tokens = http::tokens(arguments, admin.clone())?;
+    let scheme = tokens.as_ref().and_then(api::Tokens::scheme);
     let no_api = |error| http::cannot_listen(&error, arguments);
     let listener = api.map(TcpListener::bind).transpose().map_err(no_api)?;
     let refuse = |error| refusal::of_engine(&error, &location);
@@ -451,12 +456,12 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         .monitor(move || operated.monitor())
         .start()
         .map_err(refuse)?;
-    let start_api = |listener| Api::start(listener, &server, &security);
+    let start_api = |listener| Api::start_with_tokens(listener, &server, &security, tokens);
     let mut running_api = running_api.lock().unwrap_or_else(PoisonError::into_inner);
     *running_api = listener.map(start_api).transpose().map_err(no_api)?;
     drop(running_api);
     if let Some(address) = api {
-        let scheme = security.tls().map_or("http", |_| "https");
+        let scheme = scheme.unwrap_or(security.tls().map_or("http", |_| "https"));
         let text = format!("the API is at {scheme}://{address}/openapi.json");
         admin::events::say(log::Level::Info, "api.listening", text);
     }

@@ -190,11 +190,17 @@ pub(crate) fn read<T: Event>(text: &str, builder: &mut Builder<'_, T>) -> Result
             let cells = columns.iter().zip(&row);
             cells.filter_map(|(field, cell)| Some(((*field)?, cell)))
         };
+        let has_details =
+            cells().any(|(at, cell)| T::FIELDS[at].is_detail() && cell.contains('\n'));
         match check_shape(&row, raw, &header) {
             Ok(()) if hides_rows(&row, raw, separator) => {
                 let cause =
                     "a quote is closed only on a later line, and hides the rows up to there";
-                builder.refuse(Fault::new(cause, "close it, or remove it").at(line));
+                let fix = match has_details {
+                    true => "close it, put the description on one line, or load the rows as JSON",
+                    false => "close it, or remove it",
+                };
+                builder.refuse(Fault::new(cause, fix).at(line));
             }
             Ok(()) if builder.take_total(line, cells()) => {}
             Ok(()) => builder.row(line, cells()),

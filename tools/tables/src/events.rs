@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ledger::details::{Details, LedgerDefinition};
+use ledger::pieces::PIECE_BYTES;
+
+use crate::attachment::Attachment;
 use crate::fault::{Fault, quoted};
 use crate::fields::{self, Event, Field, is_same_name};
+use crate::notation;
 use crate::numbers::{self, Notation, SPREADSHEET_DIGITS};
 use crate::units::AmountReader;
 
@@ -15,6 +20,9 @@ const FAULTS_MAX: usize = 10;
 /// The labels that identify a row of totals even if it also sums other columns, as pandas does.
 const TOTAL_WORDS: [&str; 4] = ["total", "sum", "somme", "gesamt"];
 
+/// The prefix of a cell whose text is meant exactly as it stands. No file contains it.
+pub(crate) const VERBATIM: char = '\0';
+
 /// The options that tell the reader how to interpret a file.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -24,6 +32,9 @@ pub struct Options {
     /// The decimal places of the ledgers that differ from `notation`.
     #[doc(hidden)]
     pub decimals_by_ledger: BTreeMap<u32, u8>,
+    /// The ledgers that the cluster has defined.
+    #[doc(hidden)]
+    pub definitions: BTreeMap<u32, LedgerDefinition>,
     /// The ledger of each row that may omit it, such as a post, by the row's id. It only decides
     /// the unit of the amount.
     #[doc(hidden)]
@@ -46,6 +57,9 @@ pub struct Events<T> {
     pub all: Vec<T>,
     /// The line on which each event begins.
     pub lines: Vec<usize>,
+    /// The details of the events that have any, by their positions.
+    #[doc(hidden)]
+    pub details: BTreeMap<usize, Details>,
     /// The lines that have text but are neither a header nor part of an event, each with what it is.
     #[doc(hidden)]
     pub ignored: Vec<(usize, &'static str)>,
@@ -69,17 +83,29 @@ impl<T: Event> Events<T> {
     pub fn batches(&self) -> Vec<Range<usize>> {
         let mut batches: Vec<Range<usize>> = Vec::new();
         let imports = |range: &Range<usize>| self.all[range.start].has("imported");
+        let mut size = 0;
         for chain in chains(&self.all) {
+            size += self.size_of(&chain);
             match batches.last_mut() {
-                Some(last)
-                    if chain.end - last.start <= BATCH_MAX && imports(last) == imports(&chain) =>
-                {
+                Some(last) if size <= BATCH_MAX && imports(last) == imports(&chain) => {
                     last.end = chain.end;
                 }
-                _ => batches.push(chain),
+                _ => {
+                    size = self.size_of(&chain);
+                    batches.push(chain);
+                }
             }
         }
         batches
+    }
+
+    /// Returns the most that these events count against the limit of a request.
+    fn size_of(&self, events: &Range<usize>) -> usize {
+        let pieces = self
+            .details
+            .range(events.clone())
+            .map(|(_, one)| 1 + one.attachment.len().div_ceil(PIECE_BYTES));
+        events.len() + pieces.sum::<usize>()
     }
 }
 
@@ -95,6 +121,8 @@ enum Rounding {
 /// Collects the events and the faults of a file.
 pub(crate) struct Builder<'a, T> {
     options: &'a Options,
+    /// True if the file is not Unicode, so that its code page is only a guess.
+    pub(crate) is_encoding_guessed: bool,
     events: Events<T>,
     faults: Vec<Fault>,
     /// The evidence for each field.
@@ -108,9 +136,11 @@ impl<'a, T: Event> Builder<'a, T> {
     pub(crate) fn new(options: &'a Options) -> Self {
         Self {
             options,
+            is_encoding_guessed: false,
             events: Events {
                 all: Vec::new(),
                 lines: Vec::new(),
+                details: BTreeMap::new(),
                 ignored: Vec::new(),
                 warning: None,
             },
@@ -167,6 +197,8 @@ impl<'a, T: Event> Builder<'a, T> {
                 || cell.trim().starts_with(char::is_alphabetic) && numbers::whole(cell).is_err();
             match T::FIELDS[at].name() {
                 "amount" => amount = Some(cell),
+                _ if T::FIELDS[at].is_detail()
+                    && !TOTAL_WORDS.contains(&&*cell.trim().to_lowercase()) => {}
                 _ if label.is_none() && is_text() => label = Some(cell),
                 "id" => return false,
                 _ => others += 1,
@@ -202,8 +234,38 @@ impl<'a, T: Event> Builder<'a, T> {
 
     /// Adds the event of a row, whose cells come with the indexes of their fields.
     pub(crate) fn row<'c>(&mut self, line: usize, cells: impl Iterator<Item = (usize, &'c str)>) {
-        match self.event(line, cells) {
-            Ok(event) => {
+        let (mut texts, mut doubtful) = (Vec::new(), None);
+        let (is_guessed, is_exact) = (self.is_encoding_guessed, self.options.is_exact);
+        let own = cells.filter(|(at, cell)| {
+            let field = &T::FIELDS[*at];
+            if is_guessed
+                && !cell.is_ascii()
+                && if field.is_detail() {
+                    !is_exact
+                } else {
+                    cell.contains('@')
+                }
+            {
+                doubtful = Some(*cell);
+            }
+            texts.extend(
+                (field.is_detail() || *at == 0 && cell.contains('@'))
+                    .then_some((field.name(), *cell)),
+            );
+            !field.is_detail()
+        });
+        let event = self.event(line, own);
+        if let Some(cell) = doubtful {
+            let cause = "may be misread for ever, because the file is not in UTF-8";
+            let fix =
+                "save it as CSV UTF-8, or give  --exact  if this is a description, and is right";
+            return self.refuse(Fault::of_value(cell, cause, fix).at(line));
+        }
+        match event.and_then(|event| Ok((event, details(&texts)?))) {
+            Ok((event, details)) => {
+                self.events.details.extend(
+                    (details != Details::default()).then_some((self.events.all.len(), details)),
+                );
                 self.events.all.push(event);
                 self.events.lines.push(line);
             }
@@ -401,9 +463,9 @@ fn broken_chain<T: Event>(events: &Events<T>) -> Option<Fault> {
                 .in_column("flags"),
         )
     };
-    if let Some(chain) = chains(&events.all).find(|chain| chain.len() > BATCH_MAX) {
+    if let Some(chain) = chains(&events.all).find(|chain| events.size_of(chain) > BATCH_MAX) {
         let cause = format!(
-            "a chain of {} rows begins here, and the limit is {BATCH_MAX}",
+            "a chain of {} rows begins here, and the limit is {BATCH_MAX}, or less with descriptions",
             chain.len()
         );
         return fault(chain.start, cause, "link fewer rows");
@@ -414,4 +476,38 @@ fn broken_chain<T: Event>(events: &Events<T>) -> Option<Fault> {
         "check that the file is complete; a chain's last row is not linked",
     );
     fault(events.all.len() - 1, cause.to_owned(), fix)
+}
+
+/// Builds an event's details from its cells, each with the name of its field.
+fn details(cells: &[(&'static str, &str)]) -> Result<Details, Fault> {
+    let (mut details, mut attachment) = (Details::default(), Attachment::default());
+    for &(field, cell) in cells {
+        // An apostrophe marks a cell as text, unless it begins a word, as in 's-Hertogenbosch.
+        let unmarked = cell
+            .strip_prefix('\'')
+            .filter(|rest| !rest.starts_with(char::is_alphabetic));
+        let text = cell.strip_prefix(VERBATIM).or(unmarked).unwrap_or(cell);
+        match field {
+            _ if numbers::is_missing(cell) => {}
+            "description" => attachment.description = Some(text.to_owned()),
+            "metadata" => {
+                attachment.metadata =
+                    Some(Attachment::parse_metadata(text).map_err(|fault| fault.in_column(field))?)
+            }
+            "value_date" => {
+                details.value_date =
+                    notation::of_iso(numbers::bare(cell), false).ok_or_else(|| {
+                        Fault::of_value(
+                            text,
+                            "is no date in ISO 8601, or is not between 1970 and 2262",
+                            "write it as in 2026-06-30 or 2026-06-30T14:05:00+02:00",
+                        )
+                        .in_column(field)
+                    })?
+            }
+            _ => attachment.name = notation::name_in(numbers::bare(cell)).map(str::to_owned),
+        }
+    }
+    details.attachment = attachment.encode()?;
+    Ok(details)
 }

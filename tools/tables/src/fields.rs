@@ -20,18 +20,23 @@ pub struct Field {
 }
 
 impl Field {
+    /// Returns whether the field belongs to the event's details, and not to its record.
+    pub(crate) const fn is_detail(&self) -> bool {
+        self.bytes == 0
+    }
+
     pub(crate) const fn name(&self) -> &'static str {
         self.names[0]
     }
 }
 
 macro_rules! fields {
-    ($event:ty: $($name:ident $bytes:literal $($alias:literal)*,)*) => {
+    ($event:ty: $($name:ident $bytes:literal $($alias:literal)*,)* $(; $($detail:ident)*)?) => {
         &[$(Field {
             names: &[stringify!($name), $($alias),*],
             offset: offset_of!($event, $name),
             bytes: $bytes,
-        }),*]
+        },)* $($(Field { names: &[stringify!($detail)], offset: 0, bytes: 0 },)*)?]
     };
 }
 
@@ -77,6 +82,7 @@ impl Event for Account {
     const FIELDS: &'static [Field] = fields!(Self:
         id 16 "account_id" "account", ledger 4, code 2, flags 2,
         user_data_128 16, user_data_64 8, user_data_32 4, timestamp 8,
+        ; description metadata
     );
     const FLAGS: &'static [&'static str] = &[
         "linked",
@@ -186,6 +192,7 @@ impl Event for Transfer {
         id 16 "transfer_id", debit_account_id 16 "debit_account" "debit",
         credit_account_id 16 "credit_account" "credit", amount 16, ledger 4, code 2, flags 2,
         pending_id 16, timeout 4, user_data_128 16, user_data_64 8, user_data_32 4, timestamp 8,
+        ; description metadata value_date
     );
     const FLAGS: &'static [&'static str] = &[
         "linked",

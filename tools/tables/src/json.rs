@@ -4,10 +4,11 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
-use crate::events::Builder;
+use crate::events::{Builder, VERBATIM};
 use crate::fault::Fault;
-use crate::fields::Event;
+use crate::fields::{Event, is_same_name};
 use crate::numbers::EXACT_MAX;
 
 /// The members of an object, including those whose name is repeated.
@@ -27,8 +28,14 @@ impl<'de> Visitor<'de> for Object {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(member) = map.next_entry()? {
-            self.0.push(member);
+        while let Some(name) = map.next_key::<String>()? {
+            let json: Box<RawValue> = map.next_value()?;
+            // An object stays text, so that the numbers in metadata keep their digits.
+            let value = match json.get() {
+                text if text.starts_with('{') && is_same_name(&name, "metadata") => text.into(),
+                text => serde_json::from_str(text).map_err(serde::de::Error::custom)?,
+            };
+            self.0.push((name, value));
         }
         Ok(self)
     }
@@ -39,6 +46,7 @@ impl<'de> Visitor<'de> for Object {
 fn cell(value: &Value, field: &str) -> Result<String, Fault> {
     match value {
         Value::Null => Ok(String::new()),
+        Value::String(text) if field == "description" => Ok(format!("{VERBATIM}{text}")),
         Value::String(text) => Ok(format!("'{text}")),
         Value::Number(number) if number.as_u64().is_some_and(|one| one <= EXACT_MAX) => {
             Ok(format!("'{number}"))
@@ -61,6 +69,7 @@ fn cell(value: &Value, field: &str) -> Result<String, Fault> {
         Value::Array(names) if field == "flags" && names.iter().all(Value::is_string) => {
             Ok(Vec::from_iter(names.iter().filter_map(Value::as_str)).join(" "))
         }
+
         other => Err(Fault::of_value(
             &other.to_string(),
             "is neither a number nor a string",

@@ -7,6 +7,8 @@
 //! - No line vanishes. Each is part of a row, a header, empty, listed as ignored, or a fault.
 //! - Every row needs an id of its own, so that a second load books nothing twice.
 
+#[doc(hidden)]
+pub mod attachment;
 pub mod changes;
 mod delimited;
 pub mod events;
@@ -14,6 +16,8 @@ pub mod fault;
 pub mod fields;
 pub mod fuzz;
 mod json;
+#[doc(hidden)]
+pub mod notation;
 pub mod numbers;
 #[doc(hidden)]
 pub mod plausibility;
@@ -24,6 +28,9 @@ use crate::events::{Builder, Events, Options};
 use crate::fault::Fault;
 use crate::fields::Event;
 
+/// The characters that Windows-1252 has for the bytes from 0x80 to 0x9F.
+const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
 /// Reads the events of a file, which is JSON lines, a JSON array of objects, or CSV.
 ///
 /// # Errors
@@ -31,6 +38,7 @@ use crate::fields::Event;
 pub fn read<T: Event>(bytes: &[u8], options: &Options) -> Result<Events<T>, Vec<Fault>> {
     let text = decode(bytes).map_err(|fault| vec![fault])?;
     let mut builder = Builder::new(options);
+    builder.is_encoding_guessed = str::from_utf8(bytes).is_err() && !bytes.contains(&0);
     let start = text.trim_start();
     let read = match start.strip_prefix('[').map(str::trim_start) {
         Some(rest) if rest.starts_with(['{', ']']) => json::read_array(&text, &mut builder),
@@ -52,12 +60,13 @@ fn decode(bytes: &[u8]) -> Result<String, Fault> {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => transaction::syntax::decode(bytes),
         [1..=255, 0, ..] => with_bom([0xff, 0xfe]),
         [0, 1..=255, ..] => with_bom([0xfe, 0xff]),
-        // Fall back to a Windows code page. Only currency signs and thousands separators must
-        // decode correctly, because values contain no other non-ASCII characters.
+        // Fall back to Windows-1252, which differs from Unicode only in one range.
         _ => transaction::syntax::decode(bytes).or_else(|_| {
             let letter = |byte: &u8| match byte {
-                0x80 => '€',
-                0x92 => '’',
+                0x80..0xa0 => WINDOWS_1252
+                    .chars()
+                    .nth(usize::from(byte - 0x80))
+                    .unwrap_or_default(),
                 _ => char::from(*byte),
             };
             let rest = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);

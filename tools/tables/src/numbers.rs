@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use crate::fault::Fault;
+use crate::notation::id_of_name;
 
 /// The number of digits that a spreadsheet keeps of a number. It replaces the others by zeros.
 pub const SPREADSHEET_DIGITS: usize = 15;
@@ -29,14 +30,14 @@ pub struct Notation {
 
 /// One way to read a number: its digits before the decimal separator, and those after it.
 #[derive(PartialEq, Eq)]
-struct NumberReading<'a> {
+pub(crate) struct NumberReading<'a> {
     whole: String,
     fraction: Cow<'a, str>,
 }
 
 impl NumberReading<'_> {
     /// Returns the number times 10^`decimals`, if that is a whole number of at most 128 bits.
-    fn scaled(&self, decimals: usize) -> Option<u128> {
+    pub(crate) fn scaled(&self, decimals: usize) -> Option<u128> {
         let (whole, fraction) = (&self.whole, self.fraction.trim_end_matches('0'));
         let digits =
             (fraction.len() <= decimals).then(|| format!("0{whole}{fraction:0<decimals$}"));
@@ -77,12 +78,12 @@ pub(crate) fn looks_rounded(cell: &str) -> Option<bool> {
     Some(lost.all(|digit| digit == b'0'))
 }
 
-fn is_digits(text: &str) -> bool {
+pub(crate) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Reads a number on the assumption that `decimal_separator` is its decimal separator.
-fn reading(text: &str, decimal_separator: char) -> Option<NumberReading<'_>> {
+pub(crate) fn reading(text: &str, decimal_separator: char) -> Option<NumberReading<'_>> {
     let (whole, fraction) = match text.split_once(decimal_separator) {
         Some((_, fraction)) if !is_digits(fraction) => return None,
         Some(parts) => parts,
@@ -196,7 +197,7 @@ pub fn plain(text: &str) -> Option<u128> {
     match text.strip_prefix("0x").or(text.strip_prefix("0X")) {
         Some(digits) => hexadecimal(digits),
         None if is_digits(text) => text.parse().ok(),
-        None => uuid(text),
+        None => uuid(text).or_else(|| id_of_name(text)),
     }
 }
 
@@ -205,7 +206,8 @@ pub fn plain(text: &str) -> Option<u128> {
 /// # Errors
 /// Fails if the text is no such number, or has two readings.
 pub fn whole(cell: &str) -> Result<u128, Fault> {
-    const FIX: &str = "write a whole number, hexadecimal digits after 0x, or a UUID";
+    const FIX: &str =
+        "write a whole number, hexadecimal digits after 0x, or a UUID; a name begins with @";
     let text = bare(cell);
     let digits = text.strip_prefix("0x").or(text.strip_prefix("0X"));
     let is_hexadecimal =
@@ -213,7 +215,7 @@ pub fn whole(cell: &str) -> Result<u128, Fault> {
     if is_digits(text) || digits.is_some_and(is_hexadecimal) {
         return plain(text).ok_or_else(|| too_large(text));
     }
-    if let Some(value) = uuid(text) {
+    if let Some(value) = uuid(text).or_else(|| id_of_name(text)) {
         return Ok(value);
     }
     // A long number with decimals is refused, because it has passed through floating point and may be

@@ -1,6 +1,6 @@
 //! Reads amounts in the unit of their ledger, and notices a unit that cannot be meant.
 //!
-//! A ledger is only a number. Many users choose the ISO 4217 number of its currency, so a ledger
+//! A ledger that is not defined is only a number. Many users choose the ISO 4217 number of its currency, so a ledger
 //! from 100 to 999 that is the number of a currency counts as that currency here. Lower ones are
 //! more often serial numbers.
 
@@ -114,6 +114,18 @@ impl<'a> AmountReader<'a> {
                     cause,
                     "give each currency its own ledger, in a column ledger",
                 ),
+                (None, Some(0))
+                    if self
+                        .options
+                        .definitions
+                        .get(&ledger)
+                        .is_some_and(|one| one.scale > 0) =>
+                {
+                    (
+                        format!("is in {currency}, which has decimal places"),
+                        "write  --decimals ledger",
+                    )
+                }
                 (None, Some(_)) => return notation.amount(number),
                 (None, None) => (
                     format!("is in {currency}, but amounts count the ledger's smallest unit"),
@@ -139,7 +151,16 @@ impl<'a> AmountReader<'a> {
             }
             None => self.sharing.extend((ledger != 0).then_some(ledger)),
         }
-        Ok(notation)
+        match (self.options.definitions.get(&ledger), notation.decimals) {
+            (Some(defined), Some(given @ 1..)) if given != defined.scale => {
+                let cause = format!(
+                    "--decimals gives {given} places, but ledger {ledger} is defined with {}",
+                    defined.scale
+                );
+                Err(Fault::new(cause, "write  --decimals ledger"))
+            }
+            _ => Ok(notation),
+        }
     }
 
     /// Notes the currency of an amount, and says why it cannot be that of the ledger.
@@ -153,7 +174,14 @@ impl<'a> AmountReader<'a> {
             }
             None => {}
         }
-        if let Some(own) = currency_of(ledger).filter(|own| names_another(word, *own)) {
+        if let Some(defined) = self.options.definitions.get(&ledger) {
+            if Currency::from_code(&defined.currency).is_some_and(|own| names_another(word, own)) {
+                return Some(format!(
+                    "is in {word}, but ledger {ledger} is defined in {}",
+                    defined.currency
+                ));
+            }
+        } else if let Some(own) = currency_of(ledger).filter(|own| names_another(word, *own)) {
             return Some(format!(
                 "is in {word}, but ledger {ledger} has the number of {}",
                 own.code()

@@ -32,6 +32,7 @@ cert new: --domain=bank.example --node-count=1
 cert renew: none
 cert revoke: none
 cluster members: --dry-run
+cluster rebalance: --duration=1s
 cluster upgrade: --dry-run
 config: check
 debug log: --count=1
@@ -42,7 +43,11 @@ keys rotate: --keys=file:file
 proxy: --gateways=ADDRESS --tls=none";
 
 /// The commands with a flag whose purpose is to wait for as long as its value says.
-const WAITING: [[&str; 2]; 2] = [["doctor", "--duration"], ["status", "--watch"]];
+const WAITING: [[&str; 2]; 3] = [
+    ["cluster rebalance", "--duration"],
+    ["doctor", "--duration"],
+    ["status", "--watch"],
+];
 
 /// Returns the extreme values for a flag whose value has this name in the help.
 fn extremes(kind: &str) -> &'static [&'static str] {

@@ -14,12 +14,12 @@ use ledger::transaction::{Answer, Context, Reserve, Resolve, State};
 use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::Bank;
 use super::deployment::{
     AUDITOR, KEYS, OPERATOR, REMOTE, Release, SETTLEMENT_REMOTE, SHOP, SITES, TELLER,
 };
 use super::interfaces::{Interface, list, number};
 use super::model::{DOLLARS, EUROS, POINTS, ledger_of, row_of};
+use super::{Bank, details};
 use crate::caller::account;
 use crate::export;
 use crate::import::Source;
@@ -59,6 +59,7 @@ pub(super) const FEATURES: &[Feature] = &[
     feature("totals",                       Release::Third,  |_| (),           use_up_the_total),
     feature("marks",                        Release::Third,  |_| (),           move_the_mark),
     feature("rights",                       Release::Third,  |_| (),           stay_within_rights),
+    feature("details and transactions",     Release::This,   details::define,  details::exercise),
     feature("evicted history",              Release::Third,  write_history,    await_eviction),
     feature("readers of changes",           Release::Third,  |_| (),           read_changes),
     feature("an export that follows",       Release::Third,  |_| (),           follow_the_export),
@@ -83,10 +84,10 @@ const fn feature(
 pub(super) const CASH: u128 = 201;
 pub(super) const CUSTOMER: u128 = 202;
 const BORROWER: u128 = 203;
-const PENNILESS: u128 = 204;
+pub(super) const PENNILESS: u128 = 204;
 const SPENDER: u128 = 205;
 const SUSPECTS: [u128; 2] = [206, 207];
-const MERCHANT: u128 = 208;
+pub(super) const MERCHANT: u128 = 208;
 const SETTLEMENT: u128 = 209;
 pub(super) const IMPORTED: (u128, u128) = (210, 211);
 pub(super) const SCHEME: (u128, u128) = (301, 302);
@@ -120,7 +121,9 @@ pub(super) struct Memory {
     /// The number of extra rows that cross-group chains wrote below format level 5. The model lacks
     /// them.
     pub(super) reservations: OnceCell<usize>,
-    holds: Vec<Transfer>,
+    pub(super) holds: Vec<Transfer>,
+    /// The first leg of each transaction that was booked over HTTP.
+    pub(super) described: Vec<Transfer>,
     secret: Option<[u8; 16]>,
     /// For each ledger, the reader's cursor, and the number of the model's transfers before it.
     cursors: BTreeMap<u32, (String, usize)>,
@@ -447,6 +450,13 @@ fn read_changes(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let oldest = shell.text(&format!("changes --ledger {EUROS} --count 50"));
     assert_eq!(oldest.lines().count(), 50);
+    // The third release shows no placeholders.
+    let oldest = String::from_iter(
+        oldest
+            .lines()
+            .filter(|line| !line.contains("{\"id\":0}"))
+            .take(40),
+    );
     assert_eq!(
         &oldest,
         bank.memory.oldest_changes.get_or_insert(oldest.clone())
@@ -496,6 +506,7 @@ fn follow_the_export(bank: &mut Bank) {
         same(exported_accounts(&lake), &accounts)
     });
     check_exported_transfers(bank, &lake);
+    details::check_export(bank, &lake);
 }
 
 fn exported_accounts(lake: &Path) -> BTreeMap<u128, [u128; 4]> {

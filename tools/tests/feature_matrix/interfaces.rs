@@ -12,7 +12,7 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use super::deployment::{Deployment, Release, SHOP};
+use super::deployment::{Deployment, Node, Release, SHOP};
 use super::model::{Balances, DOLLARS, Row, row_of};
 use crate::caller::{Caller, batch};
 use crate::http::client::Http;
@@ -58,9 +58,7 @@ pub(super) fn connect(deployment: &Deployment, random: &mut Dice) -> Vec<Box<dyn
         all.push(Box::new(deployment.ledger_client(SHOP)));
     }
     if deployment.release >= Release::Third {
-        let tls = deployment.path(&deployment.certificates());
-        let host = format!("node-{}.bank.example", node.id);
-        let mut http = crate::http::roles::connect_to(&host, node.http, &tls, Some(SHOP));
+        let mut http = http_of(deployment, node, SHOP);
         // Send a request at once, because a connection times out sooner before its first request than
         // later.
         http.accounts(&[super::features::CASH]);
@@ -70,6 +68,18 @@ pub(super) fn connect(deployment: &Deployment, random: &mut Dice) -> Vec<Box<dyn
     let first = random.below(all.len() as u64) as usize;
     all.rotate_left(first);
     all
+}
+
+pub(super) fn http_of(
+    deployment: &Deployment,
+    node: &Node,
+    holder: &str,
+) -> Http<StreamOwned<ClientConnection, TcpStream>> {
+    let (tls, host) = (
+        deployment.path(&deployment.certificates()),
+        format!("node-{}.bank.example", node.id),
+    );
+    crate::http::roles::connect_to(&host, node.http, &tls, Some(holder))
 }
 
 fn is_local(chain: &[Transfer]) -> bool {

@@ -6,9 +6,12 @@ use std::fs;
 use backup::name;
 use engine::GroupId;
 use ledger::instruction::operation;
+use serde_json::json;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
+use crate::http::client::{Http, JSON};
+use crate::http::{flagged, transfer};
 use crate::ports::free_address;
 use crate::processes::{create_accounts, create_transfers, transfers, until};
 
@@ -21,15 +24,16 @@ const BATCH: u128 = 8_000;
 const STORE: &str = "@store --keys file:key";
 
 /// Returns a stopped node whose oldest eight chapters are only in the store, which also has a later
-/// snapshot.
-fn with_evicted_history() -> Cluster {
+/// snapshot. `begin` may write the first rows.
+fn with_evicted_history(begin: impl FnOnce(&Cluster)) -> Cluster {
     let limits = "--cold-disk 1 --snapshot-after 2MiB --log-keep 1MiB";
     let flags = format!("--cold-every 200ms {limits} --cold {STORE}");
-    let mut cluster = Cluster::of(1).flags(&flags).formatted();
+    let mut cluster = Cluster::of(1).with_http().flags(&flags).formatted();
     cluster.local().text("keys new key");
     cluster.start(0, "");
     let (mut client, mut firsts) = (cluster.client(1), (1..).step_by(BATCH as usize));
     create_accounts(&mut client);
+    begin(&cluster);
     let mut pay = |count| {
         let first = firsts.next().expect("it has no end");
         create_transfers(&mut client, &transfers(first, count));
@@ -56,10 +60,21 @@ fn with_evicted_history() -> Cluster {
     cluster
 }
 
+/// Deletes the start of the stored log, from which lost chapters could be rebuilt.
+fn delete_the_first_segment(cluster: &Cluster) {
+    let segments = cluster.path("store").join(cold::name::segments_of(0));
+    for segment in fs::read_dir(segments).expect("a log").flatten() {
+        let first = format!("{:020}-", 1);
+        if segment.file_name().to_string_lossy().starts_with(&first) {
+            fs::remove_file(segment.path()).expect("it is there");
+        }
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_restored() {
-    let mut cluster = with_evicted_history();
+    let mut cluster = with_evicted_history(|_| {});
     let shell = cluster.local();
     let object = name::history_block(0, CHAPTER, 0, 0);
     let chapter = cluster.path("store").join(&object);
@@ -89,13 +104,7 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
     cluster.kill(0);
 
     fs::remove_file(&chapter).expect("it was stored again");
-    let segments = cluster.path("store").join(cold::name::segments_of(0));
-    for segment in fs::read_dir(segments).expect("a log").flatten() {
-        let first = format!("{:020}-", 1);
-        if segment.file_name().to_string_lossy().starts_with(&first) {
-            fs::remove_file(segment.path()).expect("it is there");
-        }
-    }
+    delete_the_first_segment(&cluster);
     shell.ends(&verify, 3, &[&object, "NOT A BACKUP"]);
     for flags in ["", " --in-place"] {
         let words = ["E6211", &object, "--in-place --accept-loss"];
@@ -106,4 +115,58 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
     cluster
         .start(0, "")
         .says(&format!("chapter {CHAPTER} of group 0 was not rebuilt"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
+    let hold = |description: &str| {
+        let mut hold = flagged(transfer(1 << 40, 1, 2, 5, 1), "pending");
+        hold["description"] = description.into();
+        hold
+    };
+    let describe = |http: &mut Http| {
+        http.request(
+            "PUT /v1/accounts/1/attachment",
+            JSON,
+            r#"{"description": "Till"}"#,
+        )
+        .0
+    };
+    let mut cluster = with_evicted_history(|cluster| {
+        let mut http = Http::of(cluster, 0);
+        assert_eq!(http.pay(&[hold("Hotel")]), ["created"]);
+        assert_eq!(describe(&mut http), 200);
+    });
+    cluster.start(0, "");
+    assert_eq!(
+        Http::of(&cluster, 0).pay(&["Hotel", "Motel"].map(hold)),
+        ["exists", "exists_with_different_attachment"]
+    );
+
+    cluster.kill(0);
+    fs::remove_file(cluster.path("store").join(name::history_block(0, 0, 0, 0)))
+        .expect("it was stored");
+    delete_the_first_segment(&cluster);
+    cluster
+        .start(0, "")
+        .says("chapter 0 of group 0 was not rebuilt");
+    let mut http = Http::of(&cluster, 0);
+    let leg = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1 });
+    assert_eq!(
+        http.post("/v1/transactions", &json!({ "id": "@new", "legs": [leg] }))["status"],
+        "booked"
+    );
+    cluster.remote().ends(
+        "backup accept-loss --rows 65536",
+        0,
+        &["given up", "descriptions"],
+    );
+    assert!(http.get("/v1/accounts/1?details=true")["description"].is_null());
+    assert_eq!(http.pay(&[hold("Hotel")]), ["exists"]);
+    assert_eq!(describe(&mut http), 200);
+    assert_eq!(
+        http.get("/v1/accounts/1?details=true")["description"],
+        "Till"
+    );
 }

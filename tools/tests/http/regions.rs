@@ -226,3 +226,48 @@ fn a_full_table_refuses_one_chain_and_the_answer_shows_the_others_as_booked() {
         ["created", "created", "pendings_full", "linked_event_failed"]
     );
 }
+
+#[test]
+fn an_attachment_leaves_its_region_only_if_the_rules_permit_it() {
+    let (_files, clusters) = two_regions("");
+    let [mut de, mut us] = [0, 1].map(|at| Http::of(&clusters[at], 0));
+    let accounts =
+        json!([1, 2, 3, 4].map(|id| json!({ "id": id, "ledger": (id + 1) / 2, "code": 1 })));
+    for http in [&mut de, &mut us] {
+        http.post("/v1/accounts", &accounts);
+    }
+    let payment = |id| {
+        let mut legs = [
+            flagged(transfer(id, 2, 1, 50, 1), "linked"),
+            transfer(id + 1, 3, 4, 60, 2),
+        ];
+        legs[1]["description"] = "a secret purpose".into();
+        legs
+    };
+    assert_eq!(
+        de.pay(&payment(10)),
+        ["linked_event_failed", "attachment_must_not_leave_region"]
+    );
+    let legs = [(2, 1, 1), (3, 4, 2)].map(|(debit, credit, ledger)| json!({ "debit_account_id": debit, "credit_account_id": credit, "amount": 5, "ledger": ledger }));
+    let booked = de.post(
+        "/v1/transactions",
+        &json!({ "id": "@abroad", "description": "a secret purpose", "legs": legs }),
+    );
+    assert_eq!(booked["status"], "booked");
+    let backwards = json!({ "id": 7, "legs": [legs[1], legs[0]] }).to_string();
+    assert_eq!(de.request("POST /v1/transactions", JSON, &backwards).0, 422);
+    until("the payee has the money", || {
+        us.get("/v1/accounts/4")["credits_posted"] == "5"
+    });
+    let has_it = |at: usize| {
+        crate::rules::border::has_bytes(&clusters[at].path("node-1"), &[*b"a secret purpose"])
+    };
+    assert_eq!([0, 1].map(has_it), [true, false]);
+    crate::rules::Office::open(clusters[0].remote(), 1)
+        .put(1, "[residency]\nattachments_to = [2]\n");
+    assert_eq!(de.pay(&payment(20)), ["created"; 2]);
+    until("the payee has the description", || {
+        us.request("GET /v1/transfers/21?details=true", "", "").1["description"]
+            == "a secret purpose"
+    });
+}

@@ -39,6 +39,9 @@ cold_cache 1MiB 2MiB
 cold_chores_every 2h 3h
 cold_grace 2d 3d
 http @ @
+http_tokens tokens.toml ./tokens.toml
+http_tls tls/node-1 ./tls/node-1
+http_behind_proxy  false
 tigerbeetle @ @
 tigerbeetle_anywhere true false
 tigerbeetle_users  0
@@ -73,6 +76,7 @@ fn prepare(base: &Path) -> PathBuf {
         "cert new --domain bank.example --regions de,us --out bank",
         "keys new node.keys",
         "keys new cold.keys",
+        "cert token add client shop",
     ] {
         let (code, printed) = outcome(command(&etc).args(line.split(' ')));
         assert_eq!(code, Some(0), "{printed}");

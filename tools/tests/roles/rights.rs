@@ -8,11 +8,13 @@ use ledger::amendment::Amendment;
 use ledger::change::{ChangeEventsFilter, ChangesFilter};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::customers::{MarkedFilter, Name, TotalsFilter};
+use ledger::detail_lookup::DetailKey;
 use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
 use ledger::instruction::operation::GET_DIRECTORY;
 use ledger::instruction::operation::*;
 use ledger::operations::{Body, OPERATIONS, Operation};
 use ledger::period::{Moment, SumsFilter};
+use ledger::pieces;
 use ledger::transaction::Reserve;
 use net::tls::name::Label;
 use rules::trail::Subject;
@@ -35,6 +37,10 @@ wide = { read = '*', pay = '*', open = '*', credit = '*', mark = '*' }
 narrow = { read = [4], pay = [4], open = [4], credit = [4], mark = [4], unmark = [4], count = [4] }
 [[rule]]\nname = 'sum'\nwhen = { ledgers = [2] }\ntotal = { most = 900_000_000_000_000, per = 'owner', last = '30 days' }
 [[rule]]\nname = 'frozen'\nwhen = { debit_marks = ['frozen'] }\nrefuse = true\n";
+
+fn definition(name: &str) -> engine::LedgerDefinition {
+    engine::LedgerDefinition::new(2, name, "EUR", 2).expect("it is valid")
+}
 
 /// Fills the forbidden ledgers 2 and 3, which lie in different groups, and the permitted ledger 4.
 fn open() -> Bank {
@@ -80,6 +86,15 @@ fn open() -> Bank {
     chain[0].flags = TransferFlags::LINKED.0.into();
     let results = results_of(client.create_transfers(&chain));
     assert!(results.iter().all(|one| one.is_created()));
+    let hold = Transfer {
+        user_data_128: SECRET.into(),
+        ..Transfer::new(23, 2, 1)
+            .between(HIDDEN, HIDDEN + 1)
+            .pending(0)
+    };
+    results_of(client.create_transfers(&[hold]));
+    results_of(client.replace_attachment(HIDDEN, 2, &SECRET.to_le_bytes()));
+    results_of(client.define_ledger(&definition(&SECRET.to_string())));
     bank.run_as(
         "client-wide",
         &format!("rules mark frozen --owner {SECRET}"),
@@ -103,7 +118,15 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
     let write = |bytes: &[u8]| (bytes.to_vec(), false);
     match row.number {
         LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => (HIDDEN.to_le_bytes().to_vec(), true),
-        GET_ACCOUNT_TRANSFERS | GET_ACCOUNT_BALANCES => filter!(
+        LOOKUP_DETAILS => (
+            [pieces::Subject::Account, pieces::Subject::Transfer]
+                .map(|of| DetailKey::new(of, HIDDEN, 0))
+                .as_bytes()
+                .to_vec(),
+            true,
+        ),
+        PUT_ATTACHMENTS => write(&changes_of_details()),
+        GET_OPEN_HOLDS | GET_ACCOUNT_TRANSFERS | GET_ACCOUNT_BALANCES => filter!(
             AccountFilter,
             account_id = HIDDEN,
             limit = 9,
@@ -147,6 +170,13 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
     }
 }
 
+fn changes_of_details() -> Vec<u8> {
+    let mut events = pieces::Events::default();
+    events.replacement(HIDDEN, 2, b"other", [1; 16], 0);
+    events.definition(&definition("other"));
+    events.bytes
+}
+
 fn of_clients() -> impl Iterator<Item = &'static Operation> {
     let holder = Holder::Client(Label::new("wide").expect("a name"));
     OPERATIONS
@@ -170,6 +200,13 @@ fn check_unchanged(bank: &Bank) {
         ),
         [(SECRET, 0)]
     );
+    let attachment = client
+        .account_attachments(&[HIDDEN])
+        .wait()
+        .expect("answered");
+    assert_eq!(attachment, [Some(SECRET.to_le_bytes().to_vec())]);
+    let defined = client.ledger_definitions(&[2]).wait().expect("answered");
+    assert_eq!(defined, [Some(definition(&SECRET.to_string()))]);
     let log = bank.run_as("auditor-a", "rules log");
     assert!(
         log.contains("client/narrow was refused by the rights")
@@ -301,7 +338,7 @@ fn a_client_exports_within_the_residency_although_it_may_not_read_the_rules() {
         1,
         "keep the data at Pune",
     );
-    office.expect("export --to lake --location Pune", 0, "3 new transfers");
+    office.expect("export --to lake --location Pune", 0, "4 new transfers");
 }
 
 #[test]
@@ -317,33 +354,26 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
     let [mut wide, mut narrow] = ["client-wide", "client-narrow"].map(|name| {
         crate::http::roles::connect(address, &bank.base.path().join("tls"), Some(name))
     });
+    let transaction = body_of("post", "/v1/transactions")
+        .0
+        .replace("96", "25")
+        .replace("text", &SECRET.to_string());
+    wide.request(
+        "POST /v1/transactions",
+        crate::http::client::JSON,
+        &transaction,
+    );
     let description = wide.get("/openapi.json");
     for (path, methods) in description["paths"].as_object().expect("a table") {
         let filled = path
+            .replace("transactions/{id}", "transactions/25")
+            .replace("{ledger}", "2")
             .replace("{id}", "20")
             .replace("{account_id}", "20")
             .replace("{name}", "frozen")
             .replace("{group}", "0");
         for method in methods.as_object().expect("a table").keys() {
-            let (body, has_rows) = match (&**method, &**path) {
-                ("get", _) => ("", !path.contains("groups") && !path.contains("refusals")),
-                (_, "/v1/lookup/balances") => (r#"[{"account_id":20}]"#, true),
-                (_, "/v1/lookup/accounts" | "/v1/lookup/transfers") => ("[20]", true),
-                (_, "/v1/accounts") => (r#"[{"id":99,"ledger":2,"code":1}]"#, false),
-                (_, "/v1/transfers") => (
-                    r#"[{"id":99,"debit_account_id":20,"credit_account_id":21,"amount":1,"ledger":2,"code":1}]"#,
-                    false,
-                ),
-                (_, "/v1/credit-limits") => (
-                    r#"[{"id":98,"account_id":20,"ledger":2,"amount":1}]"#,
-                    false,
-                ),
-                (_, "/v1/amendments") => (
-                    r#"[{"id":97,"account_id":20,"ledger":2,"kind":"mark","name":"frozen"}]"#,
-                    false,
-                ),
-                _ => panic!("{path} needs a body in this test"),
-            };
+            let (body, has_rows) = body_of(method, path);
             let (line, json) = (
                 format!("{} {filled}", method.to_uppercase()),
                 crate::http::client::JSON,
@@ -369,5 +399,36 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
         }
     }
     check_unchanged(&bank);
+    assert!(wide.get("/v1/transactions/25")["reversed_by"].is_null());
+    assert_eq!(wide.request("GET /v1/transfers/96", "", "").0, 404);
     assert_eq!(narrow.get("/v1/transfers/40")["amount"], "7");
+}
+
+/// Acts as [`body`] for a route of the API.
+fn body_of(method: &str, path: &str) -> (&'static str, bool) {
+    match (method, path) {
+        ("get", _) => ("", !path.contains("groups") && !path.contains("refusals")),
+        (_, "/v1/lookup/balances") => (r#"[{"account_id":20}]"#, true),
+        (_, "/v1/lookup/accounts" | "/v1/lookup/transfers") => ("[20]", true),
+        (_, "/v1/accounts") => (r#"[{"id":99,"ledger":2,"code":1}]"#, false),
+        (_, "/v1/transfers") => (
+            r#"[{"id":99,"debit_account_id":20,"credit_account_id":21,"amount":1,"ledger":2,"code":1}]"#,
+            false,
+        ),
+        (_, "/v1/credit-limits") => (
+            r#"[{"id":98,"account_id":20,"ledger":2,"amount":1}]"#,
+            false,
+        ),
+        (_, "/v1/amendments") => (
+            r#"[{"id":97,"account_id":20,"ledger":2,"kind":"mark","name":"frozen"}]"#,
+            false,
+        ),
+        (_, "/v1/accounts/{id}/attachment" | "/v1/transactions/{id}/reversal") => ("{}", false),
+        (_, "/v1/ledgers/{ledger}") => (r#"{"name":"other","currency":"EUR","scale":2}"#, false),
+        (_, "/v1/transactions") => (
+            r#"{"id":96,"description":"text","legs":[{"debit_account_id":20,"credit_account_id":21,"amount":0,"ledger":2}]}"#,
+            false,
+        ),
+        _ => panic!("{path} needs a body in this test"),
+    }
 }

@@ -51,7 +51,7 @@ impl StoreState {
     }
 }
 
-/// The owner's side of one workflow.
+/// An `async` procedure that uses the object store, as it is held by the code that polls it.
 pub(crate) struct Workflow<T> {
     /// The lock makes the owner `Sync`, which a bare procedure is not.
     procedure: Shared<Procedure<'static, T>>,

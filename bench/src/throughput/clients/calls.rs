@@ -4,7 +4,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use ledger::details::Details;
 use ledger::filter::AccountFilter;
+use ledger::instruction::operation::CREATE_TRANSFERS;
 use ledger::status::CreateTransferStatus;
 use ledger::transfer::{Transfer, TransferFlags};
 use serde::Deserialize;
@@ -12,6 +14,7 @@ use zerocopy::FromZeros;
 
 use crate::basics::error::BenchError;
 use crate::driver::session::{Session, failed};
+use crate::generator::workload::mix;
 
 /// The calls of one session, each of which waits for its reply.
 pub(super) trait Calls: Send {
@@ -44,6 +47,46 @@ impl Calls for &Session {
         let sides = |line: &Transfer| [line.debit_account_id.get(), line.credit_account_id.get()];
         let found = Session::statement(self, filter)?;
         Ok(found.iter().map(sides).collect())
+    }
+}
+
+/// A ledger client that gives every transfer an attachment.
+pub(super) struct Attaching<'a> {
+    session: &'a Session,
+    bytes: usize,
+    /// Random bytes for each position in a request.
+    details: Vec<Details>,
+}
+
+impl<'a> Attaching<'a> {
+    pub(super) const fn new(session: &'a Session, bytes: usize) -> Self {
+        Self {
+            session,
+            bytes,
+            details: Vec::new(),
+        }
+    }
+}
+
+impl Calls for Attaching<'_> {
+    fn create(&mut self, transfers: &[Transfer]) -> Result<Vec<u32>, BenchError> {
+        for position in self.details.len()..transfers.len() {
+            let random = (0..self.bytes).map(|at| mix((position * self.bytes + at) as u64) as u8);
+            self.details
+                .push(Details::attaching(Vec::from_iter(random)));
+        }
+        let results = self.session.call(CREATE_TRANSFERS, transfers, |client| {
+            client.create_transfers_with(transfers.iter().zip(&self.details))
+        })?;
+        Ok(results.iter().map(|result| result.status.get()).collect())
+    }
+
+    fn balances(&mut self, ids: &[u128]) -> Result<Vec<u128>, BenchError> {
+        Calls::balances(&mut self.session, ids)
+    }
+
+    fn statement(&mut self, account: u128, lines: u32) -> Result<Vec<[u128; 2]>, BenchError> {
+        Calls::statement(&mut self.session, account, lines)
     }
 }
 

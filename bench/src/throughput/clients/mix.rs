@@ -49,6 +49,7 @@ pub(crate) struct Mix {
     has_random_ids: bool,
     /// The number of requests in 100 that have a refused payment.
     refusing: u64,
+    pub(super) attachment_bytes: usize,
     seed: u64,
     pub(crate) ledgers: std::ops::Range<u32>,
     customers: u32,
@@ -80,6 +81,7 @@ impl Mix {
             is_bank: load.is_bank,
             has_random_ids: load.is_bank || load.has_random_ids,
             refusing: load.refusing.into(),
+            attachment_bytes: load.attachment_bytes.into(),
             seed: mix(options.seed),
             ledgers: first..end,
             customers: options.accounts,

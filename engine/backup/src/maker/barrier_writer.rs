@@ -80,6 +80,8 @@ pub(super) struct BarrierWriter<'a> {
     /// The time of the first draft that has every change up to the current barriers.
     whole_from: Option<u64>,
     pace: Pace,
+    /// The pause before the next draft, if the last one lacked a group's snapshot.
+    retry_ns: u64,
     /// The list of all splits of groups. It is set once a further split has happened.
     new_splits: Option<Vec<Split>>,
 }
@@ -94,6 +96,7 @@ impl<'a> BarrierWriter<'a> {
             drafted_at: 0,
             whole_from: None,
             new_splits: None,
+            retry_ns: LISTEN_NS,
             pace: Pace::new(shared.settings.light_every),
         }
     }
@@ -124,23 +127,23 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    /// Waits until another node requests a restore point, as a node does when it shuts down, or until
-    /// a group that was split off needs its first snapshot, without which no restore point is stored.
-    async fn listen(&self) {
+    /// Waits until another node requests a restore point, as a node does when it shuts down, or until a
+    /// draft that lacked a group's snapshot is to be repeated. The pause before a repetition doubles.
+    async fn listen(&mut self) {
+        let since = self.shared.store.now();
         loop {
             self.shared.store.pause(LISTEN_NS).await;
-            let needs_first_snapshot = |group: usize| {
-                self.shared.summaries[group]
-                    .get()
-                    .is_some_and(|summary| summary.newest.is_none() && summary.lacks_base)
-                    && self.wants_snapshot(group)
-            };
-            if self
-                .shared
-                .splits
-                .iter()
-                .any(|split| needs_first_snapshot(split.child as usize))
+            let lacks_snapshot = matches!(
+                self.shared.report.borrow().of_store,
+                Some(Obstacle::State(_))
+            );
+            if self.shared.published.get().is_some() {
+                self.retry_ns = LISTEN_NS;
+            } else if lacks_snapshot
+                && self.shared.drafts.borrow().is_empty()
+                && self.shared.store.now() - since >= self.retry_ns
             {
+                self.retry_ns *= 2;
                 return;
             }
             let barrier_status = self.send_to::<Marks>(0, GET_MARKS, None).await;

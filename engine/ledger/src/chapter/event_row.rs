@@ -19,11 +19,14 @@
 //!   bytes between the id and the flags are part of an audit record. Otherwise it is a *key row*, whose
 //!   id is the lookup key of the audit record that follows. A key row has a fingerprint on the credit
 //!   side and the time in `user_data_64`.
+//! - A piece of details is stored like a part of an audit record, with the flag `PIECE`. The pieces of a
+//!   transfer follow that transfer, and those of a note follow a key row that has this flag.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::credit_limit::CreditLimit;
+use crate::records::pieces::Content;
 use crate::records::row::{Ending, Record, TransferRow};
 use crate::records::transfer::{Transfer, TransferFlags};
 
@@ -36,6 +39,9 @@ const TRAIL_START: usize = size_of::<u128>();
 pub(crate) const TRAIL_BYTES: usize = core::mem::offset_of!(Transfer, flags) - TRAIL_START;
 /// The flag that marks the first row of a record of the audit trail.
 const TRAIL_FIRST: TransferFlags = TransferFlags::LINKED;
+/// The flags that mark a piece, and the last piece of some details.
+const PIECE: TransferFlags = TransferFlags::BALANCING_DEBIT;
+const LAST_PIECE: TransferFlags = TransferFlags::BALANCING_CREDIT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowKind {
@@ -150,12 +156,50 @@ impl EventRow {
     /// Returns the fingerprint and the time in the key row of an audit record, or `None` for any
     /// other row.
     pub(crate) fn as_trail_key(&self) -> Option<(u128, u64)> {
-        let is_key = self.has(TransferFlags::TRAIL) && self.has_id();
+        let is_key = self.is_hidden() && self.has_id();
         is_key.then(|| (self.0.credit_account_id.get(), self.0.user_data_64.get()))
     }
 
+    /// Returns whether the row belongs to the audit trail, to details or to a note.
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.has(TransferFlags::TRAIL) && self.has(TransferFlags::SPENT)
+    }
+
+    /// Returns whether the row is a transfer that has details.
+    pub(crate) fn is_detailed(&self) -> bool {
+        self.has(TransferFlags::DETAILED) && !self.has(TransferFlags::SPENT)
+    }
+
+    #[inline]
+    pub(crate) fn piece(content: &Content, is_last: bool, timestamp: u64) -> Self {
+        let mut row = Self::trail(content.as_bytes(), false, timestamp);
+        row.add_flags(if is_last { PIECE | LAST_PIECE } else { PIECE });
+        row
+    }
+
+    /// Returns the content of a piece and whether it is the last one, or `None` for any other row.
+    pub(crate) fn as_piece(&self) -> Option<(Content, bool)> {
+        (self.is_hidden() && self.has(PIECE) && !self.has_id()).then_some(())?;
+        Some((
+            Content::read_from_prefix(self.trail_bytes()).ok()?.0,
+            self.has(LAST_PIECE),
+        ))
+    }
+
+    /// Turns a key row into that of a note, to which the rights of this ledger apply.
+    pub(crate) fn of_note_in(mut self, ledger: u32) -> Self {
+        self.add_flags(PIECE);
+        self.0.user_data_32.set(ledger);
+        self
+    }
+
+    /// Returns the ledger of a note's key row, or `None` for any other row.
+    pub(crate) fn note_ledger(&self) -> Option<u32> {
+        (self.as_trail_key().is_some() && self.has(PIECE)).then(|| self.0.user_data_32.get())
+    }
+
     pub(crate) fn begins_trail_record(&self) -> bool {
-        self.has(TransferFlags::TRAIL) && self.has(TRAIL_FIRST)
+        self.is_hidden() && self.has(TRAIL_FIRST)
     }
 
     pub(crate) fn trail_bytes(&self) -> &[u8] {

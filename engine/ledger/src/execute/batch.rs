@@ -89,6 +89,9 @@ pub(crate) trait Creation {
     /// if it is valid.
     fn create(&mut self, index: usize, event: &Self::Event, at: u64) -> Outcome<Self::Status>;
 
+    /// Handles the event with this index if it is a piece of details, and returns its status.
+    fn take_piece(&mut self, index: usize) -> Option<Self::Status>;
+
     /// Starts a chain. All changes from here on must be reversible until the chain ends.
     fn chain_begins(&mut self);
 
@@ -148,10 +151,7 @@ pub(crate) fn run<C: Creation>(
         }
         let last = index + 1 == events.len();
         let outcome = match envelope::<C::Status>(head, chain, last, imports, now) {
-            Some(status) => Outcome {
-                status,
-                timestamp: at,
-            },
+            Some(status) => refusal_or_piece(creation, index, status, at),
             None => creation.create(index, event, at),
         };
         if outcome.status != C::Status::CREATED {
@@ -184,7 +184,7 @@ pub(crate) fn rehearse<C: Creation>(
     events: &[C::Event],
     times: Timestamps,
     imports: bool,
-    succeeded: impl FnMut(&C),
+    succeeded: impl FnMut(&C, usize),
 ) -> Option<(usize, Outcome<u32>)> {
     creation.chain_begins();
     let failed = run_until_failure(creation, events, times, imports, succeeded);
@@ -199,25 +199,40 @@ pub(crate) fn run_until_failure<C: Creation>(
     events: &[C::Event],
     times: Timestamps,
     imports: bool,
-    mut succeeded: impl FnMut(&C),
+    mut succeeded: impl FnMut(&C, usize),
 ) -> Option<(usize, Outcome<u32>)> {
     for (index, event) in events.iter().enumerate() {
         creation.look_ahead(index);
         let (head, at) = (C::head(event), times.at(index));
         let outcome = match envelope(head, Chain::None, false, imports, times.first) {
-            Some(status) => Outcome {
-                status,
-                timestamp: at,
-            },
+            Some(status) => refusal_or_piece(creation, index, status, at),
             None => creation.create(index, event, at),
         };
         if outcome.status != C::Status::CREATED {
             let (status, timestamp) = (outcome.status.number(), outcome.timestamp);
             return Some((index, Outcome { status, timestamp }));
         }
-        succeeded(creation);
+        succeeded(creation, index);
     }
     None
+}
+
+/// Returns the outcome of an event that [`envelope`] has refused. A piece of details is recognized only here,
+/// by its invalid timestamp, so that other events pay nothing for it.
+#[inline(always)]
+fn refusal_or_piece<C: Creation>(
+    creation: &mut C,
+    index: usize,
+    status: C::Status,
+    timestamp: u64,
+) -> Outcome<C::Status> {
+    let may_be_piece = status == C::Status::TIMESTAMP_MUST_BE_ZERO
+        || status == C::Status::IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE;
+    let of_piece = may_be_piece.then(|| creation.take_piece(index)).flatten();
+    Outcome {
+        status: of_piece.unwrap_or(status),
+        timestamp,
+    }
 }
 
 /// Checks the rules for chains, imports and timestamps in order of precedence. Returns the status

@@ -8,7 +8,9 @@ use crate::execute::enforcement::account_facts;
 use crate::execute::imported;
 use crate::memory::account_state::AccountState;
 use crate::records::account::{Account, AccountFlags};
+use crate::records::pieces;
 use crate::records::status::CreateAccountStatus;
+use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 
@@ -21,6 +23,12 @@ pub(crate) struct AccountCreation<'a> {
     /// ledger. Later imported accounts then fail too. If they were stored, the refused account's
     /// timestamp would be too old for a retry.
     is_import_stopped: bool,
+    /// The events of the command, which have the size of transfers.
+    events: &'a [Transfer],
+    /// The number of pieces of details directly before the current event.
+    pieces: usize,
+    /// The pieces and the times of the current chain's accounts, which are stored when the chain has succeeded.
+    attachments: Vec<(&'a [Transfer], u64)>,
 }
 
 impl Creation for AccountCreation<'_> {
@@ -38,7 +46,7 @@ impl Creation for AccountCreation<'_> {
 
     fn look_ahead(&mut self, _index: usize) {}
 
-    fn create(&mut self, _index: usize, event: &Account, at: u64) -> Outcome<CreateAccountStatus> {
+    fn create(&mut self, index: usize, event: &Account, at: u64) -> Outcome<CreateAccountStatus> {
         if self.is_import_stopped {
             let status = CreateAccountStatus::LinkedEventFailed;
             return Outcome {
@@ -78,6 +86,12 @@ impl Creation for AccountCreation<'_> {
         let account = AccountState::open(event, timestamp);
         self.digest.touched(&account);
         self.books.accounts.push(account);
+        if self.pieces > 0 {
+            self.attachments.push((
+                &self.events[index - std::mem::take(&mut self.pieces)..index],
+                at,
+            ));
+        }
         if let Some(created) = &mut self.chain {
             *created += 1;
         }
@@ -87,12 +101,39 @@ impl Creation for AccountCreation<'_> {
         }
     }
 
+    fn take_piece(&mut self, index: usize) -> Option<CreateAccountStatus> {
+        use CreateAccountStatus as S;
+        self.books.is_piece(&self.events[index]).then_some(())?;
+        self.pieces += 1;
+        let own = &self.events[index + 1 - self.pieces..=index];
+        let account: &Account = match self.events.get(index + 1) {
+            Some(next) if pieces::is_piece(next) => return Some(S::Created),
+            Some(owner) if pieces::are_valid(own, owner) => zerocopy::transmute_ref!(owner),
+            _ => return Some(S::ReservedFlag),
+        };
+        let differs = matches!(judge(self.books, account, 0), Err((S::Exists, _)))
+            && !self
+                .books
+                .account_details
+                .has(account.id.get(), &pieces::decode(own).1);
+        Some(if differs {
+            self.disclosed(account, S::ExistsWithDifferentUserData128)
+        } else {
+            S::Created
+        })
+    }
+
     fn chain_begins(&mut self) {
         self.chain = Some(0);
     }
 
     fn chain_ends(&mut self, broken: bool) {
         let created = self.chain.take().expect("a chain that ends has begun");
+        self.pieces = 0;
+        for (own, at) in self.attachments.drain(..).filter(|_| !broken) {
+            self.books
+                .attach_to_account(self.digest, own[0].id.get(), own, at);
+        }
         if broken {
             for _ in 0..created {
                 self.books.accounts.pop();
@@ -106,12 +147,15 @@ impl Creation for AccountCreation<'_> {
 }
 
 impl<'a> AccountCreation<'a> {
-    pub(crate) const fn new(books: &'a mut Books, digest: &'a mut Digest) -> Self {
+    pub(crate) fn new(books: &'a mut Books, digest: &'a mut Digest, events: &'a [Account]) -> Self {
         Self {
             books,
             digest,
             chain: None,
             is_import_stopped: false,
+            events: zerocopy::transmute_ref!(events),
+            pieces: 0,
+            attachments: Vec::new(),
         }
     }
 

@@ -20,6 +20,7 @@
 
 mod ahead;
 mod by_rules;
+mod details;
 mod plain;
 mod promises;
 
@@ -79,6 +80,12 @@ pub(crate) struct TransferCreation<'a> {
     /// The length of `rules.releases` when the open chain began, to which a rollback truncates that
     /// list.
     releases_before_chain: usize,
+    /// The number of pieces of details directly before the current event.
+    pieces: usize,
+    /// True if the last of those pieces has found that the table lacks the id, which saves a second lookup.
+    is_id_new: bool,
+    /// The rows and the value dates of the current chain's transfers that have one.
+    dated: Vec<(TransferRow, u64)>,
 }
 
 impl<'a> TransferCreation<'a> {
@@ -107,6 +114,9 @@ impl<'a> TransferCreation<'a> {
             has_rules: books.rules.acting.is_some(),
             is_import_stopped: false,
             releases_before_chain: 0,
+            pieces: 0,
+            is_id_new: false,
+            dated: Vec::new(),
             books,
             digest,
             undo_log,
@@ -248,15 +258,28 @@ impl Creation for TransferCreation<'_> {
         }
         let ahead = self.ahead[index % RING_SLOTS];
         match self.settle(event, &ahead, at) {
-            Ok(timestamp) => Outcome {
-                status: CreateTransferStatus::Created,
-                timestamp,
-            },
+            Ok(timestamp) => {
+                self.store_details(index);
+                Outcome {
+                    status: CreateTransferStatus::Created,
+                    timestamp,
+                }
+            }
             Err(status) => Outcome {
                 status: self.disclosed(event, status),
                 timestamp: self.reported(event, status, at),
             },
         }
+    }
+
+    #[inline]
+    fn take_piece(&mut self, index: usize) -> Option<CreateTransferStatus> {
+        let is_piece = self.books.is_piece(&self.events[index]) && !self.promises;
+        is_piece.then(|| {
+            self.judge_piece(index)
+                .err()
+                .unwrap_or(CreateTransferStatus::Created)
+        })
     }
 
     fn chain_begins(&mut self) {
@@ -288,6 +311,11 @@ impl Creation for TransferCreation<'_> {
 impl TransferCreation<'_> {
     #[inline]
     fn end_chain(&mut self, is_broken: bool, keeps_digest: bool) {
+        (self.pieces, self.is_id_new) = (0, false);
+        if is_broken {
+            self.dated.clear();
+        }
+        self.widen_spreads();
         self.books.note_changed_sums();
         self.books.rules.totals.end_chain(is_broken);
         if is_broken && !is_planted(Mutant::ChainNotRolledBack) {
@@ -320,11 +348,14 @@ impl TransferCreation<'_> {
         if id == u128::MAX {
             return Err(S::IdMustNotBeIntMax);
         }
-        match self
-            .books
-            .transfers
-            .find_hashed(id, ahead.id_hash, ahead.sifted)
-        {
+        let known = match self.is_id_new {
+            true => None,
+            false => self
+                .books
+                .transfers
+                .find_hashed(id, ahead.id_hash, ahead.sifted),
+        };
+        match known {
             None if self.books.transactions.has_promised(id) => {
                 return Err(match self.books.features.safe_retries {
                     true => TRY_AGAIN,

@@ -100,7 +100,9 @@ impl Books {
     /// import that the rules refused must be able to resume after the rules have been changed.
     pub(crate) fn keeps_id(&self, event: &Transfer, is_by_rules: bool) -> bool {
         let acting = self.rules.acting.as_ref();
-        let Some(acting) = acting.filter(|_| self.features.strict_rules) else {
+        // A piece fails for its condition only if the client may pay from that account.
+        let Some(acting) = acting.filter(|_| self.features.strict_rules && !self.is_piece(event))
+        else {
             return false;
         };
         let ledger = match event.ledger.get() {

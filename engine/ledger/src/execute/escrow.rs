@@ -11,8 +11,8 @@
 //!   between these bounds waits.
 //! - From format level 6 on, an event of a chain may spend what the chain's earlier events have paid
 //!   in.
-//! - Balancing, closing and reopening depend on the exact state, so they need exclusive access to
-//!   the account.
+//! - Balancing, closing, reopening and a condition on an account's version depend on the exact state,
+//!   so they need exclusive access to the account.
 //! - A rule may limit a *total*, which is a running sum of a customer's transfers. If a transfer and an
 //!   intent may count in the same total, the transfer waits unless it stays within the limit whatever
 //!   the intent's outcome.
@@ -25,6 +25,7 @@ use crate::memory::id_map::IdMap;
 use crate::records::account::{Account, AccountFlags};
 use crate::records::credit_limit::CreditLimit;
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::intents::AccountEscrow;
@@ -61,6 +62,9 @@ impl Side {
     /// an earlier event of the request creates the transfer.
     fn both(books: &Books, event: &Transfer) -> Option<[Self; 2]> {
         use TransferFlags as F;
+        if books.is_piece(event) {
+            return Self::of_conditions(event);
+        }
         let flags = event.flags();
         let (moved, exclusive) = match flags.has(F::RESOLVING) {
             true => (books.open_pending(event.pending_id.get())?, F::CLOSING),
@@ -79,6 +83,25 @@ impl Side {
             side(true, debit.get(), F::CLOSING_DEBIT | F::BALANCING_DEBIT),
             side(false, credit.get(), F::CLOSING_CREDIT | F::BALANCING_CREDIT),
         ])
+    }
+
+    /// Returns the accounts that a piece of details demands to be unchanged. A single one is returned twice.
+    fn of_conditions(piece: &Transfer) -> Option<[Self; 2]> {
+        let mut accounts = pieces::terms_of(piece)?
+            .accounts
+            .into_iter()
+            .filter(|account| *account != 0);
+        let first = accounts.next()?;
+        let is_exclusive = !is_planted(Mutant::ConditionNotHeld);
+        Some(
+            [first, accounts.next().unwrap_or(first)].map(|account| Self {
+                account: account.get(),
+                amount: 0,
+                is_debit: true,
+                is_exclusive,
+                flags: TransferFlags::NONE,
+            }),
+        )
     }
 
     fn effect(&self, limits_debits: Option<bool>) -> Effect {
@@ -216,7 +239,10 @@ impl<'a> Escrow<'a> {
     /// activate it.
     fn holds_sums(&mut self, event: &Transfer) -> Option<bool> {
         let (books, totals) = (self.books, &self.books.rules.totals);
-        if totals.of_intents.is_empty() || event.flags().has(TransferFlags::RESOLVING) {
+        if totals.of_intents.is_empty()
+            || books.is_piece(event)
+            || event.flags().has(TransferFlags::RESOLVING)
+        {
             return None;
         }
         let [debit, credit] = [event.debit_account_id, event.credit_account_id]

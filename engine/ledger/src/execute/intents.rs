@@ -23,6 +23,7 @@ use crate::execute::transactions::{Transacting, differ};
 use crate::memory::account_state::AccountState;
 use crate::records::account::Account;
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces;
 use crate::records::row::{Ending, Record};
 use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
 use crate::records::transaction::{Answer, Context, MOVED, Reserve, Resolve, State};
@@ -45,16 +46,15 @@ pub(super) const OBJECTION_ROWS: usize = 2;
 pub(super) type FailedEvent = (usize, Outcome<u32>);
 
 /// Returns how many rows an intent reserves in the tables of accounts, transfers and pending transfers.
-fn rows_for(context: &Context, events: &[Transfer]) -> [usize; 3] {
+fn rows_for(books: &Books, context: &Context, events: &[Transfer]) -> [usize; 3] {
+    let count = events
+        .split_inclusive(|event| !books.is_piece(event))
+        .count();
     if context.has(Context::ACCOUNTS) {
-        return [events.len(), 1, 0];
+        return [count, 1, 0];
     }
     let is_pending = |event: &&Transfer| event.flags().has(TransferFlags::PENDING);
-    [
-        0,
-        events.len() + 1,
-        events.iter().filter(is_pending).count(),
-    ]
+    [0, count + 1, events.iter().filter(is_pending).count()]
 }
 
 fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
@@ -198,7 +198,7 @@ impl Transacting<'_> {
 
     pub(super) fn has_room(&self, context: &Context, own: &[Transfer]) -> bool {
         let (books, open) = (&*self.books, &self.books.transactions);
-        let [accounts, transfers, pendings] = rows_for(context, own);
+        let [accounts, transfers, pendings] = rows_for(self.books, context, own);
         (open.is_empty() || open.reservations() + own.len() <= books.reservations_max())
             && books.accounts.has_room(accounts)
             && books.has_rows_for(context, transfers)
@@ -207,7 +207,7 @@ impl Transacting<'_> {
 
     /// Returns the result for valid events that leave too little capacity for their intent.
     fn full(&self, context: &Context, own: &[Transfer]) -> Outcome<u32> {
-        let [_, _, pendings] = rows_for(context, own);
+        let [_, _, pendings] = rows_for(self.books, context, own);
         let status = match self.books.pendings.has_room(pendings) {
             true => CreateTransferStatus::TransfersFull,
             false => CreateTransferStatus::PendingsFull,
@@ -234,9 +234,12 @@ impl Transacting<'_> {
     /// Refuses a chain whose first event can never succeed. A retry fails too, so no transaction
     /// record is stored.
     fn refuse_for_good(&mut self, number: u128, context: &Context, own: &[Transfer]) -> Answer {
-        match self.rehearse(number, context, &own[..1]).1 {
-            Some((_, failed)) => {
-                Answer::new(State::Refused, failed.timestamp).because(0, failed.status)
+        match self
+            .rehearse(number, context, &own[..=self.books.first_event(own)])
+            .1
+        {
+            Some((index, failed)) => {
+                Answer::new(State::Refused, failed.timestamp).because(index as u32, failed.status)
             }
             None => Answer::new(State::Busy, self.at.first),
         }
@@ -253,8 +256,8 @@ impl Transacting<'_> {
         let (imports, digest) = (context.has(Context::IMPORTS), &mut Digest::default());
         if context.has(Context::ACCOUNTS) {
             let events: Vec<Account> = as_accounts(own).collect();
-            let mut creation = AccountCreation::new(self.books, digest);
-            let failure = batch::rehearse(&mut creation, &events, self.at, imports, |_| {});
+            let mut creation = AccountCreation::new(self.books, digest, &events);
+            let failure = batch::rehearse(&mut creation, &events, self.at, imports, |_, _| {});
             return (own.to_vec(), failure);
         }
         let misfit = own.iter().enumerate().find_map(|(index, event)| {
@@ -265,8 +268,8 @@ impl Transacting<'_> {
         let mut stored = Vec::with_capacity(own.len());
         let mut creation = TransferCreation::unprimed(self.books, digest, self.undo_log, own);
         creation.prime(self.sifted);
-        let failure = batch::rehearse(&mut creation, own, self.at, imports, |creation| {
-            stored.push(creation.newest());
+        let failure = batch::rehearse(&mut creation, own, self.at, imports, |creation, index| {
+            stored.push(creation.as_stored(index));
         });
         (stored, failure.or(misfit))
     }
@@ -278,7 +281,14 @@ impl Transacting<'_> {
         own: &[Transfer],
         outgoing: &[Transfer],
     ) -> Option<FailedEvent> {
-        let (payer, timestamp) = (own.first()?.debit_account_id.get(), self.at.first);
+        let (payer, timestamp) = (
+            own.get(self.books.first_event(own))?.debit_account_id.get(),
+            self.at.first,
+        );
+        let refusal = |(index, event)| Some((index, self.books.refusal_of_piece(event)?.number()));
+        if let Some((index, status)) = outgoing.iter().enumerate().find_map(refusal) {
+            return Some((own.len() + index, Outcome { status, timestamp }));
+        }
         self.books.rules.totals.begin_chain();
         let refused = self.books.judge_outgoing(payer, outgoing, timestamp);
         self.books.note_changed_sums();
@@ -379,7 +389,11 @@ impl Transacting<'_> {
 
     fn post(&mut self, head: &IntentHead, events: &[Transfer], counted: &[(Facts, Counted)]) {
         if head.context.has(Context::ACCOUNTS) {
-            for (index, event) in as_accounts(events).enumerate() {
+            let mut first = 0;
+            for (index, event) in as_accounts(events)
+                .enumerate()
+                .filter(|(index, _)| !pieces::is_piece(&events[*index]))
+            {
                 let timestamp = match head.context.has(Context::IMPORTS) {
                     true => event.timestamp.get(),
                     false => self.at.at(index),
@@ -387,6 +401,10 @@ impl Transacting<'_> {
                 let account = AccountState::open(&event, timestamp);
                 self.digest.touched(&account);
                 self.books.accounts.push(account);
+                if let own @ [_, ..] = &events[std::mem::replace(&mut first, index + 1)..index] {
+                    self.books
+                        .attach_to_account(self.digest, account.id, own, self.at.at(index));
+                }
             }
             return;
         }
@@ -521,6 +539,14 @@ impl Record {
 }
 
 impl Books {
+    /// Returns the index of the first event that is no piece of details, or 0 if there is none.
+    fn first_event(&self, events: &[Transfer]) -> usize {
+        events
+            .iter()
+            .position(|event| !self.is_piece(event))
+            .unwrap_or(0)
+    }
+
     /// Returns whether `own` is an entire chain of accounts whose first account exists or is
     /// malformed. Applications often create an account again to ensure that it exists, and that
     /// must not add a transaction record each time.
@@ -531,7 +557,9 @@ impl Books {
             (exists || first.flaw().is_some()) && !self.holds_account(&first)
         };
         is_candidate
-            && as_accounts(own).next().is_some_and(is_hopeless)
+            && as_accounts(own)
+                .nth(self.first_event(own))
+                .is_some_and(is_hopeless)
             && context.fingerprint == hash_of(own)
     }
 
@@ -581,7 +609,7 @@ impl Books {
             true => Vec::from_iter(intent.events.iter().map(|event| (event.id.get(), alone))),
             false => self.escrows_of(intent.transfers()),
         };
-        let [accounts, transfers, pendings] = rows_for(&head.context, &intent.events);
+        let [accounts, transfers, pendings] = rows_for(self, &head.context, &intent.events);
         self.accounts.kept += accounts;
         self.transfers.keep(transfers);
         self.pendings.kept += pendings;
@@ -598,7 +626,7 @@ impl Books {
         {
             count_down(&mut self.rules.totals.of_intents, *sum, 1);
         }
-        let [accounts, transfers, pendings] = rows_for(&intent.head.context, &intent.events);
+        let [accounts, transfers, pendings] = rows_for(self, &intent.head.context, &intent.events);
         self.accounts.kept -= accounts;
         self.transfers.let_go(transfers);
         self.pendings.kept -= pendings;
@@ -608,8 +636,7 @@ impl Books {
 
     /// Stops or resumes the expiry of the pending transfers that an intent resolves.
     fn suspend_expiries(&mut self, intent: &Intent, is_suspended: bool) {
-        let ids = intent.transfers().iter().map(|one| one.pending_id.get());
-        for id in ids.filter(|id| *id != 0) {
+        for id in intent.resolved_ids() {
             match self.pendings.find(id, self.hasher.hash(id)) {
                 Some(slot) if is_suspended => self.pendings.unschedule(slot),
                 Some(slot) => self.pendings.schedule(slot),
@@ -625,7 +652,7 @@ impl Books {
         let is_known = |id: u128| self.accounts.find(id).is_some();
         let is_valid = |event: &Transfer| match head.context.has(Context::ACCOUNTS) {
             true => !is_known(event.id.get()),
-            false if head.objects() => is_new(event.id.get()),
+            false if head.objects() || self.is_piece(event) => is_new(event.id.get()),
             false => {
                 let accounts = [event.debit_account_id, event.credit_account_id];
                 is_new(event.id.get()) && accounts.iter().all(|id| is_known(id.get()))

@@ -78,7 +78,7 @@ impl Transacting<'_> {
             events,
             self.at,
             false,
-            |_| {}
+            |_, _| {}
         ));
         if failure.is_none() {
             creation.chain_ends(false);

@@ -20,6 +20,7 @@ use crate::records::directory::{Directory, Listing, Step, StepStatus};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
+use crate::tables::definitions::Definitions;
 use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
 use crate::tables::limit_table::VACANT;
 use crate::tables::ownership::{Inherited, OwnLedgers};
@@ -169,6 +170,7 @@ impl Books {
             }
             self.transactions.undelegated.clear();
             self.partners = Partners::default();
+            self.definitions = Definitions::default();
             self.former_accounts = FormerAccounts::new(Vec::new(), self.hasher);
             let counts = self.transfers.counts();
             self.ownership.inherited = Inherited {
@@ -222,6 +224,9 @@ impl Books {
         self.pendings
             .renumber_accounts(|row| new_rows[row as usize]);
         self.former_accounts = FormerAccounts::new(former, self.hasher);
+        let is_own = |row| own.contains(self.accounts.row(row).ledger);
+        self.account_details
+            .retain(|id| self.accounts.find(id).is_some_and(is_own));
         self.ownership.renumberings += 1;
     }
 

@@ -15,6 +15,7 @@ use rules::trail::{Entry, Event, Subject};
 use crate::execute::enforcement::own_facts;
 use crate::execute::transactions::Transacting;
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces;
 use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transaction::{Answer, Context, State, hash_of, reservation_id};
@@ -89,10 +90,29 @@ impl Books {
             .filter(|_| !is_planted(Mutant::OutgoingNotJudged))?;
         let payer = self.party(self.accounts.row(self.accounts.find(payer)?));
         outgoing.iter().enumerate().find_map(|(index, event)| {
-            let mut facts = own_facts(event);
+            let mut facts = own_facts(Some(event).filter(|event| !self.is_piece(event))?);
             (facts.foreign_debit, facts.debit) = (Some(facts.debit.id), payer);
             Some((index, self.judge_one_outgoing(&facts, at).err()?.number()))
         })
+    }
+
+    /// Returns the status of an outgoing event if it is a piece of details that must not leave the region.
+    pub(super) fn refusal_of_piece(&self, event: &Transfer) -> Option<CreateTransferStatus> {
+        let permitted = self
+            .rules
+            .in_force
+            .as_ref()
+            .and_then(|edition| edition.policy().residency.attachments_to.as_ref());
+        match pieces::terms_of(event) {
+            _ if !self.is_piece(event) => None,
+            Some(terms) => terms
+                .accounts
+                .iter()
+                .any(|id| *id != 0)
+                .then_some(CreateTransferStatus::ReservedFlag),
+            None if permitted.is_some_and(|ledgers| ledgers.contains(event.ledger.get())) => None,
+            None => Some(pieces::MUST_NOT_LEAVE),
+        }
     }
 
     fn judge_one_outgoing(&mut self, facts: &Facts, at: u64) -> Result<(), CreateTransferStatus> {

@@ -6,7 +6,7 @@
 //! - The log is empty outside a chain, and never has more steps than a request has events.
 
 use crate::records::account::AccountFlags;
-use crate::records::row::TransferRow;
+
 use crate::records::transfer::TransferFlags;
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
@@ -22,7 +22,7 @@ pub(crate) struct UndoStep {
 #[derive(Default)]
 pub(crate) struct UndoLog {
     open: bool,
-    /// One step for each of the newest rows of the transfer table.
+    /// One step for each of the newest transfers.
     steps: Vec<UndoStep>,
     /// The pending transfer of each post and void among those rows.
     resolved: Vec<Reservation>,
@@ -77,7 +77,7 @@ impl UndoLog {
     /// Removes the newest transfer from the tables of transfers and of pending transfers. Returns
     /// what it has added to the pending and to the posted balances, modulo 2^128.
     fn take_back_newest(&mut self, books: &mut Books) -> (u128, u128) {
-        let transfer = (books.transfers).row(TransferRow::new(books.transfers.len() - 1));
+        let transfer = (books.transfers).row(books.transfers.newest_transfer());
         let (id, amount, flags) = (transfer.id.get(), transfer.amount.get(), transfer.flags());
         books.transfers.pop();
         if flags.has(TransferFlags::PENDING) {

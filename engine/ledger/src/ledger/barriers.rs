@@ -41,6 +41,7 @@ impl Ledger {
             Write::CreateAccounts(events) => !events.is_empty(),
             Write::CreateTransfers(events) => !events.is_empty(),
             Write::SetCreditLimits(events) => !events.is_empty(),
+            Write::PutAttachments(events) => !events.is_empty(),
             Write::AmendAccounts(events) => !events.is_empty(),
             Write::PutRules(_) | Write::AdoptRules(_) => true,
             Write::ProposeReassignment(_) | Write::Reassign(_) => true,

@@ -35,6 +35,8 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
     match read {
         Read::LookupAccounts(_)
         | Read::LookupTransfers(_)
+        | Read::LookupDetails(_)
+        | Read::GetOpenHolds(_)
         | Read::GetAccountTransfers(_)
         | Read::GetAccountBalances(_)
         | Read::QueryAccounts(_)

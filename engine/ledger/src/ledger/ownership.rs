@@ -64,6 +64,9 @@ impl Ledger {
             Write::SetCreditLimits(events) => {
                 books.lacks_any(events.iter().map(|one| one.ledger.get()))
             }
+            Write::PutAttachments(events) => {
+                books.lacks_any(events.iter().map(|one| one.0.ledger.get()))
+            }
             Write::AmendAccounts(events) => {
                 let of_accounts = events.iter().filter(|one| !one.is_of_owner());
                 books.lacks_any(of_accounts.map(|one| one.ledger.get()))
@@ -97,6 +100,9 @@ impl Ownership for Ledger {
                 let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
                 self.books.has_moved(events) || self.books.may_miss_pending(events)
             }
+            operation::PUT_ATTACHMENTS => events
+                .chunks_exact(size_of::<Transfer>())
+                .any(|event| self.refuses(operation, event)),
             operation::SET_CREDIT_LIMITS => {
                 let events = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
                 self.has_moved(&Write::SetCreditLimits(events))

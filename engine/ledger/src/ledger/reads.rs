@@ -19,8 +19,8 @@ use crate::ledger::Ledger;
 use crate::ledger::callers::may_read;
 use crate::operations::{Body, Operation};
 use crate::query::{
-    accounts, audit, changes, credit_limits, customers, known, payments, periods, trail,
-    transactions, transfers,
+    accounts, audit, changes, credit_limits, customers, details, holds, known, payments, periods,
+    trail, transactions, transfers,
 };
 use crate::records::customers::{MARKED_PAGE_ROWS, Marked, TotalUsage};
 use crate::records::mutants::{Mutant, is_planted};
@@ -69,6 +69,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::GetMarked(_), _) => (MARKED_PAGE_ROWS + 1) * size_of::<Marked>(),
         (Read::GetTotals(_), _) => RULES_MAX * size_of::<TotalUsage>(),
         (Read::TracePayment(_), _) => 1,
+        (Read::LookupDetails(keys), _) => keys.len(),
         (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
         (Read::FindUsedIds(ids) | Read::CheckAccountIds(ids), _) => ids.len(),
@@ -98,9 +99,9 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
 /// Returns the id of the account that a read is about, if it is about exactly one.
 fn account_of(read: &Read<'_>) -> Option<U128> {
     match read {
-        Read::GetAccountTransfers(filter) | Read::GetAccountBalances(filter) => {
-            Some(filter.account_id)
-        }
+        Read::GetAccountTransfers(filter)
+        | Read::GetOpenHolds(filter)
+        | Read::GetAccountBalances(filter) => Some(filter.account_id),
         Read::GetAccountSums(filter) => Some(filter.account_id),
         Read::GetCreditLimits(filter) => Some(filter.account_id),
         _ => None,
@@ -143,6 +144,8 @@ impl Ledger {
                 known(customers::totals(books, filter, &permit, self.timestamp))
             }
             Read::LookupAccounts(_) => accounts::lookup(books, permit),
+            Read::LookupDetails(_) => details::lookup(permit, self.group == 0),
+            Read::GetOpenHolds(filter) => holds::open(books, **filter),
             Read::LookupTransfers(_) => transfers::lookup(books, permit),
             Read::GetAccountTransfers(filter) => transfers::of_account(books, filter),
             Read::GetAccountBalances(filter) => transfers::balances(books, filter),

@@ -8,7 +8,7 @@
 //! - the rows with the ids of its events, of the pending transfers that they name, and of the witness
 //!   rows that an import has left for them ([`crate::imported`]),
 //! - the record of each transaction, and the reservations and the void that belong to it,
-//! - the row that any of those rows names in its `pending_id`,
+//! - the row that any of those rows names in its `pending_id`, and the details of those transfers,
 //! - the keys under which the audit trail would record a refusal, and
 //! - the transfers with the timestamps of imported accounts.
 
@@ -20,10 +20,12 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::U128;
 
 use crate::chapter::event_row::{EventRow, RowKind};
+use crate::execute::attachments::note_id;
 use crate::execute::imported::witness_id;
 use crate::instruction::Write;
 use crate::records::account::{Account, AccountFlags};
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces;
 use crate::records::regime::refusal_key;
 use crate::records::row::TransferRow;
 use crate::records::transaction::{Context, Part, id};
@@ -49,27 +51,38 @@ enum Need {
     Timestamp(u64),
 }
 
+#[inline(always)]
+fn of_transfer(event: &Transfer, need: &mut impl FnMut(Need)) {
+    if pieces::is_piece(event) {
+        return;
+    }
+    need(Need::Id(event.id.get()));
+    if event.flags().has(TransferFlags::RESOLVING) {
+        need(Need::Pending(event.pending_id.get()));
+    } else if event.flags().has(TransferFlags::PENDING) {
+        need(Need::Id(witness_id(event)));
+    }
+}
+
+fn of_account(event: &Account, need: &mut impl FnMut(Need)) {
+    if event.flags().has(AccountFlags::IMPORTED) {
+        need(Need::Timestamp(event.timestamp.get()));
+    }
+}
+
 /// Passes each id and timestamp that a write may look up to `need`.
 #[inline(always)]
 fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
-    #[inline(always)]
-    fn of_transfer(event: &Transfer, need: &mut impl FnMut(Need)) {
-        need(Need::Id(event.id.get()));
-        if event.flags().has(TransferFlags::RESOLVING) {
-            need(Need::Pending(event.pending_id.get()));
-        } else if event.flags().has(TransferFlags::PENDING) {
-            need(Need::Id(witness_id(event)));
-        }
-    }
-    fn of_account(event: &Account, need: &mut impl FnMut(Need)) {
-        if event.flags().has(AccountFlags::IMPORTED) {
-            need(Need::Timestamp(event.timestamp.get()));
-        }
-    }
     match request {
         Write::AmendAccounts(events) => events
             .iter()
             .for_each(|event| need(Need::Id(event.id.get()))),
+        Write::PutAttachments(events) => {
+            let notes = events
+                .iter()
+                .filter(|one| one.0.code == pieces::Subject::Note as u16);
+            notes.for_each(|one| need(Need::Id(note_id(one.0.id.get()))));
+        }
         Write::CreateTransfers(events) => events
             .iter()
             .for_each(|event| of_transfer(event, &mut need)),
@@ -122,6 +135,29 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
     }
 }
 
+/// Returns whether a write has transfers with details, and the sorted ids of the pending ones.
+fn details_in(request: &Write<'_>) -> (bool, Vec<u128>) {
+    let (mut has_any, mut holds) = (false, Vec::new());
+    let mut look = |events: &[Transfer]| {
+        for pair in events.windows(2).filter(|pair| pieces::is_piece(&pair[0])) {
+            has_any = true;
+            holds.extend(
+                pair[1]
+                    .flags()
+                    .has(TransferFlags::PENDING)
+                    .then(|| pair[1].id.get()),
+            );
+        }
+    };
+    match request {
+        Write::CreateTransfers(events) => look(events),
+        Write::Reserve(parts) => parts.iter().for_each(|part| look(part.1)),
+        _ => {}
+    }
+    holds.sort_unstable();
+    (has_any, holds)
+}
+
 /// Calls `key` for each event whose refusal the audit trail would index under a derived key, and
 /// not under the event's id.
 fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
@@ -132,6 +168,9 @@ fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
         Write::SetCreditLimits(events) => events
             .iter()
             .for_each(|one| key(Subject::CreditLimit, one.id)),
+        Write::PutAttachments(events) => events
+            .iter()
+            .for_each(|one| key(Subject::Account, one.0.id)),
         Write::AmendAccounts(events) => events.iter().for_each(|one| key(Subject::Mark, one.id)),
         Write::Reserve(parts) => {
             for (head, events) in parts {
@@ -178,6 +217,10 @@ pub(super) struct Search {
     found: BTreeMap<usize, PrefetchedRow>,
     /// The number of rows below the horizon in the previous step.
     end: usize,
+    /// True if the write has details.
+    has_pieces: bool,
+    /// The sorted ids of the write's pending transfers that have details.
+    detailed_holds: Vec<u128>,
     pub(super) missed: Missed,
 }
 
@@ -292,6 +335,9 @@ impl Search {
         let previous = core::mem::replace(&mut self.end, end);
         if previous == 0 || previous != end && !is_planted(Mutant::OldHorizonAccepted) {
             self.list(request, books, horizon);
+            if !self.items.is_empty() {
+                (self.has_pieces, self.detailed_holds) = details_in(request);
+            }
             self.items
                 .iter_mut()
                 .for_each(|item| item.is_sifted = false);
@@ -365,7 +411,7 @@ impl Search {
     }
 
     /// Adds the open pending transfer with this id to the found rows if it is below the horizon.
-    /// Returns false if no such transfer is open. An earlier, unapplied log entry may end the transfer,
+    /// Returns false if the old history must be searched. An earlier, unapplied log entry may end the transfer,
     /// and then the write needs its row.
     fn copy_open(&mut self, books: &Books, at: usize, id: u128) -> bool {
         let Some(slot) = books.pendings.find(id, books.hasher.hash(id)) else {
@@ -374,6 +420,10 @@ impl Search {
         let reservation = books.pendings.reservation(slot);
         let row = reservation.row.0 as usize;
         if row < self.end {
+            // A repetition is compared with the stored details, which the copy in memory lacks.
+            if self.detailed_holds.binary_search(&id).is_ok() && !books.transfers.is_lost(row) {
+                return false;
+            }
             // Remember the row number, by which the search must look up the outcome if the transfer
             // ends and its post, void or expiry becomes old history too.
             self.items[at].row = Some(row);
@@ -472,9 +522,30 @@ impl Search {
             let outcome = outcome.flatten().or(is_end_lost.then_some(Ended::Posted));
             self.items[at].row = Some(row);
             self.note(row, event, outcome.map_or(0, |ended| ended as u64));
+            self.note_pieces(books, row, &event);
         }
         if reader.misses() == misses {
             self.items[at].searched = self.end;
+        }
+    }
+
+    /// Adds the old pieces of a transfer's details to the found rows, if the write may compare them.
+    fn note_pieces(&mut self, books: &Books, row: usize, event: &EventRow) {
+        if !self.has_pieces || !event.is_detailed() {
+            return;
+        }
+        for row in (row + 1..self.end)
+            .take(pieces::PIECES_MAX)
+            .take_while(|row| !books.transfers.is_lost(*row))
+        {
+            let piece = books.transfers.rows().old().row(row);
+            let Some((_, is_last)) = piece.as_piece() else {
+                return;
+            };
+            self.note(row, piece, 0);
+            if is_last {
+                return;
+            }
         }
     }
 

@@ -14,7 +14,7 @@
 //! a write with `once` go to the groups of their ledgers, an array of a read goes to all groups,
 //! and a filter goes to the groups that can match it.
 //!
-//! - Numbers below 200 are TigerBeetle's operations, with plain arrays as bodies.
+//! - Numbers below 192 are TigerBeetle's operations, with plain arrays as bodies.
 //! - `shard::operations` lists the numbers that shards handle themselves. The gateway checks at
 //!   compile time that no number of the two lists is used twice.
 
@@ -69,6 +69,9 @@ macro_rules! operation_table {
                 222 PROPOSE_REASSIGNMENT ProposeReassignment {NextVersion} => (u8) {} by [Operator];
                 /// Takes one of the further steps to the next version of the directory.
                 244 REASSIGN Reassign {NextVersion} => (u8) {} by [];
+                /// Replaces the attachments of accounts, defines ledgers and writes notes.
+                192 PUT_ATTACHMENTS PutAttachments [AttachmentEvent; EVENTS_MAX] => (CreateResult) {}
+                    by [Client] once [193 194];
             }
             reads {
                 /// Returns the changes within a time range, in TigerBeetle's format.
@@ -161,6 +164,12 @@ macro_rules! operation_table {
                 243 GET_RESIDENCY GetResidency () => (u8) {} by [Client Auditor Operator];
                 /// Returns the directory, which says which group has each ledger. Only group 0 has all of it.
                 223 GET_DIRECTORY GetDirectory () => (u8) {} by [Client Auditor Operator];
+                /// Returns the details of transfers and accounts, the definitions of ledgers, and notes.
+                195 LOOKUP_DETAILS LookupDetails [DetailKey; DETAIL_KEYS_MAX] => (DetailPart) {}
+                    by [Client Auditor];
+                /// Returns the open pending transfers of one account.
+                196 GET_OPEN_HOLDS GetOpenHolds (AccountFilter) => (Transfer)
+                    {open_holds, quorate_open_holds} by [Client Auditor];
             }
         }
     };

@@ -32,6 +32,7 @@ use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
+use crate::tables::definitions::Definitions;
 use crate::tables::digest::Digest;
 use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
 use crate::tables::horizon::{Origin, PrefetchedRow};
@@ -59,6 +60,7 @@ pub(crate) struct Restore {
     /// when all other tables are complete.
     intents: Vec<u8>,
     ownership: Vec<u8>,
+    definitions: Vec<u8>,
     former_accounts: Vec<FormerAccount>,
     /// The bytes of the rules section received so far, and their decoded form once it is complete.
     rules_archive: Vec<u8>,
@@ -82,6 +84,7 @@ impl Restore {
             chapters: BTreeMap::new(),
             intents: Vec::new(),
             ownership: Vec::new(),
+            definitions: Vec::new(),
             former_accounts: Vec::new(),
             rules_archive: Vec::new(),
             rules: None,
@@ -229,6 +232,8 @@ impl Restore {
             Section::FormerAccounts => self
                 .former_accounts
                 .extend(each.flat_map(FormerAccount::read_from_bytes)),
+            Section::AccountDetails => books.account_details.restore(elements),
+            Section::Definitions => self.definitions.extend_from_slice(elements),
             Section::Rows => return self.take_rows(books, each),
         }
         Ok(())
@@ -338,7 +343,9 @@ impl Restore {
             counts.expiries,
             counts.trail,
         ];
-        if all.iter().map(|count| u128::from(*count)).sum::<u128>() != rows as u128 {
+        // The remaining rows are pieces of details.
+        let counted: u128 = all.into_iter().map(u128::from).sum();
+        if counted > rows as u128 || counted < rows as u128 && !books.features.details {
             return Err(self.malformed());
         }
         books.begin_restore(&shape, counts, head.id_max.get())
@@ -398,6 +405,7 @@ impl Restore {
         }
         restore_intents(books, &self.intents).ok_or(malformed)?;
         books.former_accounts = FormerAccounts::new(self.former_accounts, books.hasher);
+        books.definitions = Definitions::decode(&self.definitions).ok_or(malformed)?;
         books.ownership = OwnershipTable::decode(&self.ownership).ok_or(malformed)?;
         if books.features.sparse_indexes {
             books.transfers.thin_out_from(end.sparse_from.get());

@@ -21,6 +21,8 @@
 //! lost rows       136 bytes for each accepted loss; from version 7 on
 //! ownership       an archive of the group's ledgers, if some were reassigned; from version 7 on
 //! former accounts 60 bytes for each account that was given to another group; from version 7 on
+//! account details 64 bytes for each account that has had details; from version 7 on
+//! definitions     the names, currencies and scales of ledgers; from version 7 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -49,6 +51,7 @@ use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
+use crate::tables::account_details::AccountEntry;
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -126,11 +129,13 @@ pub(crate) enum Section {
     OwnerMarks = 23,
     Ownership = 24,
     FormerAccounts = 25,
+    AccountDetails = 26,
+    Definitions = 27,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 25] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -154,6 +159,8 @@ impl Section {
         Self::LostRows,
         Self::Ownership,
         Self::FormerAccounts,
+        Self::AccountDetails,
+        Self::Definitions,
         Self::Rows,
         Self::End,
     ];
@@ -173,7 +180,8 @@ impl Section {
             Self::NumberedOutcomes => 72,
             Self::DatedOutcomes => 80,
             Self::Horizon => size_of::<HorizonFrame>(),
-            Self::PackedAccounts | Self::Rules | Self::Ownership => 1,
+            Self::PackedAccounts | Self::Rules | Self::Ownership | Self::Definitions => 1,
+            Self::AccountDetails => size_of::<AccountEntry>(),
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::FormerAccounts => size_of::<FormerAccount>(),
@@ -315,6 +323,7 @@ pub(crate) struct Snapshot {
     waiters: IntoIter<Waiter>,
     rules: IntoIter<u8>,
     ownership: IntoIter<u8>,
+    definitions: IntoIter<u8>,
     /// The accounts that splits have moved to other groups, and the positions of those that are still
     /// to be written.
     former_accounts: (Arc<Vec<FormerAccount>>, core::ops::RangeFrom<usize>),
@@ -380,6 +389,7 @@ impl Snapshot {
             waiters: Vec::from(books.transactions.waiters.all()).into_iter(),
             rules: SavedRules::encode(books).into_iter(),
             ownership: books.ownership.encode().into_iter(),
+            definitions: books.definitions.encode().into_iter(),
             former_accounts: (Arc::clone(books.former_accounts.rows()), 0..),
             digest,
             chain,
@@ -457,6 +467,8 @@ impl Snapshot {
                 let (all, rows) = &mut self.former_accounts;
                 take(&mut rows.map_while(|row| all.get(row).copied()), count, out)
             }
+            Section::Definitions => take(&mut self.definitions, count, out),
+            Section::AccountDetails => books.account_details.take_frozen(count, out),
             Section::Sums => books.rules.totals.take_frozen_sums(count, out),
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::OwnerMarks => books.rules.owner_marks.take_frozen(count, out),

@@ -90,8 +90,8 @@ impl Cursor for Lookup {
 /// accounts.
 pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
     let mut filter = *filter;
-    if filter.flags == QueryFilter::CREATED_HERE && books.ownership.own.is_some() {
-        filter.flags = 0.into();
+    if filter.flags & QueryFilter::CREATED_HERE != 0 && books.ownership.own.is_some() {
+        filter.flags &= !QueryFilter::CREATED_HERE;
         return created_here(books, filter, permit.within(None));
     }
     let Some(period) = filter.period() else {
@@ -125,12 +125,24 @@ fn created_here(books: &Books, filter: QueryFilter, permit: Permit) -> Box<dyn C
             let present = accounts
                 .range_within(period)
                 .map(|row| *accounts.row(AccountRow(row as u32)));
-            let mut step = Vec::from_iter(
-                present
-                    .take(STEP_ROWS)
-                    .chain(slice.books.former_accounts.within(period).take(STEP_ROWS)),
-            );
-            step.sort_by_key(|one| one.timestamp);
+            let former = slice.books.former_accounts.within(period);
+            let is_reversed = filter.flags == QueryFilter::REVERSED;
+            let mut step = match is_reversed {
+                true => Vec::from_iter(
+                    present
+                        .rev()
+                        .take(STEP_ROWS)
+                        .chain(former.rev().take(STEP_ROWS)),
+                ),
+                false => Vec::from_iter(present.take(STEP_ROWS).chain(former.take(STEP_ROWS))),
+            };
+            step.sort_by_key(|one| {
+                if is_reversed {
+                    !one.timestamp
+                } else {
+                    one.timestamp
+                }
+            });
             step.truncate(STEP_ROWS);
             for one in step
                 .iter()
@@ -141,6 +153,7 @@ fn created_here(books: &Books, filter: QueryFilter, permit: Permit) -> Box<dyn C
                 left -= 1;
             }
             match step.last().filter(|_| left > 0) {
+                Some(last) if is_reversed => period.last = last.timestamp - 1,
                 Some(last) => period.first = last.timestamp + 1,
                 None => return true,
             }

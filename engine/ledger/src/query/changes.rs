@@ -1,7 +1,7 @@
 //! The queries that read the change stream, either by time range or from a sequence number on.
 //!
 //! - Every row of the transfer table is one change. Its sequence number is the row number, so it is the
-//!   same on every replica. Rows of the audit trail appear as placeholders, and so does the record that
+//!   same on every replica. Rows of the audit trail and of details appear as placeholders, and so does the record that
 //!   ends an intent (a prepared part of a transaction).
 //! - The stream of a group that was split off another begins after the rows that it has inherited.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
@@ -59,6 +59,43 @@ pub(crate) fn of_period(
     })
 }
 
+/// The length from which a run of placeholders is remembered, and the number of such runs.
+const LONG_RUN: usize = 256;
+const RUNS_MAX: usize = 1_024;
+
+/// Returns the row at which to go on after a placeholder of the run that begins at `first`. No cursor points into a run, so
+/// every poll would otherwise scan it again.
+fn skip_placeholder(books: &Books, first: usize, row: usize) -> usize {
+    if row - first < LONG_RUN {
+        return row + 1;
+    }
+    let mut runs = books.placeholders.borrow_mut();
+    if runs.len() > RUNS_MAX {
+        runs.clear();
+    }
+    let end = runs.entry(first).or_default();
+    *end = (row + 1).max(*end);
+    *end
+}
+
+fn numbered(books: &Books, row: TransferRow, event: &EventRow) -> Change {
+    Change {
+        number: row.0.into(),
+        reserved: u64::from(event.is_detailed()).into(),
+        event: match is_placeholder(event) {
+            true => ChangeEvent {
+                kind: ChangeKind::Spent as u8,
+                ..ChangeEvent::new_zeroed()
+            },
+            false => change(books, row),
+        },
+    }
+}
+
+fn is_placeholder(event: &EventRow) -> bool {
+    event.ends_intent() || event.is_hidden()
+}
+
 /// Begins `get_changes`, which returns the changes from the filter's sequence number and timestamp
 /// on, including spent ids.
 pub(crate) fn from_number(
@@ -83,6 +120,9 @@ pub(crate) fn from_number(
     let mut left = CHANGES_MAX.min(filter.limit.get() as usize);
     let mut rows = by_time.max(by_number)..books.transfers.len();
     let skips_lost_rows = filter.skips_lost_rows();
+    let skips_placeholders =
+        filter.reserved[0] == ChangesFilter::WITHOUT_PLACEHOLDERS || !permit.shows_all();
+    let (start, mut run) = (rows.start, None);
     cursor(move |slice| {
         let old = slice.books.transfers.rows().old();
         let end_of_loss = |row| skips_lost_rows.then(|| old.end_of_loss(row))?;
@@ -90,32 +130,27 @@ pub(crate) fn from_number(
             && let Some(row) = rows.next()
         {
             if let Some(end) = end_of_loss(row) {
-                rows.start = end;
+                (rows.start, run) = (end, None);
                 continue;
             }
             let row = TransferRow::new(row);
             let event = slice.books.transfers.event(row);
             let ends_lost_row =
                 event.kind() == RowKind::Expiry && end_of_loss(event.ended().0 as usize).is_some();
-            let is_internal = event.ends_intent() || event.has(TransferFlags::TRAIL);
+            let (is_internal, number) = (is_placeholder(&event), row.0 as usize);
+            run = run
+                .or(Some(number))
+                .filter(|_| is_internal && skips_placeholders && number > start);
             // Spent ids and internal rows belong to no ledger, so only a caller who may read all
             // ledgers sees them.
             let is_shown = match event.fields().ledger.get() {
                 ledger @ 1.. if !is_internal => permit.shows(ledger),
                 _ => permit.shows_all(),
             };
-            if is_shown && !ends_lost_row {
-                let numbered = Change {
-                    number: row.0.into(),
-                    reserved: 0.into(),
-                    event: match is_internal {
-                        true => ChangeEvent {
-                            kind: ChangeKind::Spent as u8,
-                            ..ChangeEvent::new_zeroed()
-                        },
-                        false => change(slice.books, row),
-                    },
-                };
+            if let Some(first) = run {
+                rows.start = skip_placeholder(slice.books, first, number);
+            } else if is_shown && !ends_lost_row {
+                let numbered = numbered(slice.books, row, &event);
                 slice.reply.extend_from_slice(numbered.as_bytes());
                 left -= 1;
             }

@@ -10,6 +10,7 @@ use crate::query::{SEARCH, cursor, each_id};
 use crate::records::filter::Period;
 use crate::records::limits::{EVENTS_MAX, TIMESTAMP_MAX};
 use crate::records::payment::{PaymentPart, PaymentTrace, PostedFilter};
+use crate::records::pieces;
 use crate::records::row::{Record, TransferRow};
 use crate::records::transaction::{State, event_index_of, is_first, number_of, reservation_id};
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -195,7 +196,8 @@ pub(crate) fn transfers(books: &Books) -> Box<dyn Cursor> {
 
 /// Returns the reservation with this id, if it is among the first `rows` rows. A transaction that was
 /// prepared as an intent (unexecuted events) stores no reservations. The result is then built from the
-/// matching transfer, with the amount that this transfer posts.
+/// matching transfer, with the amount that this transfer posts. A piece of details gives a reservation
+/// that has nothing but its id.
 fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     let (number, index) = (number_of(id), event_index_of(id));
     let record = books.record_of(number);
@@ -205,7 +207,17 @@ fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
         return ((row.0 as usize) < rows).then(|| books.transfers.row(row));
     }
     let transfer = match books.transactions.intents.get(number) {
-        Some(intent) => *intent.transfers().get(index)?,
+        Some(intent) => {
+            // Count as in the stored rows, where each transfer comes before its pieces.
+            let event = pieces::runs(intent.transfers())
+                .flat_map(|run| run.iter().rev())
+                .nth(index)?;
+            if pieces::is_piece(event) {
+                Transfer::default()
+            } else {
+                *event
+            }
+        }
         // Skip a transaction within one cluster. It may have created accounts, and then the rows before
         // its record are not its transfers.
         None if record.first_group >> 32 == 0 => return None,
@@ -214,8 +226,10 @@ fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
             let end = books.transfers.row_of(number)?.0 as usize;
             let first = end.checked_sub(record.events as usize)?;
             let row = TransferRow::new(first + index);
-            let is_transfer = books.transfers.event(row).kind() == RowKind::Transfer;
-            is_transfer.then(|| books.transfers.row(row))?
+            match books.transfers.event(row) {
+                event if event.kind() == RowKind::Transfer => event.transfer(),
+                event => event.as_piece().map(|_| Transfer::default())?,
+            }
         }
     };
     let posts_nothing = TransferFlags::PENDING | TransferFlags::VOID_PENDING_TRANSFER;

@@ -231,6 +231,11 @@ impl ChangesFilter {
     #[doc(hidden)]
     pub const WITH_INHERITED_ROWS: u8 = 2;
 
+    /// Set the first reserved byte to this value to skip all placeholders after the first change. An earlier release
+    /// then returns nothing.
+    #[doc(hidden)]
+    pub const WITHOUT_PLACEHOLDERS: u8 = 3;
+
     pub(crate) const fn has_inherited_rows(&self) -> bool {
         self.reserved[0] == Self::WITH_INHERITED_ROWS
     }
@@ -242,7 +247,7 @@ impl ChangesFilter {
     pub(crate) fn is_sound(&self) -> bool {
         let (none, reserved) = (
             0.into(),
-            &self.reserved[usize::from(self.skips_lost_rows() || self.has_inherited_rows())..],
+            &self.reserved[usize::from(self.reserved[0] <= Self::WITHOUT_PLACEHOLDERS)..],
         );
         Period::of_filter(self.timestamp_min, none, self.limit, reserved).is_some()
     }
@@ -257,7 +262,7 @@ pub struct Change {
     /// The sequence number of the change within its group. It is the same on every replica and
     /// never changes.
     pub number: U64,
-    /// Reserved; always zero.
+    /// The lowest bit is that of [`Self::has_details`], and the others are zero.
     pub reserved: U64,
     /// The change itself. For [`ChangeKind::Spent`] only `transfer_id` and `kind` are set, except
     /// that a change of a credit limit also sets the amount, ledger, timestamp and debit account
@@ -266,3 +271,11 @@ pub struct Change {
 }
 
 const _: () = assert!(size_of::<Change>() == 400);
+
+impl Change {
+    /// Returns whether the change is a transfer that has [details](crate::details).
+    #[must_use]
+    pub const fn has_details(&self) -> bool {
+        self.reserved.get() & 1 == 1
+    }
+}

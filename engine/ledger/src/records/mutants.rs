@@ -117,6 +117,10 @@ pub enum Mutant {
     MovedLedgerServed,
     /// After a split, pending transfers expire in both groups.
     ExpiresInBothGroups,
+    /// A transfer is stored without the flag that leads to its details.
+    DetailsDropped,
+    /// A condition on an account's version does not keep other writes away while its transaction is open.
+    ConditionNotHeld,
 }
 
 foundation::mutant_switch!(pub(crate));

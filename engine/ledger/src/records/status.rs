@@ -353,6 +353,51 @@ statuses! {
     }
 }
 
+statuses! {
+    /// The further answers to an account or a transfer that has [details](crate::details).
+    #[non_exhaustive]
+    DetailStatus {
+        /// The cluster, or the region of the transfer, is below format level 6.
+        DetailsNeedUpgrade = 1015, "details_need_upgrade";
+        /// The attachment is too long, the value date is out of range, or a condition is on an
+        /// account that the transfer does not name.
+        MalformedDetails = 1016, "malformed_details";
+        /// The id is taken by an event that differs only in its details, and has another attachment.
+        ExistsWithDifferentAttachment = 1010, "exists_with_different_attachment";
+        /// The id is taken by a transfer that differs only in its value date.
+        ExistsWithDifferentValueDate = 1011, "exists_with_different_value_date";
+        /// The debit account has another version. The transfer's id cannot be used again.
+        DebitAccountChanged = 1012, "debit_account_changed";
+        /// The credit account has another version. The transfer's id cannot be used again.
+        CreditAccountChanged = 1013, "credit_account_changed";
+        /// The transfer is for another region, to which the rules permit no attachments.
+        AttachmentMustNotLeaveRegion = 1014, "attachment_must_not_leave_region";
+    }
+}
+
+statuses! {
+    /// The answer to the replacement of an account's attachment, or to the definition of a ledger.
+    #[non_exhaustive]
+    PutStatus {
+        /// The change is in force from now on.
+        Created = 0xFFFF_FFFF, "created";
+        /// The attachment or the definition is too long, or is otherwise invalid.
+        MalformedDetails = 1016, "malformed_details";
+        /// The client lacks the right in that ledger.
+        Forbidden = 1017, "forbidden";
+        /// That ledger has no such account.
+        AccountNotFound = 21, "account_not_found";
+        /// The same bytes are stored already.
+        Exists = 46, "exists";
+        /// Other bytes are stored, which this write must not replace.
+        ExistsWithDifferentAttachment = 1010, "exists_with_different_attachment";
+        /// The ledger is defined with another scale.
+        ScaleMustNotChange = 1018, "scale_must_not_change";
+        /// The group has reached its limit of transfers, or of defined ledgers.
+        Full = 1002, "full";
+    }
+}
+
 impl CreateTransferStatus {
     /// Returns whether this failure makes the transfer's id unusable. Its cause is transient, so a
     /// retry could otherwise succeed. To keep the outcome of an id final, the ledger remembers the
@@ -421,6 +466,18 @@ impl CreateResult {
     #[must_use]
     pub fn account_status(&self) -> Option<CreateAccountStatus> {
         CreateAccountStatus::from_number(self.status.get())
+    }
+
+    /// Returns the status if it concerns the details of an account or a transfer.
+    #[must_use]
+    pub fn detail_status(&self) -> Option<DetailStatus> {
+        DetailStatus::from_number(self.status.get())
+    }
+
+    /// Interprets the status as that of a replaced attachment or a defined ledger.
+    #[must_use]
+    pub fn put_status(&self) -> Option<PutStatus> {
+        PutStatus::from_number(self.status.get())
     }
 
     /// Interprets the status as that of a `set_credit_limits` event.

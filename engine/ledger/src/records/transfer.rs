@@ -201,6 +201,8 @@ impl TransferFlags {
     pub(crate) const PROMISE: Self = Self(1 << 10);
     /// The internal flag of a row of the audit trail, which always has [`Self::SPENT`] too.
     pub(crate) const TRAIL: Self = Self(1 << 9);
+    /// The internal flag of a transfer whose details are in the rows after it.
+    pub(crate) const DETAILED: Self = Self::TRAIL;
     /// The internal flag of a row that records an expiry and is not a transfer.
     pub(crate) const EXPIRY: Self = Self(1 << 15);
     /// The internal flag of a row that only uses up an id and is not a transfer.
@@ -212,7 +214,7 @@ impl TransferFlags {
     /// The internal flag of a row after which a balance exceeds 64 bits.
     pub(crate) const WIDE: Self = Self(1 << 11);
     /// The mask of all internal flags, which are removed before a client sees the transfer.
-    pub(crate) const OF_ROW: Self = Self(0b1111_1100_0000_0000);
+    pub(crate) const OF_ROW: Self = Self(0b1111_1110_0000_0000);
 
     /// The mask of the flags for posting and voiding, the second phase of a two-phase transfer.
     pub const RESOLVING: Self = Self::POST_PENDING_TRANSFER.with(Self::VOID_PENDING_TRANSFER);

@@ -4,6 +4,8 @@
 //! create and resolve transfers, and expire them.
 
 use core::ops::{ControlFlow, Range};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use raft::levels::Features;
 use raft::state_machine::RestoreError;
@@ -18,11 +20,14 @@ use crate::memory::account_state::AccountState;
 use crate::memory::id_index::IdHasher;
 use crate::records::account::AccountFlags;
 use crate::records::limits::{EXPIRIES_MAX, Limits};
+use crate::records::pieces;
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::account_details::AccountDetails;
 use crate::tables::account_table::AccountTable;
 use crate::tables::active_rules::ActiveRules;
 use crate::tables::cursors::{Parked, Table};
+use crate::tables::definitions::Definitions;
 use crate::tables::former_accounts::FormerAccounts;
 use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
@@ -40,6 +45,10 @@ pub(crate) struct Books {
     pub(crate) transfers: TransferTable,
     pub(crate) pendings: Pendings,
     pub(crate) credit_limits: CreditLimits,
+    pub(crate) account_details: AccountDetails,
+    /// A cache of long runs of placeholders in the stream of changes: for one row of each, the end that readers have reached.
+    pub(crate) placeholders: RefCell<BTreeMap<usize, usize>>,
+    pub(crate) definitions: Definitions,
     /// Hashes ids for the indexes of all tables.
     pub(crate) hasher: IdHasher,
     /// The open cross-group transactions.
@@ -61,6 +70,9 @@ impl Books {
             transfers: TransferTable::new(limits.transfers_max, limits.chapter_row_bits(), hasher),
             pendings: Pendings::new(limits.pendings_max),
             credit_limits: CreditLimits::new(),
+            account_details: AccountDetails::new(hasher),
+            placeholders: RefCell::default(),
+            definitions: Definitions::default(),
             hasher,
             transactions: OpenTransactions::new(hasher),
             partners: Partners::default(),
@@ -77,6 +89,12 @@ impl Books {
     pub(crate) fn present_or_former(&self, id: u128) -> Option<AccountState> {
         let present = self.accounts.find(id).map(|row| *self.accounts.row(row));
         present.or_else(|| self.former_accounts.find(id))
+    }
+
+    /// Returns whether the group treats an event as a piece of details.
+    #[inline]
+    pub(crate) fn is_piece(&self, event: &Transfer) -> bool {
+        pieces::is_piece(event) && self.features.details
     }
 
     /// Returns whether this cluster still has to be recorded as the origin of the group's history.
@@ -268,6 +286,7 @@ impl Books {
         self.accounts.freeze();
         self.pendings.freeze();
         self.credit_limits.freeze();
+        self.account_details.entries.freeze();
         self.rules.totals.freeze();
         self.rules.owner_marks.rows.freeze();
     }
@@ -278,6 +297,7 @@ impl Books {
         self.accounts.thaw();
         self.pendings.thaw();
         self.credit_limits.thaw();
+        self.account_details.entries.thaw();
         self.rules.totals.thaw();
         self.rules.owner_marks.rows.thaw();
     }
@@ -371,5 +391,6 @@ impl Books {
             + self.blocks.bytes()
             + rules
             + self.former_accounts.bytes()
+            + self.account_details.bytes()
     }
 }

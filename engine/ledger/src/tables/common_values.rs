@@ -88,7 +88,7 @@ impl Wanted {
 
     /// Calls `visit` for each range of a chapter's rows that may meet all conditions, forwards or
     /// backwards, until `visit` breaks. Each range lies within one block or, for a sparse index,
-    /// within one tier-0 chapter.
+    /// within one of the files of rows that the index covers.
     pub(crate) fn visit(
         &self,
         set: &ChapterSet,

@@ -6,7 +6,7 @@
 //!   moved;
 //! - the balances and flags of every affected account, read back from its row after the transfer,
 //!   so that a corrupt row shows at its next use;
-//! - each change of a credit limit;
+//! - each change of a credit limit, and each stored piece of details;
 //! - each record of the audit trail, and the sums in which each transfer counts;
 //! - each expiry, and each account that a failed chain rolled back;
 //! - the reply to every command, so that refusals count too;
@@ -113,6 +113,12 @@ impl Digest {
     pub(crate) fn touched(&mut self, account: &AccountState) {
         self.fold(balances(account));
         self.fold(xxh3_64(account.to_wire().as_bytes()));
+    }
+
+    /// Adds the row of a piece of details to the digest.
+    #[inline]
+    pub(crate) fn attached(&mut self, row: &Transfer) {
+        self.fold(stored(row));
     }
 
     pub(crate) fn limited(&mut self, change: &CreditLimit) {

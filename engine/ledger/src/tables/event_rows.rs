@@ -323,6 +323,12 @@ impl EventRows {
         row
     }
 
+    /// Sets internal flags on the newest row, which the current command must have added.
+    #[inline]
+    pub(crate) fn flag_newest(&mut self, flags: TransferFlags) {
+        self.rows.get_mut(self.len() - 1).0.add_flags(flags);
+    }
+
     /// Returns the numbers of the rows whose timestamps lie within `period`, including both ends.
     pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
         self.first_since(period.first)..self.first_since(period.last + 1)

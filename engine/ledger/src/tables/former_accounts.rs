@@ -92,14 +92,12 @@ impl FormerAccounts {
     }
 
     /// Returns the accounts that were created in a period, oldest first.
-    pub(crate) fn within(&self, period: Period) -> impl Iterator<Item = AccountState> {
+    pub(crate) fn within(&self, period: Period) -> impl DoubleEndedIterator<Item = AccountState> {
         let first = self
             .rows
             .partition_point(|one| one.timestamp < period.first);
-        self.rows[first..]
-            .iter()
-            .take_while(move |one| one.timestamp <= period.last)
-            .map(|one| one.to_state())
+        let count = self.rows[first..].partition_point(|one| one.timestamp <= period.last);
+        self.rows[first..][..count].iter().map(|one| one.to_state())
     }
 
     pub(crate) fn bytes(&self) -> usize {

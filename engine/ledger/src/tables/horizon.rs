@@ -68,7 +68,7 @@ pub(crate) struct Horizon {
 #[repr(C)]
 pub(crate) struct PrefetchedRow {
     pub(crate) row: U64,
-    /// For a pending transfer that has ended, the number of an [`Ended`], and otherwise 0.
+    /// How a pending transfer has ended, as an [`Ended`] cast to a number. Any other row has 0.
     pub(crate) outcome: U64,
     pub(crate) event: EventRow,
 }

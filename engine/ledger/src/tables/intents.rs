@@ -13,7 +13,7 @@ use crate::memory::id_map::IdMap;
 use crate::memory::prefetch::prefetch;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
-use crate::records::transfer::Transfer;
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::RuleDecision;
 
 /// The fixed-size header of an intent. A snapshot stores it as it is, followed by the intent's events
@@ -230,9 +230,19 @@ impl Intent {
     fn ids(&self) -> impl Iterator<Item = u128> {
         let has_transfers = !self.head.context.has(Context::ACCOUNTS);
         let own = self.events.iter().filter(move |_| has_transfers);
-        let pendings = self.transfers().iter().map(|event| event.pending_id);
-        let ids = own.map(|event| event.id).chain(pendings);
-        let ids = ids.chain([self.head.number]).map(U128::get);
-        ids.filter(|id| *id != 0)
+        let ids = own
+            .map(|event| event.id)
+            .chain([self.head.number])
+            .map(U128::get);
+        ids.filter(|id| *id != 0).chain(self.resolved_ids())
+    }
+
+    /// Returns the ids of the pending transfers that the intent posts or voids.
+    pub(crate) fn resolved_ids(&self) -> impl Iterator<Item = u128> {
+        let resolving = self
+            .transfers()
+            .iter()
+            .filter(|event| event.flags().has(TransferFlags::RESOLVING));
+        resolving.map(|event| event.pending_id.get())
     }
 }

@@ -166,9 +166,18 @@ impl Pendings {
 
     /// Returns the open pending transfers that are reservations of cross-group transactions.
     pub(crate) fn promises(&self) -> impl Iterator<Item = &Transfer> {
-        let taken = (0..self.slot_rows.len()).filter(|slot| self.slot_rows.get(*slot).is_taken());
-        let transfers = taken.map(|slot| &self.reserved.get(slot).0);
-        transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
+        self.in_slots(0..self.slots())
+            .filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
+    }
+
+    /// Returns the open pending transfers that occupy these slots.
+    pub(crate) fn in_slots(
+        &self,
+        slots: core::ops::Range<usize>,
+    ) -> impl Iterator<Item = &Transfer> {
+        let taken =
+            slots.filter(|slot| *slot < self.slots() && self.slot_rows.get(*slot).is_taken());
+        taken.map(|slot| &self.reserved.get(slot).0)
     }
 
     /// Returns how the pending transfer at this row ended, or `None` if it is open or the row that

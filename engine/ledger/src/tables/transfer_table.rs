@@ -625,9 +625,15 @@ impl TransferTable {
         }
     }
 
-    /// Removes the newest transfer, to roll back a failed chain.
+    /// Removes the newest transfer and its pieces, to roll back a failed chain.
     pub(crate) fn pop(&mut self) {
-        let id = self.rows.pop().fields().id.get();
+        let mut popped = core::iter::repeat_with(|| self.rows.pop());
+        let id = popped
+            .find(|row| !row.is_hidden())
+            .expect("the list is endless")
+            .fields()
+            .id
+            .get();
         let row = TransferRow::new(self.rows.len()).0;
         if !self.runs.take_back(row, id_of(&self.rows)) {
             self.strays.remove(self.hasher.hash(id), row as u32);

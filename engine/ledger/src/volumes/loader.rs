@@ -70,8 +70,8 @@ struct Load {
 #[derive(Debug, Default)]
 pub(crate) struct Missed {
     pub(super) parts: Vec<Part>,
-    /// If the read needs index volumes that are not ready yet, the number of chapters that they
-    /// must cover.
+    /// If the read needs an index that is not built yet, the number of chapters (files of old rows) that
+    /// must be indexed first.
     pub(super) chapters: Option<u64>,
     pub(super) since: u64,
     /// True if the reader needs rows whose loss was accepted.

@@ -119,6 +119,8 @@ pub struct Features {
     /// A group does not validate a linked chain while an earlier chain of the same request may still be
     /// retried.
     pub ordered_restarts: bool,
+    /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
+    pub details: bool,
 }
 
 impl Features {
@@ -155,6 +157,7 @@ impl Features {
             unique_account_ids: level >= ORIGINS_LEVEL,
             last_agent: level >= ORIGINS_LEVEL,
             ordered_restarts: level >= ORIGINS_LEVEL,
+            details: level >= ORIGINS_LEVEL,
         }
     }
 }

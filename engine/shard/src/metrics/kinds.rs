@@ -74,6 +74,7 @@ kinds! {
     KEYS_MISSING = "keys_missing", Engine, "A node does not encrypt what its peers encrypt";
     KEYS_DIFFER = "keys_differ", Engine, "Nodes have different keys";
     SETTINGS_NOT_TAKEN = "settings_not_taken", Watch, "The settings file is not in force";
+    API_CREDENTIALS = "api_credentials", Watch, "The tokens or the server certificate of the HTTP API need attention";
     MAP_NOT_TAKEN = "map_not_taken", Engine, "The file with the map of regions is not in force";
     NOT_ASKED = "not_asked", Status, "`--addresses` lacks a node";
     OTHER_CLUSTER = "other_cluster", Status, "An address belongs to another cluster";

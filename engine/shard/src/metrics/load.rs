@@ -23,6 +23,8 @@ const LISTED_MIN: usize = 8;
 /// `SAMPLES_MIN`.
 const SAMPLES: usize = 256;
 const SAMPLES_MIN: usize = 4;
+/// The most rows from a linked transfer to the next, between which lie its details.
+const LINK_ROWS_MAX: usize = 64;
 
 /// The load of one core during its last complete interval.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -141,8 +143,11 @@ impl LoadMeter {
             if let Some(ledger) = rows.ledger_at(row) {
                 let represented = (in_memory.end - first_new) as f64 / samples as f64;
                 *self.ledgers.entry((replica.group, ledger)).or_default() += represented;
-                let next = (row + 1 < in_memory.end && rows.is_linked(row))
-                    .then(|| rows.ledger_at(row + 1));
+                let next = rows.is_linked(row).then(|| {
+                    (row + 1..in_memory.end)
+                        .take(LINK_ROWS_MAX)
+                        .find_map(|next| rows.ledger_at(next))
+                });
                 if let Some(next) = next.flatten().filter(|next| *next != ledger) {
                     *self
                         .chains

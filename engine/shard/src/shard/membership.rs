@@ -46,6 +46,8 @@ const PEERS_MAX: usize = 256;
 /// unless a change is in progress.
 const GROUPS_FEW: usize = 64;
 const PAUSE_NS: u64 = 1_000_000_000;
+/// The time in which a new group's leader usually announces its configuration.
+const ANNOUNCED_NS: u64 = 3 * PAUSE_NS;
 
 /// One shard's state for following membership changes and format levels.
 #[derive(Debug)]
@@ -58,8 +60,9 @@ pub(crate) struct Members {
     met: BTreeMap<NodeId, SocketAddr>,
     /// The peers that no group needs, each with the time since which that has been so.
     needless: BTreeMap<NodeId, Time>,
-    /// The removed nodes that `refuse_retired` has told the transport to refuse.
-    refused: BTreeSet<NodeId>,
+    /// The nodes that the transport refuses, each with the last time at which all groups were known to
+    /// have removed it.
+    refused: BTreeMap<NodeId, Time>,
     pub(super) automatic_level: u8,
     level_required: u8,
     /// True if this node still has the disk with which the cluster was founded.
@@ -79,7 +82,7 @@ impl Members {
             founding: String::new(),
             met: BTreeMap::new(),
             needless: BTreeMap::new(),
-            refused: BTreeSet::new(),
+            refused: BTreeMap::new(),
             automatic_level: LEVEL,
             level_required: 0,
             is_founder: false,
@@ -198,7 +201,8 @@ impl Members {
                 self.remove_peer(shared, archived_log, io, node, is_removed, now);
             }
         }
-        self.refuse_retired(shared, io.transport);
+        self.refuse_retired(shared, io.transport, now);
+        self.readmit(&shared.groups.replicas, io.transport, now);
         rank_nodes(&mut shared.setup, &mut shared.groups);
         shared.cluster.list_addresses(&shared.setup);
     }
@@ -209,19 +213,35 @@ impl Members {
         &mut self,
         shared: &SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
+        now: Time,
     ) {
         let replicas = &shared.groups.replicas;
         let Some(first) = replicas.first() else {
             return;
         };
         for &node in first.known_membership().retired() {
-            let is_new = !self.refused.contains(&node);
+            let is_new = !self.refused.contains_key(&node);
             let is_stranger = node != shared.setup.node && !shared.setup.nodes.contains(&node);
             if is_new && is_stranger && is_removed(replicas, node) {
-                self.refused.insert(node);
+                self.refused.insert(node, now);
                 transport.change_peers(PeerChange::Refuse(node.0));
             }
         }
+    }
+
+    /// Accepts the refused nodes that a group may still need. This core may hear of a group that was split
+    /// off only after all its other groups have removed the node that leads the new group.
+    fn readmit<M>(&mut self, replicas: &[Replica<M>], transport: &mut dyn Transport, now: Time) {
+        self.refused.retain(|node, confirmed_at| {
+            if is_removed(replicas, *node) {
+                *confirmed_at = now;
+            }
+            let stays_refused = now.since(*confirmed_at) < ANNOUNCED_NS;
+            if !stays_refused {
+                transport.change_peers(PeerChange::Readmit(node.0));
+            }
+            stays_refused
+        });
     }
 
     fn meet(
@@ -271,6 +291,7 @@ impl Members {
         for connection in connections {
             io.transport.close(connection);
         }
+        self.refused.extend(is_removed.then_some((node, now)));
         self.met.remove(&node);
         self.needless.remove(&node);
         shared.cluster.peers.remove(node);

@@ -335,6 +335,10 @@ impl Snapshots {
                     self.serves.pin(request.node, slot, index, now);
                 }
                 (request.head.number, request.total) = (index, bytes.len() as u64);
+                // A peer asks for a whole piece. Charging that for a short manifest would stall many groups.
+                self.serves
+                    .bucket
+                    .give_back(wanted.saturating_sub(request.total));
                 self.serves.answer_from_memory(request, bytes, wanted);
             }
             FileLookup::File(name, file) => {

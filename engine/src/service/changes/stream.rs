@@ -8,14 +8,17 @@
 //! - Every read of a group starts at the last event that was returned, and fails if that is gone.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use ledger::account::{Account, AccountFlags};
 use ledger::change::{Change, ChangeEvent};
+use ledger::detail_lookup::DetailKey;
+use ledger::details::StoredDetails;
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::QUERY_ACCOUNTS;
 use ledger::limits::CHANGES_MAX;
+use ledger::pieces::Subject;
 use net::request::Status;
 use raft::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
@@ -83,6 +86,40 @@ struct Page {
     events: VecDeque<Event>,
     /// True if the group may have had more events than the page holds.
     is_full: bool,
+    /// The details of changes by their numbers, and of accounts by their ids.
+    change_details: BTreeMap<u64, StoredDetails>,
+    account_details: BTreeMap<u128, StoredDetails>,
+}
+
+impl Page {
+    /// Reads the attachments that the page's accounts have now, from the groups that have those accounts now.
+    fn read_attachments(
+        &mut self,
+        source: &mut impl Source,
+        directory: &Directory,
+    ) -> Result<(), ClientError> {
+        let mut by_group: BTreeMap<u64, Vec<u128>> = BTreeMap::new();
+        for account in self.events.iter().filter_map(Event::account) {
+            by_group
+                .entry(directory.group_of(account.ledger.get()))
+                .or_default()
+                .push(account.id.get());
+        }
+        for (group, ids) in by_group {
+            let found = source.details(
+                GroupId(group),
+                ids.iter()
+                    .map(|id| DetailKey::new(Subject::Account, *id, 0))
+                    .collect(),
+            )?;
+            self.account_details.extend(
+                ids.into_iter()
+                    .zip(found)
+                    .filter_map(|(id, one)| Some((id, one?))),
+            );
+        }
+        Ok(())
+    }
 }
 
 /// A reader of the events of all groups of a cluster.
@@ -102,6 +139,7 @@ pub struct Stream {
     idle: Vec<usize>,
     /// The number of full pages that were used up since the idle groups were last read.
     full_pages: usize,
+    reads_details: bool,
 }
 
 impl Stream {
@@ -128,6 +166,25 @@ impl Stream {
             due: (0..groups).collect(),
             idle: Vec::new(),
             full_pages: 0,
+            reads_details: false,
+        }
+    }
+
+    /// Makes the stream also read the [details](Self::details) of its events.
+    #[must_use]
+    pub const fn with_details(mut self) -> Self {
+        self.reads_details = true;
+        self
+    }
+
+    /// Returns the attachment and the value date of the event that [`Self::read`] has just returned. An account
+    /// comes with its present attachment, because a replaced one is gone.
+    #[must_use]
+    pub fn details(&self, group: GroupId, event: &Event) -> Option<&StoredDetails> {
+        let page = self.pages.get(group.0 as usize)?;
+        match &event.0 {
+            Happened::Account(account) => page.account_details.get(&account.id.get()),
+            Happened::Change(change, _) => page.change_details.get(&change.number.get()),
         }
     }
 
@@ -184,7 +241,10 @@ impl Stream {
         let Some(directory) = newer else {
             return Ok(false);
         };
-        *self = Self::under(directory, std::mem::take(&mut self.position), self.ahead);
+        *self = Self {
+            reads_details: self.reads_details,
+            ..Self::under(directory, std::mem::take(&mut self.position), self.ahead)
+        };
         Ok(true)
     }
 
@@ -197,8 +257,17 @@ impl Stream {
             } else {
                 0
             };
-            self.pages[group] =
-                read_page(source, id, seen.copied().unwrap_or_default(), rows, flags)?;
+            self.pages[group] = read_page(
+                source,
+                id,
+                seen.copied().unwrap_or_default(),
+                rows,
+                flags,
+                self.reads_details,
+            )?;
+            if self.reads_details {
+                self.pages[group].read_attachments(source, &self.directory)?;
+            }
             self.due.pop();
             self.schedule(group);
         }
@@ -239,6 +308,7 @@ fn read_page(
     seen: InGroup,
     rows: usize,
     account_flags: u32,
+    reads_details: bool,
 ) -> Result<Page, ChangesError> {
     let unknown = ChangesError::UnknownPosition(group);
     let changes = match source.changes_after(group, seen.change, rows) {
@@ -267,6 +337,9 @@ fn read_page(
     let mut page = Page {
         events: VecDeque::with_capacity(changes.len() + accounts.len()),
         is_full: changes.len() == rows || accounts.len() == rows,
+        change_details: source
+            .details_of_changes(group, if reads_details { &changes } else { &[] })?,
+        account_details: BTreeMap::new(),
     };
     // If the page of accounts is full, stop at its last timestamp, because a later change may name an
     // account that has not been read.

@@ -20,7 +20,10 @@ use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
 use ledger::credit_limit::CreditLimit;
 use ledger::directory::Directory;
-use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
+use ledger::pieces::{AttachmentEvent, is_piece};
+use ledger::status::{
+    CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus, PutStatus,
+};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
 use rustc_hash::FxHashMap;
@@ -61,7 +64,8 @@ struct Seen {
     imported: bool,
 }
 
-/// A record that a write request can contain: an account, a transfer or a change of a credit limit.
+/// A record that a write request can contain: an account, a transfer, a change of a credit limit or
+/// of an attachment.
 trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned {
     /// The status of an event whose chain lies entirely in remote regions. Clients may create and
     /// debit accounts only in the local region.
@@ -108,6 +112,19 @@ impl Event for CreditLimit {
             ledger: self.ledger.get(),
             linked: false,
             imported: false,
+        }
+    }
+}
+
+impl Event for AttachmentEvent {
+    const ALL_REMOTE: u32 = PutStatus::AccountNotFound.number();
+    const CAN_CROSS: bool = false;
+
+    fn seen(&self) -> Seen {
+        Seen {
+            imported: false,
+            linked: false,
+            ..self.0.seen()
         }
     }
 }
@@ -197,7 +214,10 @@ pub(crate) fn unmapped_events(
     };
     let keeps = |event: &Transfer| remote.keeps(event.ledger.get());
     let is_unmapped = |event: &Transfer| {
-        event.ledger.get() != 0 && keeps(event).is_none() && crossing::is_plain(event)
+        event.ledger.get() != 0
+            && keeps(event).is_none()
+            && crossing::is_plain(event)
+            && !is_piece(event)
     };
     let is_own = |event: &Transfer| keeps(event) == Some(true) || names_no_ledger(event);
     for batch in batches.iter().map(view::<Transfer>) {
@@ -339,7 +359,11 @@ fn spread<T: Event>(
     let events = view::<T>(batches.elements());
     let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
     let mut of = ledgers.groups_of(events.iter().map(ledger));
-    assigned.iter().for_each(|(at, group)| of[*at] = *group);
+    for (at, group) in assigned.iter().copied() {
+        // The pieces of a transfer's details go where it goes.
+        let before = view::<Transfer>(batches.elements())[..at].iter().rev();
+        of[at - before.take_while(|event| is_piece(event)).count()..=at].fill(group);
+    }
     let only = of.first().copied().unwrap_or(0);
     let has_parts = ledgers.chains != Chains::AllTransactions && !ledgers.checks_ids;
     if has_parts

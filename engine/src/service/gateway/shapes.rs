@@ -1,5 +1,6 @@
 //! The body layouts of the operations that clients may call, both TigerBeetle's and Quorate's own.
 
+use ledger::instruction::operation::{LOOKUP_DETAILS, PUT_ATTACHMENTS};
 use ledger::operations::{Body, OPERATIONS, Operation};
 use net::tigerbeetle::operation::Shape;
 
@@ -7,7 +8,9 @@ use net::tigerbeetle::operation::Shape;
 /// operation.
 pub(crate) const fn shape_of(operation: u8) -> Option<Shape> {
     match Operation::find(operation) {
-        Some(row) if row.has_calls => shape(row),
+        Some(row) if row.has_calls || matches!(operation, PUT_ATTACHMENTS | LOOKUP_DETAILS) => {
+            shape(row)
+        }
         _ => Shape::of(operation),
     }
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ledger::instruction::operation::CREATE_ACCOUNTS;
 use ledger::operations::Operation;
+use ledger::pieces;
 use ledger::status::CreateResult;
 use raft::caller::Caller;
 use raft::ids::Time;
@@ -61,6 +63,8 @@ pub(super) struct QueuedCall {
     pause_ns: u64,
     /// The results so far, if some events came back unexecuted.
     results: Vec<CreateResult>,
+    /// The number of pieces of each event, if the events may have details.
+    pub(super) piece_counts: Vec<u32>,
 }
 
 /// The state of a call after a reply.
@@ -100,6 +104,7 @@ impl QueuedCall {
             is_original: false,
             pause_ns: PAUSE_NS_MIN,
             results: Vec::new(),
+            piece_counts: Vec::new(),
         };
         (call, pending)
     }
@@ -168,6 +173,14 @@ impl QueuedCall {
     /// by `Forgotten` (outcome unknown) if some events already were.
     pub(super) fn end(mut self, result: Result<Vec<u8>, LedgerClientError>) -> Filled {
         self.charge = None;
+        let result = result.map(|bytes| match <[CreateResult]>::ref_from_bytes(&bytes) {
+            Ok(all) if !self.piece_counts.is_empty() => {
+                pieces::fold(all, &self.piece_counts, self.operation == CREATE_ACCOUNTS)
+                    .as_bytes()
+                    .to_vec()
+            }
+            _ => bytes,
+        });
         self.slot.put(result.map_err(|error| match error {
             LedgerClientError::Refused(_) if !self.results.iter().all(is_open) => {
                 LedgerClientError::Forgotten

@@ -340,6 +340,10 @@ impl ReconciliationRun {
             for reservation in reservations {
                 let position = wanted.remove(&(group, reservation.id.get()));
                 let (number, timestamp) = position.ok_or(Interrupted { group })?;
+                // Skip a piece of details, which counts as an event but moves no money.
+                if reservation.pending_id == 0 {
+                    continue;
+                }
                 let transfer = Transfer {
                     id: reservation.pending_id,
                     pending_id: 0.into(),

@@ -65,7 +65,7 @@ struct Coordinator {
 /// The settings of one search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
-    /// The decider that each coordinator's map of regions names.
+    /// For each coordinator, the cluster that makes the commit decision according to its map of regions.
     pub(super) maps: &'static [u8],
     /// The groups of a cluster that may be restored once, and whether the restored cluster gets a new
     /// number.

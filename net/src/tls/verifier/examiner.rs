@@ -1,6 +1,6 @@
 //! Connects the verifier to one handshake of rustls, and keeps its verdict for the connection.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -21,12 +21,29 @@ use crate::tls::verifier::Verifier;
 pub(in crate::tls) struct Examiner {
     verifier: Arc<Verifier>,
     verdict: Mutex<Option<Result<Chain, Diagnosis>>>,
+    /// The names of the clients' authorities, if a client may come without a certificate. They keep it from
+    /// offering one that it has for another purpose.
+    hints: OnceLock<Vec<DistinguishedName>>,
 }
 
 impl Examiner {
     pub(in crate::tls) fn new(verifier: Arc<Verifier>) -> Examiner {
         let verdict = Mutex::default();
-        Examiner { verifier, verdict }
+        Examiner {
+            verifier,
+            verdict,
+            hints: OnceLock::new(),
+        }
+    }
+
+    /// Lets a client come without a certificate.
+    pub(in crate::tls) fn make_optional(&self) {
+        let roots = self.verifier.authorities.clients.anchors.iter();
+        self.hints.get_or_init(|| {
+            roots
+                .map(|root| DistinguishedName::in_sequence(&root.subject))
+                .collect()
+        });
     }
 
     /// Takes the verdict on the other side's certificate, if that side has shown one.
@@ -65,8 +82,12 @@ impl Examiner {
 }
 
 impl ClientCertVerifier for Examiner {
+    fn client_auth_mandatory(&self) -> bool {
+        self.hints.get().is_none()
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        self.hints.get().map_or(&[], Vec::as_slice)
     }
 
     fn verify_client_cert(

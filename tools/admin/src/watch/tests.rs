@@ -180,7 +180,7 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
         own.map(|kind| kind.0).eq(samples
             .iter()
             .map(|sample| sample.0)
-            .chain(["settings_not_taken"]))
+            .chain(["settings_not_taken", "api_credentials"]))
     );
 }
 

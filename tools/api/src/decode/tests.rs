@@ -12,7 +12,7 @@ use crate::routes::ROUTES;
 use crate::{encode, fuzz};
 
 fn transfers(json: &str) -> Result<Vec<u8>, Problem> {
-    list(&NEW_TRANSFER, 2, json.as_bytes())
+    list(&NEW_TRANSFER, 2, json.as_bytes()).map(|parsed| parsed.records)
 }
 
 #[test]
@@ -97,7 +97,7 @@ proptest! {
         transfer.flags &= 0x1ff;
         let mut json = Vec::new();
         encode::list(&mut json, &NEW_TRANSFER, transfer.as_bytes());
-        prop_assert_eq!(list(&NEW_TRANSFER, 1, &json).expect("it is valid"), transfer.as_bytes());
+        prop_assert_eq!(list(&NEW_TRANSFER, 1, &json).expect("it is valid").records, transfer.as_bytes());
         *place.get_mut(&mut json) = byte;
         fuzz::check(&json);
     }

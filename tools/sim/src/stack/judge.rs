@@ -20,6 +20,7 @@
 
 mod balances;
 mod compliance;
+mod details;
 mod isolation;
 mod restored;
 
@@ -29,6 +30,7 @@ use std::convert::Infallible;
 use engine::changes::Cursor;
 use ledger::account::AccountFlags;
 use ledger::change::Change;
+use ledger::details::Details;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::partners::PartnerPayment;
@@ -81,6 +83,8 @@ struct PaymentRequest {
 struct Payment {
     local_cluster: usize,
     events: Events,
+    /// The details of each event. The list is empty if the payment has none.
+    details: Vec<Details>,
     attempts: Vec<PaymentRequest>,
     /// The clusters that may have lost their part of the payment in a restore.
     lost_in: BTreeSet<usize>,
@@ -115,6 +119,7 @@ impl Payments {
         self.all.push(Payment {
             local_cluster,
             events: events(self.all.len() as u64),
+            details: Vec::new(),
             attempts: Vec::new(),
             lost_in: BTreeSet::new(),
             is_decision_lost: false,
@@ -212,6 +217,9 @@ impl Payments {
         let mut transfers = Vec::new();
         for number in payments {
             let payment = &mut self.all[*number];
+            if payment.attempts.is_empty() {
+                payment.draw_details(world, *number);
+            }
             let had_happened = payment.events.iter().any(|event| world.has_transfer(event));
             payment.attempts.push(PaymentRequest {
                 payer,
@@ -229,7 +237,7 @@ impl Payments {
                 *event = world.as_import(*scope, *event).unwrap_or(*event);
             }
         }
-        transfers
+        self.with_details(payments, &transfers)
     }
 
     /// Returns whether the request with these payments, which is answered now, has waited too long.
@@ -264,9 +272,10 @@ impl Payments {
         world: &World,
         payer: usize,
         payments: &[usize],
-        mut results: &[CreateResult],
+        results: &[CreateResult],
     ) -> Result<(), Broken> {
         use CreateTransferStatus as S;
+        let mut results = &self.without_pieces(payments, results)[..];
         let may_reconcile = world.plan.has_backup() && !self.restored.is_empty();
         self.requests.answered(world, payer, results, may_reconcile);
         for &number in payments {
@@ -569,6 +578,7 @@ impl World {
         let stack = self.the_stack();
         for (number, payment) in stack.payments.all.iter().enumerate() {
             payment.judge(self, number)?;
+            payment.judge_details(self, number)?;
         }
         // A reformatted cluster begins at feature level 0, which does not keep account ids unique
         // across groups.

@@ -217,9 +217,13 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     Some(match planted.mutant? {
         Chains(X::NumberFromCounter) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
         Chains(X::CauseTravels) => ((3, 1, 0, Faults::None), &[]),
-        Books(B::ImportedFlagCompared | B::MovedLedgerServed | B::ExpiresInBothGroups) => {
-            ((1, 2, 0, Faults::None), &[])
-        }
+        Books(
+            B::ImportedFlagCompared
+            | B::DetailsDropped
+            | B::ConditionNotHeld
+            | B::MovedLedgerServed
+            | B::ExpiresInBothGroups,
+        ) => ((1, 2, 0, Faults::None), &[]),
         Books(B::MissingPaymentIgnored) | Chains(X::CursorUnchecked) => {
             ((2, 1, 0, Faults::Mild), &[Action::FoundAgain])
         }

@@ -16,7 +16,8 @@ use crate::verdict::Broken;
 use crate::world::World;
 
 const START_NS: u64 = 4 * SECOND;
-const SPREAD_NS_MAX: u64 = 300 * SECOND;
+/// The longest time in which no group may complete its move.
+const STALL_NS_MAX: u64 = 15 * SECOND;
 const QUIET_NS: u64 = 5 * SECOND;
 const FOUNDERS: usize = 3;
 const CLIENTS: usize = 10;
@@ -101,9 +102,12 @@ impl World {
             "no node is damaged"
         );
         while let Some(&scope) = self.open_rosters().first() {
-            if self.now - began > SPREAD_NS_MAX {
-                let waited_ms = SPREAD_NS_MAX / MILLISECOND;
-                return Err(Broken::NotMoved { scope, waited_ms });
+            if self.now - began.max(self.rosters.done_at) > STALL_NS_MAX {
+                let (count, replicas) =
+                    (self.open_rosters().len(), self.describe(scope).join("\n"));
+                return Err(Broken::Panicked(format!(
+                    "{count} groups do not complete their moves, among them {scope}:\n{replicas}"
+                )));
             }
             self.tend_rosters();
             self.run_until(self.now + 250 * MILLISECOND)?;

@@ -60,6 +60,10 @@ pub(crate) struct Clients {
     #[arg(long, value_name = "N", requires = "workload", value_parser = clap::value_parser!(u8).range(0..=100))]
     refusals: Option<u8>,
 
+    /// Attach this many bytes to every transfer
+    #[arg(long, value_name = "BYTES", requires = "workload", conflicts_with = "protocol", value_parser = clap::value_parser!(u16).range(0..=4096))]
+    attach: Option<u16>,
+
     /// Send the load through Quorate's ledger client, in TigerBeetle's protocol through the nodes'
     /// gateways, or to the HTTP API [default: native]
     #[arg(long, value_enum)]
@@ -111,6 +115,7 @@ impl Clients {
         let mut load = ClientLoad::default();
         load.uses_http = self.protocol == Some(Protocol::Http);
         load.refusing = self.refusals.unwrap_or(0);
+        load.attachment_bytes = self.attach.unwrap_or(0);
         load.is_bank = self.workload == Some(Workload::Bank);
         load.has_random_ids = has_random_ids;
         load.uses_gateways = self.protocol == Some(Protocol::Tigerbeetle);

@@ -2,8 +2,12 @@
 
 use clap::{Args, Subcommand};
 use ledger::account::{Account, AccountFlags};
+use ledger::detail_lookup::DetailKey;
+use ledger::pieces::Subject;
+use tables::attachment::Attachment;
 use tables::fields::{self, Event};
 
+use super::details::{self, Describing, NamedId, Showing, parse_named_id};
 use super::{Connection, UserData, booking, for_clap, load, statement};
 use crate::answer::Answer;
 use crate::choices::Format;
@@ -65,13 +69,19 @@ enum Action {
     Statement(Box<statement::Arguments>),
     /// Show and set the credit limit of an account
     Credit(credit::Arguments),
+    /// List the open pending transfers of an account
+    Holds(super::transfer::Holds),
+    /// Replace or erase the description and the metadata of an account
+    Describe(details::Describe),
+    /// Give a ledger its name, currency and scale, or list the ledgers that have them
+    Ledger(details::Define),
 }
 
 #[derive(Clone, Debug, Args)]
 struct Create {
     /// Ids of the new accounts: in decimal, in hexadecimal with 0x, or as UUIDs
-    #[arg(value_name = "ID", required = true, num_args = 1..=1_000, value_parser = parse_id)]
-    ids: Vec<u128>,
+    #[arg(value_name = "ID", required = true, num_args = 1..=1_000, value_parser = parse_named_id)]
+    ids: Vec<NamedId>,
 
     /// Ledger of the accounts, such as 978 for euros; money moves only within a ledger
     #[arg(long, value_name = "LEDGER")]
@@ -90,6 +100,9 @@ struct Create {
     user_data: UserData,
 
     #[command(flatten)]
+    describing: Describing,
+
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -98,6 +111,9 @@ struct Show {
     /// Ids of the accounts
     #[arg(value_name = "ID", required = true, value_parser = parse_id)]
     ids: Vec<u128>,
+
+    #[command(flatten)]
+    showing: Showing,
 
     #[command(flatten)]
     connection: Connection,
@@ -109,6 +125,9 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
         Action::Show(arguments) => show(arguments, format),
         Action::Load(arguments) => load::run::<Account>(arguments, format),
         Action::Statement(arguments) => statement::run(arguments, format),
+        Action::Holds(arguments) => super::transfer::holds(arguments, format),
+        Action::Describe(arguments) => details::describe(arguments, format),
+        Action::Ledger(arguments) => details::define(arguments, format),
         _ if format == Format::Csv => Err(prints_no_csv()),
         Action::Balance(arguments) => balance::run(arguments, format.of_errors()),
         Action::Credit(arguments) => credit::run(arguments, format.of_errors()),
@@ -116,7 +135,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
 }
 
 fn create(arguments: &Create, format: Format) -> Result<Answer, Failure> {
-    let account = |id: &u128| Account {
+    let account = |(id, _): &NamedId| Account {
         flags: arguments.flags.into(),
         user_data_128: arguments.user_data.user_data_128.into(),
         user_data_64: arguments.user_data.user_data_64.into(),
@@ -124,8 +143,19 @@ fn create(arguments: &Create, format: Format) -> Result<Answer, Failure> {
         ..Account::new(*id, arguments.ledger, arguments.code)
     };
     let accounts = Vec::from_iter(arguments.ids.iter().map(account));
+    let details = arguments
+        .ids
+        .iter()
+        .map(|(_, name)| arguments.describing.details(name.clone()));
+    let details = details.collect::<Result<Vec<_>, _>>()?;
     let ledger = arguments.connection.open()?;
-    booking::book(&ledger, &accounts, format, "run the same command again")
+    booking::book(
+        &ledger,
+        &accounts,
+        &details,
+        format,
+        "run the same command again",
+    )
 }
 
 fn show(arguments: &Show, format: Format) -> Result<Answer, Failure> {
@@ -133,7 +163,8 @@ fn show(arguments: &Show, format: Format) -> Result<Answer, Failure> {
         arguments.connection.open()?,
         Table::new(&COLUMNS).showing(8),
     );
-    for account in find_all(&ledger, &arguments.ids)?.concat() {
+    let accounts = find_all(&ledger, &arguments.ids)?.concat();
+    for account in &accounts {
         table.push([
             Cell::of(account.id.get()),
             Cell::of(account.ledger.get()),
@@ -141,7 +172,7 @@ fn show(arguments: &Show, format: Format) -> Result<Answer, Failure> {
             Cell::Difference(account.credits_posted.get(), account.debits_posted.get()),
             Cell::of(account.debits_pending.get()),
             Cell::of(account.credits_pending.get()),
-            credit_limit(&ledger, &account)?,
+            credit_limit(&ledger, account)?,
             Cell::Flags(Account::FLAGS, account.flags.get()),
             Cell::of(account.debits_posted.get()),
             Cell::of(account.credits_posted.get()),
@@ -151,6 +182,21 @@ fn show(arguments: &Show, format: Format) -> Result<Answer, Failure> {
             Cell::Time(display_instant(account.timestamp.get())),
         ]);
     }
+    if arguments.showing.details {
+        let keys = accounts
+            .iter()
+            .map(|one| DetailKey::new(Subject::Account, one.id.get(), one.ledger.get()));
+        let found = ledger
+            .read(async |client| client.details(keys, |one| Some(one.attachment)).await)?
+            .into_iter();
+        table.add_columns(
+            ["name", "description", "metadata"],
+            found.map(|bytes| {
+                details::of_attachment(Attachment::decode(&bytes.unwrap_or_default()))
+            }),
+        );
+    }
+    arguments.showing.scaling.apply(&ledger, &mut table, 0)?;
     Ok(Answer::done(table.format(format, "accounts")))
 }
 

@@ -5,11 +5,15 @@ use std::ops::Range;
 
 use engine::{LedgerClient, LedgerClientError, Pending};
 use ledger::account::Account;
+use ledger::detail_lookup::DetailKey;
+use ledger::details::Details;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{CHECK_ACCOUNT_IDS, FIND_USED_IDS};
-use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use ledger::pieces::Subject;
+use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, DetailStatus};
 use ledger::transaction::ID_EXISTS;
 use ledger::transfer::{Transfer, TransferFlags};
+use tables::attachment::Attachment;
 use tables::events::chains;
 use tables::fields::Event;
 use zerocopy::{KnownLayout, Unaligned};
@@ -34,7 +38,7 @@ pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// The other kind of event. An account and a transfer cannot share a timestamp.
     type Other: Booked;
 
-    fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult>;
+    fn create(client: &LedgerClient, events: &[Self], details: &[Details]) -> Call<CreateResult>;
 
     fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self>;
 
@@ -72,8 +76,12 @@ impl Booked for Account {
 
     type Other = Transfer;
 
-    fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult> {
-        client.create_accounts(events)
+    fn create(client: &LedgerClient, events: &[Self], details: &[Details]) -> Call<CreateResult> {
+        client.create_accounts_with(
+            events
+                .iter()
+                .zip(details.iter().map(|one| &one.attachment[..])),
+        )
     }
 
     fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self> {
@@ -137,8 +145,8 @@ impl Booked for Transfer {
 
     type Other = Account;
 
-    fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult> {
-        client.create_transfers(events)
+    fn create(client: &LedgerClient, events: &[Self], details: &[Details]) -> Call<CreateResult> {
+        client.create_transfers_with(events.iter().zip(details))
     }
 
     fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self> {
@@ -250,9 +258,19 @@ pub(super) enum Outcome {
 pub(super) fn send<T: Booked>(
     ledger: &Ledger,
     events: &[T],
+    details: &[Details],
 ) -> Result<Vec<(Range<usize>, Outcome)>, Failure> {
-    let results = ledger.request(|client| T::create(client, events))?;
-    let status = |at: usize| T::status(&results[at]).unwrap_or("unknown_status");
+    let results = ledger.request(|client| T::create(client, events, details))?;
+    let status = |at: usize| {
+        if results[at].detail_status() == Some(DetailStatus::ExistsWithDifferentAttachment)
+            && has_only_a_name(&details[at])
+        {
+            return "exists";
+        }
+        T::status(&results[at])
+            .or(results[at].detail_status().map(DetailStatus::name))
+            .unwrap_or("unknown_status")
+    };
     let outcome = |chain: Range<usize>| {
         let cause = chain
             .clone()
@@ -270,6 +288,7 @@ pub(super) fn send<T: Booked>(
         .iter()
         .filter(|(_, outcome)| *outcome == Outcome::Exists);
     let unchecked = repeated.flat_map(|(chain, _)| chain.clone().skip(1));
+    let differing = with_other_details(ledger, events, details, unchecked.clone())?;
     let ids = Vec::from_iter(unchecked.map(|at| events[at].id()));
     if ids.is_empty() {
         return Ok(outcomes);
@@ -285,18 +304,64 @@ pub(super) fn send<T: Booked>(
         .iter_mut()
         .filter(|(_, outcome)| *outcome == Outcome::Exists)
     {
-        if let Some(at) = chain.clone().skip(1).find(|at| !agrees(&events[*at])) {
+        if let Some(at) = chain
+            .clone()
+            .skip(1)
+            .find(|at| !agrees(&events[*at]) || differing.binary_search(at).is_ok())
+        {
             *outcome = Outcome::Refused(at, CHAIN_DIFFERS);
         }
     }
     Ok(outcomes)
 }
 
+/// Returns whether the user has given no details. A name is only the spelling of the id.
+fn has_only_a_name(details: &Details) -> bool {
+    let Attachment {
+        description,
+        metadata,
+        ..
+    } = Attachment::decode(&details.attachment);
+    description.or(metadata).is_none() && details.value_date == 0
+}
+
+/// Returns those of the positions whose events are stored with other details than the given ones.
+fn with_other_details<T: Booked>(
+    ledger: &Ledger,
+    events: &[T],
+    details: &[Details],
+    positions: impl Iterator<Item = usize>,
+) -> Result<Vec<usize>, Failure> {
+    let positions = Vec::from_iter(positions.filter(|at| !has_only_a_name(&details[*at])));
+    let key = |event: &T| {
+        DetailKey::new(
+            event
+                .as_transfer()
+                .map_or(Subject::Account, |_| Subject::Transfer),
+            event.id(),
+            event.ledger(),
+        )
+    };
+    let stored = ledger.read(async |client| {
+        client
+            .details(positions.iter().map(|at| key(&events[*at])), |one| {
+                Some((one.attachment, one.value_date))
+            })
+            .await
+    })?;
+    let pairs = positions.into_iter().zip(stored);
+    Ok(pairs
+        .filter_map(|(at, stored)| {
+            (stored != Some((details[at].attachment.clone(), details[at].value_date))).then_some(at)
+        })
+        .collect())
+}
+
 /// Returns a paragraph that says what a status means and what to do about it.
 pub(super) fn explained<T: Booked>(name: &str) -> String {
     let status = statuses::named(name)
         .into_iter()
-        .find(|one| one.of == T::NAME);
+        .find(|one| one.of == T::NAME || one.of == "details");
     let text = match status {
         Some(status) => format!("{} {}", status.meaning, status.fix),
         None if name == CHAIN_DIFFERS => "The chain's first event was booked before, but not with this one. Nothing was changed. Give a new chain new ids.".to_owned(),
@@ -310,10 +375,11 @@ pub(super) fn explained<T: Booked>(name: &str) -> String {
 pub(super) fn book<T: Booked>(
     ledger: &Ledger,
     events: &[T],
+    details: &[Details],
     format: Format,
     retry: &str,
 ) -> Result<Answer, Failure> {
-    let outcomes = send(ledger, events).map_err(|failure| failure.leaving_open(retry))?;
+    let outcomes = send(ledger, events, details).map_err(|failure| failure.leaving_open(retry))?;
     let (mut table, mut refusal) = (Table::new(&["id", "status"]), None);
     for (chain, outcome) in outcomes {
         for at in chain {

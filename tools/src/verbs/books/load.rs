@@ -137,12 +137,27 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
 fn read_and_check<T: Booked>(
     arguments: &Arguments,
 ) -> Result<(Events<T>, Option<Ledger<'_>>), Failure> {
-    let mut options = arguments.amounts.options()?;
+    let mut options = arguments.amounts.options(&arguments.connection)?;
     (options.ledger, options.code) = (arguments.ledger, arguments.code);
     options.is_exact = arguments.exact;
     options.ignored.clone_from(&arguments.ignore);
     let (bytes, name) = (bytes_of(&arguments.file)?, name_of(&arguments.file));
-    let mut events = parse::<T>(&bytes, &options, &name)?;
+    // The ledgers of posts are not known yet. The second reading gives their amounts the right scale.
+    let mut lenient = options.clone();
+    if arguments
+        .amounts
+        .decimals
+        .contains(&super::Decimals::Defined)
+    {
+        lenient.decimals_by_ledger.extend(
+            options
+                .decimals_by_ledger
+                .values()
+                .max()
+                .map(|scale| (0, *scale)),
+        );
+    }
+    let mut events = parse::<T>(&bytes, &lenient, &name)?;
     rejections::refuse(&checks::in_file(&events.all), &events, &name)?;
     let ledger = match arguments.connection.open() {
         Err(failure) if arguments.dry_run && failure.is(&usage::NO_CLUSTER_NAMED) => None,
@@ -150,17 +165,25 @@ fn read_and_check<T: Booked>(
     };
     let pendings = Pendings::of(&events.all, ledger.as_ref())?;
     if !arguments.amounts.decimals.is_empty() {
+        options.definitions = ledger
+            .as_ref()
+            .map(super::details::definitions)
+            .transpose()?
+            .unwrap_or_default();
         // A post may leave out its ledger, on which the unit of its amount depends.
         let posts = events.all.iter().filter(|event| event.ledger() == 0);
         options.ledgers_by_id = posts
             .filter_map(|post| Some((post.id(), pendings.find(post)?.ledger.get())))
             .collect();
     }
-    if !options.ledgers_by_id.is_empty() {
+    if !options.ledgers_by_id.is_empty() || !options.definitions.is_empty() {
         events = parse(&bytes, &options, &name)?;
     }
     drop(bytes);
     if let Some(ledger) = &ledger {
+        if !events.details.is_empty() {
+            super::details::check_level(ledger, &name)?;
+        }
         rejections::refuse(
             &checks::in_cluster(&events.all, &pendings, ledger)?,
             &events,
@@ -257,8 +280,13 @@ fn send<T: Booked>(
     let bar =
         ProgressBar::new(events.all.len() as u64).with_style(style.expect("a valid template"));
     for batch in events.batches() {
+        let details = Vec::from_iter(
+            batch
+                .clone()
+                .map(|at| events.details.get(&at).cloned().unwrap_or_default()),
+        );
         let (rows, lines) = (&events.all[batch.clone()], &events.lines[batch]);
-        let outcomes = booking::send(ledger, rows).map_err(|failure| {
+        let outcomes = booking::send(ledger, rows, &details).map_err(|failure| {
             bar.finish_and_clear();
             let first = lines[0];
             failure.leaving_open(&format!(

@@ -1,11 +1,13 @@
 //! `quorate account statement` lists the transfers of an account with a running balance.
 
+use api::books::{History, describe, kind_of};
 use clap::Args;
 use ledger::account::Account;
 use ledger::filter::AccountFilter;
-use ledger::transfer::{Transfer, TransferFlags};
+use ledger::transfer::Transfer;
 use zerocopy::FromZeros;
 
+use super::details::{self, Showing};
 use super::{Connection, ROWS_MAX, Zone, too_many_rows};
 use crate::answer::Answer;
 use crate::catalogue::usage;
@@ -54,13 +56,21 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     since: Option<TypedTime>,
 
-    /// End with this time, day or month [default: now]
+    /// End with this time, day or month [default: the last transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     to: Option<TypedTime>,
 
     /// End just before this time
     #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
     before: Option<TypedTime>,
+
+    /// Sort and select the transfers by their value dates, where they have one. Value dates are days in UTC, so this
+    /// overrides --time-zone
+    #[arg(long)]
+    by_value_date: bool,
+
+    #[command(flatten)]
+    showing: Showing,
 
     #[command(flatten)]
     zone: Zone,
@@ -79,9 +89,86 @@ struct Statement<'a> {
 }
 
 pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    let arguments = &mut arguments.clone();
+    if arguments.by_value_date {
+        arguments.zone.time_zone = jiff::tz::TimeZone::UTC;
+    }
     let (first, last) = period(arguments)?;
     let ledger = arguments.connection.open()?;
     let account = &choose(&ledger, arguments)?;
+    let (opening, mut pages) = match arguments.by_value_date {
+        true => by_value_date(&ledger, account, first, last)?,
+        false => by_booking(&ledger, account, first, last)?,
+    };
+    let mut statement = Statement {
+        account,
+        zone: &arguments.zone,
+        table: Table::new(&COLUMNS),
+        debits: opening.0,
+        credits: opening.1,
+    };
+    statement.open(if arguments.by_value_date {
+        first
+    } else {
+        first.max(account.timestamp.get().min(last))
+    });
+    let mut described = vec![[const { Cell::Empty }; details::OF_TRANSFER.len()]];
+    let has_details = arguments.showing.details || arguments.by_value_date;
+    while let page @ [_, ..] = &pages()?[..] {
+        page.iter().for_each(|one| statement.add(one));
+        if has_details {
+            described.extend(
+                ledger
+                    .read(async |client| describe(client, page).await)?
+                    .into_iter()
+                    .map(details::of_transfer),
+            );
+        }
+        if statement.table.len() > ROWS_MAX {
+            return Err(too_many_rows(
+                "choose a shorter period with --since and --to",
+            ));
+        }
+    }
+    if has_details {
+        statement.table.add_columns(details::OF_TRANSFER, described);
+    }
+    arguments
+        .showing
+        .scaling
+        .apply(&ledger, &mut statement.table, account.ledger.get())?;
+    Ok(Answer::done(statement.table.format(format, "lines")))
+}
+
+/// The posted debits and credits before a period, and a function that returns the period's next transfers.
+type Pages<'a> = (
+    (u128, u128),
+    Box<dyn FnMut() -> Result<Vec<Transfer>, Failure> + 'a>,
+);
+
+fn by_value_date<'a>(
+    ledger: &'a Ledger,
+    account: &Account,
+    first: u64,
+    last: u64,
+) -> Result<Pages<'a>, Failure> {
+    let history = ledger.read(async |client| History::open(client, account, true).await)?;
+    let mut cursor = ledger.read(async |_| history.at(first.saturating_sub(1)).await)?;
+    let opening = (cursor.posted.debits, cursor.posted.credits);
+    // Each page may have to read the whole period again, so there is only one.
+    let mut lines = ledger.read(async |_| history.page(&mut cursor, last, ROWS_MAX).await)?;
+    Ok((
+        opening,
+        Box::new(move || Ok(lines.drain(..).map(|(transfer, _)| transfer).collect())),
+    ))
+}
+
+fn by_booking<'a>(
+    ledger: &'a Ledger,
+    account: &'a Account,
+    first: u64,
+    last: u64,
+) -> Result<Pages<'a>, Failure> {
     // Stop at the newest transfer so far, or the statement of a busy account would never end.
     let newest = ledger.newest()?;
     let mut filter = AccountFilter::new_zeroed();
@@ -90,34 +177,25 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
         .flags
         .set(AccountFilter::DEBITS | AccountFilter::CREDITS);
     (filter.timestamp_min, filter.timestamp_max) = (first.max(1).into(), last.min(newest).into());
-    let mut page = next_page(&ledger, account, &mut filter)?;
-    let (debits, credits) = match first > account.timestamp.get() {
+    let page = next_page(ledger, account, &mut filter)?;
+    let sums = match first > account.timestamp.get() {
         true => opening(
-            &ledger,
+            ledger,
             account,
             (first - 1).min(newest).max(account.timestamp.get()),
             page.first(),
         )?,
         false => (0, 0),
     };
-    let mut statement = Statement {
-        account,
-        zone: &arguments.zone,
-        table: Table::new(&COLUMNS),
-        debits,
-        credits,
-    };
-    statement.open(first.max(account.timestamp.get().min(last)));
-    while !page.is_empty() {
-        page.iter().for_each(|one| statement.add(one));
-        page = next_page(&ledger, account, &mut filter)?;
-        if statement.table.len() > ROWS_MAX {
-            return Err(too_many_rows(
-                "choose a shorter period with --since and --to",
-            ));
-        }
-    }
-    Ok(Answer::done(statement.table.format(format, "lines")))
+    let mut first_page = Some(page);
+    Ok((
+        sums,
+        Box::new(move || {
+            first_page
+                .take()
+                .map_or_else(|| next_page(ledger, account, &mut filter), Ok)
+        }),
+    ))
 }
 
 /// Returns the account that the arguments name.
@@ -202,16 +280,6 @@ fn opening(
         *sum = sum.saturating_sub(next.amount.get());
     }
     Ok((debits, credits))
-}
-
-/// Returns the word for a transfer, and whether it moves money.
-fn kind_of(transfer: &Transfer) -> (&'static str, bool) {
-    match transfer.flags() {
-        flags if flags.has(TransferFlags::PENDING) => ("pending", false),
-        flags if flags.has(TransferFlags::VOID_PENDING_TRANSFER) => ("void", false),
-        flags if flags.has(TransferFlags::POST_PENDING_TRANSFER) => ("post", true),
-        _ => ("transfer", true),
-    }
 }
 
 impl Statement<'_> {

@@ -5,11 +5,15 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use engine::clock::SystemClock;
 use ledger::account::Account;
+use ledger::details::Details;
+use ledger::filter::AccountFilter;
 use ledger::transfer::{Transfer, TransferFlags};
 use ring::rand::{SecureRandom, SystemRandom};
 use tables::fields::{self, Event};
 use tables::plausibility;
+use zerocopy::FromZeros;
 
+use super::details::{self, Describing, NamedId, Showing, parse_named_id};
 use super::{Amounts, Connection, UserData, booking, for_clap, load, refuse_value};
 use crate::answer::Answer;
 use crate::catalogue::{cluster, usage};
@@ -100,6 +104,8 @@ enum Action {
         #[arg(value_name = "ID", required = true, num_args = 1..=LEGS_MAX, value_parser = parse_id)]
         ids: Vec<u128>,
         #[command(flatten)]
+        showing: Showing,
+        #[command(flatten)]
         connection: Connection,
     },
     /// Book the transfers of a file; a second load books only what is missing
@@ -162,8 +168,15 @@ struct Pendings {
 struct Sending {
     /// Id of the new transfer, which is its idempotency key [default: from the clock and a random
     /// number]
-    #[arg(long, value_name = "ID", value_parser = parse_id)]
-    id: Option<u128>,
+    #[arg(long, value_name = "ID", value_parser = parse_named_id)]
+    id: Option<NamedId>,
+
+    #[command(flatten)]
+    describing: Describing,
+
+    /// Date from which the amount counts in statements by value date, as in 2026-06-30
+    #[arg(long, value_name = "DATE", value_parser = details::parse_value_date)]
+    value_date: Option<u64>,
 
     #[command(flatten)]
     connection: Connection,
@@ -202,7 +215,11 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
                 Transfer::default().voiding(id)
             })
         }
-        Action::Show { ids, connection } => show(ids, connection, format),
+        Action::Show {
+            ids,
+            showing,
+            connection,
+        } => show(ids, *showing, connection, format),
         Action::Load(arguments) => load::run::<Transfer>(arguments, format),
     }
 }
@@ -234,16 +251,25 @@ fn make(legs: &[Leg], terms: &Terms, location: &str, format: Format) -> Result<A
         }
     }
     let ledgers = transfers.iter().map(|transfer| transfer.ledger.get());
-    let amounts = terms
-        .amounts
-        .parse(ledgers.zip(legs.iter().map(|leg| &*leg.amount)), location)?;
+    let amounts = terms.amounts.parse(
+        &terms.sending.connection,
+        &ledger,
+        ledgers.zip(legs.iter().map(|leg| &*leg.amount)),
+        location,
+    )?;
     for (transfer, amount) in transfers.iter_mut().zip(amounts) {
         transfer.amount.set(amount);
         plausibility::of_transfer(transfer)
             .map_or(Ok(()), |fault| Err(refuse_value(fault, location)))?;
     }
     let retry = terms.sending.link(&mut transfers);
-    booking::book(&ledger, &transfers, format, &retry)
+    booking::book(
+        &ledger,
+        &transfers,
+        &terms.sending.details(transfers.len())?,
+        format,
+        &retry,
+    )
 }
 
 fn post(
@@ -265,7 +291,12 @@ fn post(
         .iter()
         .find(|one| one.flags().has(TransferFlags::PENDING));
     let own = (hold.or(found.first()).filter(|_| needs_ledger)).map_or(0, |one| one.ledger.get());
-    let amount = amounts.parse([(own, amount.unwrap_or("max"))].into_iter(), "--amount")?[0];
+    let amount = amounts.parse(
+        &pendings.sending.connection,
+        &ledger,
+        [(own, amount.unwrap_or("max"))].into_iter(),
+        "--amount",
+    )?[0];
     pendings.resolve(&ledger, &found, format, |id| {
         Transfer::default().posting(id).with_amount(amount)
     })
@@ -310,21 +341,45 @@ impl Pendings {
                 transfer.ledger = hold.ledger;
             }
         }
-        booking::book(ledger, &transfers, format, &retry)
+        booking::book(
+            ledger,
+            &transfers,
+            &self.sending.details(transfers.len())?,
+            format,
+            &retry,
+        )
     }
 }
 
 impl Sending {
     /// Gives the transfers their ids, links them, and returns the advice for a retry.
     fn link(&self, transfers: &mut [Transfer]) -> String {
-        let (first, count) = (self.id.unwrap_or_else(new_id), transfers.len());
+        let (first, count) = (
+            self.id.as_ref().map_or_else(new_id, |(id, _)| *id),
+            transfers.len(),
+        );
         for (at, transfer) in transfers.iter_mut().enumerate() {
             transfer.id.set(first.saturating_add(at as u128));
             if at + 1 < count {
                 *transfer = transfer.with_flags(TransferFlags::LINKED);
             }
         }
-        format!("run the command again with  --id {first}")
+        match self.id {
+            Some((_, Some(_))) => "run the same command again".to_owned(),
+            _ => format!("run the command again with  --id {first}"),
+        }
+    }
+
+    /// Returns the details of this many transfers, of which only the first has the name.
+    fn details(&self, count: usize) -> Result<Vec<Details>, Failure> {
+        let mut name = self.id.clone().and_then(|(_, name)| name);
+        (0..count)
+            .map(|_| {
+                let mut details = self.describing.details(name.take())?;
+                details.value_date = self.value_date.unwrap_or(0);
+                Ok(details)
+            })
+            .collect()
     }
 }
 
@@ -337,10 +392,14 @@ fn new_id() -> u128 {
     u128::from(SystemClock.wall() / 1_000_000) << 80 | u128::from_le_bytes(random)
 }
 
-fn show(ids: &[u128], connection: &Connection, format: Format) -> Result<Answer, Failure> {
-    let found = connection
-        .open()?
-        .request_all_groups(|client| client.lookup_transfers(ids))?;
+fn show(
+    ids: &[u128],
+    showing: Showing,
+    connection: &Connection,
+    format: Format,
+) -> Result<Answer, Failure> {
+    let ledger = connection.open()?;
+    let found = ledger.request_all_groups(|client| client.lookup_transfers(ids))?;
     warn_of_duplicates(
         "transfer",
         found.iter().map(|one| (one.id.get(), one.ledger.get())),
@@ -349,6 +408,47 @@ fn show(ids: &[u128], connection: &Connection, format: Format) -> Result<Answer,
         let cause = format!("the ledger has no transfer {id}");
         return Err(Failure::new(&cluster::NO_TRANSFER, cause, "ID"));
     }
+    list(&ledger, &found, showing, format)
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Holds {
+    /// Id of the account, or @ and its name
+    #[arg(value_name = "ACCOUNT", value_parser = parse_id)]
+    account: u128,
+
+    #[command(flatten)]
+    showing: Showing,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(super) fn holds(arguments: &Holds, format: Format) -> Result<Answer, Failure> {
+    let (ledger, mut found) = (arguments.connection.open()?, Vec::new());
+    let account_id = find_all(&ledger, &[arguments.account])?[0][0].id;
+    let mut filter = AccountFilter {
+        account_id,
+        limit: 8_000.into(),
+        timestamp_max: ledger.newest()?.into(),
+        ..AccountFilter::new_zeroed()
+    };
+    filter
+        .flags
+        .set(AccountFilter::DEBITS | AccountFilter::CREDITS);
+    while let page @ [.., last] = &ledger.request(|client| client.open_holds(&filter))?[..] {
+        filter.timestamp_min = last.timestamp + 1;
+        found.extend_from_slice(page);
+    }
+    list(&ledger, &found, arguments.showing, format)
+}
+
+fn list(
+    ledger: &Ledger,
+    found: &[Transfer],
+    showing: Showing,
+    format: Format,
+) -> Result<Answer, Failure> {
     let mut table = Table::new(&COLUMNS).showing(8);
     for transfer in found {
         table.push([
@@ -367,11 +467,24 @@ fn show(ids: &[u128], connection: &Connection, format: Format) -> Result<Answer,
             Cell::of(transfer.user_data_32.get()),
         ]);
     }
+    if showing.details {
+        let described = ledger.read(async |client| api::books::describe(client, found).await)?;
+        table.add_columns(
+            details::OF_TRANSFER,
+            described.into_iter().map(details::of_transfer),
+        );
+    }
+    showing.scaling.apply(ledger, &mut table, 0)?;
     Ok(Answer::done(table.format(format, "transfers")))
 }
 
 fn parse_leg(text: &str) -> Result<Leg, String> {
-    let [debit, credit, amount] = Vec::from_iter(text.split(':'))[..] else {
+    // A name may contain colons.
+    let parts = text.rsplit_once(':').and_then(|(both, amount)| {
+        let at = both.find(":@").or(both.rfind(':'))?;
+        Some((&both[..at], &both[at + 1..], amount))
+    });
+    let Some((debit, credit, amount)) = parts else {
         return Err("expected two accounts and an amount, as in 1:2:1250".to_owned());
     };
     Ok(Leg {

@@ -9,6 +9,7 @@ use ledger::filter::QueryFilter;
 use ledger::limits::MOMENTS_MAX;
 use zerocopy::FromZeros;
 
+use super::details::Scaling;
 use super::{Connection, ROWS_MAX, Zone, too_many_rows};
 use crate::answer::Answer;
 use crate::choices::Format;
@@ -43,6 +44,9 @@ pub(crate) struct Arguments {
     /// Show the balances at this time, or at the end of this day or month [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     at: Option<TypedTime>,
+
+    #[command(flatten)]
+    scaling: Scaling,
 
     #[command(flatten)]
     zone: Zone,
@@ -94,7 +98,8 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
             ));
         }
     }
-    let (table, agrees) = table(&lines, arguments.by);
+    let (mut table, agrees) = table(&lines, arguments.by);
+    arguments.scaling.apply(&ledger, &mut table, 0)?;
     Ok(Answer::looked(table.format(format, "lines"), agrees))
 }
 

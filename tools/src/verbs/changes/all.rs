@@ -34,6 +34,9 @@ pub(super) fn print(
         }
     };
     let mut stream = Stream::new(client.layout().groups, after, AHEAD).map_err(refuse)?;
+    if arguments.details {
+        stream = stream.with_details();
+    }
     let (mut out, mut line) = (
         BufWriter::with_capacity(1 << 16, io::stdout().lock()),
         Vec::new(),
@@ -47,7 +50,17 @@ pub(super) fn print(
         match read {
             Some((group, event)) => {
                 line.clear();
-                api::encode::change(&mut line, group, &event, Some(stream.position()));
+                api::encode::change_with(
+                    &mut line,
+                    group,
+                    &event,
+                    stream.details(group, &event),
+                    Some(stream.position()),
+                );
+                if arguments.details {
+                    line =
+                        admin::words::printable_json(&String::from_utf8_lossy(&line)).into_bytes();
+                }
                 line.push(b'\n');
                 left -= 1;
                 if !is_still_read(out.write_all(&line))? {

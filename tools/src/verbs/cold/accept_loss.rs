@@ -38,7 +38,8 @@ Balances stay as they are. Without these rows:
   - A transfer that is sent again with one of their ids is taken for a new one, and is PAID TWICE.
     Make sure that no application repeats a request of these periods.
   - A lookup of such an id finds nothing, and a pending transfer whose end is lost counts as posted.
-  - Statements, past balances, queries and changes that could need a lost row get no answer.
+  - The names, descriptions and metadata in them are gone, also those of accounts.
+- Statements, past balances, queries and changes that could need a lost row get no answer.
     Limit them to the times before or after.
 ";
 

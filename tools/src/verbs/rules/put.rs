@@ -56,7 +56,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         true => (
             features.strict_rules,
             ORIGINS_LEVEL,
-            "counts, sums of credits, weeks, rolling periods and time zones",
+            "counts, sums of credits, weeks, rolling periods, time zones and attachments_to",
         ),
         false => (features.rules, RULES_LEVEL, "rules"),
     };

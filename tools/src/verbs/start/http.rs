@@ -1,9 +1,14 @@
 //! Opens the port of the HTTP API for `quorate start --http`.
 
+use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
 
-use api::Api;
+use admin::service::Admin;
+use api::{Api, Tokens};
+use clap::Args;
 use engine::Options;
+use engine::folder::Folder;
 use engine::gateway::GatewayOptions;
 use engine::local_users::LocalUsers;
 use engine::security::Security;
@@ -11,6 +16,81 @@ use engine::security::Security;
 use super::Arguments;
 use crate::catalogue::{cluster, usage};
 use crate::failure::Failure;
+
+/// The empty file in a data folder that says that the node has run with tokens.
+const TOKENS_MARKER: &str = "tokens-used";
+
+/// The flags for bearer tokens.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TokenFlags {
+    /// Require bearer tokens in the HTTP API, as this file describes them; certificates keep working
+    #[arg(long, value_name = "FILE", requires = "http")]
+    http_tokens: Option<PathBuf>,
+
+    /// Serve the HTTP API with the ordinary server certificate in this folder [default: the node's
+    /// certificate from --tls]
+    #[arg(long, value_name = "DIR", requires = "http_tokens")]
+    http_tls: Option<PathBuf>,
+
+    /// Serve the HTTP API without TLS, because a proxy ends TLS and the network behind it is trusted
+    #[arg(long, requires = "http_tokens", conflicts_with = "http_tls")]
+    http_behind_proxy: bool,
+}
+
+impl TokenFlags {
+    pub(crate) fn open(&self) -> Result<Option<Tokens>, Failure> {
+        let Some(path) = &self.http_tokens else {
+            return Ok(None);
+        };
+        let failed = |flag: &'static str| {
+            move |error: std::io::Error| Failure::new(&usage::TOKENS, error.to_string(), flag)
+        };
+        let tokens = Tokens::open(path).map_err(failed("--http-tokens"))?;
+        Ok(Some(match &self.http_tls {
+            Some(folder) => tokens
+                .with_certificate(folder)
+                .map_err(failed("--http-tls"))?,
+            None if self.http_behind_proxy => tokens.behind_proxy(),
+            None => tokens,
+        }))
+    }
+
+    /// Fails unless the API may listen at this address.
+    pub(crate) fn check(&self, address: SocketAddr, security: &Security) -> Result<(), Failure> {
+        let cause = match self.http_tokens {
+            _ if Api::may_listen(address, security) => return Ok(()),
+            Some(_) if self.http_tls.is_some() || self.http_behind_proxy => return Ok(()),
+            Some(_) => {
+                "other machines can reach this address, and could read the tokens on their way"
+            }
+            None => "other machines can reach this address, and the node has no --tls",
+        };
+        Err(Failure::new(
+            &usage::HTTP_OPEN,
+            cause,
+            format!("--http {address}"),
+        ))
+    }
+}
+
+/// Opens the tokens of a starting node, and records in its folder that it has them.
+pub(super) fn tokens(arguments: &Arguments, admin: Admin) -> Result<Option<Tokens>, Failure> {
+    let (tokens, folder) = (arguments.tokens.open()?, &arguments.data_dir);
+    let marker = folder.join(TOKENS_MARKER);
+    if tokens.is_some() && !marker.exists() && Folder::peek(folder, arguments.cluster).is_ok() {
+        let written = File::create(&marker).and_then(|_| File::open(folder)?.sync_all());
+        written.map_err(|error| {
+            Failure::new(
+                &usage::TOKENS,
+                error.to_string(),
+                marker.display().to_string(),
+            )
+        })?;
+    }
+    Ok(tokens.map(|tokens| {
+        tokens.reporting(move |causes, is_failure| admin.report_api(causes, is_failure))
+    }))
+}
 
 /// Returns the address of the API, if it is turned on and may listen there.
 pub(super) fn address(
@@ -20,20 +100,25 @@ pub(super) fn address(
     let Some(host) = &arguments.http else {
         return Ok(None);
     };
+    let marker = arguments.data_dir.join(TOKENS_MARKER);
+    if arguments.tokens.http_tokens.is_none() && security.tls().is_none() && marker.exists() {
+        let cause = "this node has asked for tokens before, and would now serve everybody who comes through its proxy";
+        let fix = vec![
+            "give --http-tokens".to_owned(),
+            format!("or, if that is intended, delete {}", marker.display()),
+        ];
+        return Err(Failure::new(&usage::HTTP_OPEN, cause, "--http").with_fix(fix));
+    }
     let found = host
         .resolve()
         .map_err(|error| cannot_listen(&error, arguments))?;
-    match found.first() {
-        Some(address) if !Api::may_listen(*address, security) => {
-            let cause = "other machines can reach this address, and the node has no --tls";
-            Err(Failure::new(
-                &usage::HTTP_OPEN,
-                cause,
-                format!("--http {host}"),
-            ))
-        }
-        address => Ok(address.copied()),
-    }
+    let checked = |address: &SocketAddr| {
+        arguments
+            .tokens
+            .check(*address, security)
+            .map(|()| *address)
+    };
+    found.first().map(checked).transpose()
 }
 
 /// Makes sure that a node in a region has a gateway, through which the API pays other regions. Without

@@ -3,6 +3,7 @@
 
 use crate::chapter::sieve::Sifted;
 use crate::memory::prefetch::Burst;
+use crate::records::pieces::is_piece;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
@@ -56,6 +57,9 @@ impl Ahead {
         lines: &mut Lines,
     ) {
         self.sifted = sifted;
+        if is_piece(event) {
+            return;
+        }
         let (hasher, id) = (books.hasher, event.id.get());
         self.id_hash = hasher.hash(id);
         books.transfers.prefetch_index(id, sifted, 2 * AHEAD);
@@ -76,6 +80,10 @@ impl Ahead {
     /// Guesses the rows of the event's accounts, or the slot of its pending transfer.
     #[inline(always)]
     pub(super) fn guess(&mut self, books: &Books, event: &Transfer, lines: &mut Lines) {
+        if is_piece(event) {
+            (self.debit, self.slot) = (None, None);
+            return;
+        }
         books
             .transfers
             .prefetch_entries(event.id.get(), self.sifted);

@@ -11,7 +11,6 @@ use crate::execute::batch::Creation;
 use crate::execute::create_transfers::{RING_SLOTS, TransferCreation};
 use crate::execute::new_transfer::Movement;
 use crate::execute::resolution::Resolution;
-use crate::records::row::TransferRow;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::lane::Timestamps;
@@ -25,9 +24,15 @@ impl TransferCreation<'_> {
         self
     }
 
-    pub(crate) fn newest(&self) -> Transfer {
-        let transfers = &self.books.transfers;
-        transfers.row(TransferRow::new(transfers.len() - 1))
+    /// Returns the event with this index, which has just succeeded, in the form in which it is stored.
+    pub(crate) fn as_stored(&self, index: usize) -> Transfer {
+        match self.pieces {
+            0 => self
+                .books
+                .transfers
+                .row(self.books.transfers.newest_transfer()),
+            _ => self.events[index],
+        }
     }
 
     /// Executes events that were validated earlier and have their final amounts, using consecutive
@@ -37,6 +42,10 @@ impl TransferCreation<'_> {
         let (events, mut counted) = (self.events, counted.iter().peekable());
         for (index, event) in events.iter().enumerate() {
             self.look_ahead(index);
+            if self.books.is_piece(event) {
+                self.pieces += 1;
+                continue;
+            }
             let (ahead, amount) = (self.ahead[index % RING_SLOTS], event.amount.get());
             let timestamp = match event.flags().has(TransferFlags::IMPORTED) {
                 true => event.timestamp.get(),
@@ -53,6 +62,7 @@ impl TransferCreation<'_> {
                     timestamp,
                 };
                 self.resolve(event, &resolution, &ahead);
+                self.store_details(index);
                 continue;
             }
             let row = |id: u128, hash, guess| {
@@ -67,6 +77,7 @@ impl TransferCreation<'_> {
                 timestamp,
             };
             self.carry_out(event, &movement, ahead.id_hash);
+            self.store_details(index);
             let is_it = |(facts, _): &&(Facts, _)| {
                 facts.id == event.id.get() && facts.foreign_debit.is_none()
             };
@@ -74,6 +85,7 @@ impl TransferCreation<'_> {
                 self.note_totals(event, &ahead, *totals);
             }
         }
+        self.widen_spreads();
     }
 
     /// Returns the id that the client gave the transfer. A reservation of a transaction carries

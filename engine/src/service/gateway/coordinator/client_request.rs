@@ -11,7 +11,9 @@ use bytes::Bytes;
 use ledger::directory::Directory;
 use ledger::instruction::operation::SET_CREDIT_LIMITS;
 use ledger::operations::Operation;
+use ledger::pieces::is_piece;
 use ledger::status::CreateResult;
+use ledger::transfer::Transfer;
 use net::request::{ReplyHead, Status};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::Batches;
@@ -23,6 +25,7 @@ use raft::ids::Time;
 use raft::levels::Features;
 use raft::levels::ORIGINS_LEVEL;
 use shard::sessions::{self, Outcome};
+use zerocopy::FromBytes;
 
 use crate::service::gateway::coordinator::ClientConnectionId;
 use crate::service::gateway::coordinator::affinity::Affinities;
@@ -234,10 +237,27 @@ impl ClientRequest {
         if self.request.operation == SET_CREDIT_LIMITS && !self.is_of_ledger_client() {
             self.rerouting.version = newest;
         }
+        if !self.features().details && self.sends_details_away(routing) {
+            return RequestStep::Evict(Reason::InvalidOperation);
+        }
         self.rerouting.directory = Some(Arc::clone(&routing.directory));
         let (operation, ledgers) = (self.request.operation, self.ledgers(routing));
         let plan = plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
         self.follow(plan)
+    }
+
+    /// Returns whether the request has details for another region. A group below format level 6 would let them leave unchecked.
+    fn sends_details_away(&self, routing: &Routing) -> bool {
+        let events = <[Transfer]>::ref_from_bytes(&self.body).unwrap_or_default();
+        let remote = routing
+            .remote
+            .as_ref()
+            .filter(|_| self.request.operation == operation::CREATE_TRANSFERS);
+        remote.is_some_and(|remote| {
+            events
+                .iter()
+                .any(|one| is_piece(one) && remote.group_of(one.ledger.get()).is_some())
+        })
     }
 
     /// Enters a planned phase. If the request has suspended transactions, the planned writes are left

@@ -371,6 +371,7 @@ impl ReadPlan {
             let batches = Batches::parse(request, shape.event_bytes).ok()?;
             let answers_it = match *operation {
                 inner::GET_BALANCES_AT => route::has_moment,
+                inner::LOOKUP_DETAILS => |key: &[u8], part: &[u8]| part.starts_with(key),
                 _ => route::has_id,
             };
             return match with_duplicates {

@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use ledger::directory::{Directory, Listing};
-use ledger::instruction::operation::{GET_DIRECTORY, SET_CREDIT_LIMITS};
+use ledger::instruction::operation::{GET_DIRECTORY, PUT_ATTACHMENTS, SET_CREDIT_LIMITS};
 use raft::levels::ORIGINS_LEVEL;
 
 use crate::service::gateway::coordinator::Coordinator;
@@ -84,9 +84,11 @@ impl ClientRequest {
             // A coordinator that knows of only one group has not looked up the pending transfers of
             // posts, so it must read the directory first.
             Phase::Whole | Phase::Spread(_) if routing.directory.groups() == 1 => {}
-            // Changes of credit limits cannot run as transactions, so their client needs the new
-            // version of the directory. Other writes are split again at once.
-            Phase::Whole | Phase::Spread(_) if self.request.operation != SET_CREDIT_LIMITS => {
+            // Changes of credit limits and of attachments cannot run as transactions, so their client needs the
+            // new version of the directory. Other writes are split again at once.
+            Phase::Whole | Phase::Spread(_)
+                if ![SET_CREDIT_LIMITS, PUT_ATTACHMENTS].contains(&self.request.operation) =>
+            {
                 return self.split(routing);
             }
             Phase::Cross(crossings) => self.rerouting.suspended = Some(crossings),

@@ -81,7 +81,19 @@ impl World {
         Some(accepted.map(|one| one.version.policy().clone()))
     }
 
-    fn version_in_force(&self, scope: Scope) -> u64 {
+    /// Returns whether the clients may have lacked the right to pay in a region's last ledger since this version came into force.
+    pub(super) fn has_withheld_right(&self, scope: Scope, since: u64) -> bool {
+        let version = |number| {
+            self.newest(scope, |it| {
+                stored::version(&mut LedgerSource(it), 0, number).ok()?.1
+            })?
+        };
+        (since..=self.version_in_force(scope))
+            .filter_map(version)
+            .any(|one| one.version.policy().clients.is_some())
+    }
+
+    pub(super) fn version_in_force(&self, scope: Scope) -> u64 {
         let state = self.newest(scope, |it| {
             stored::version(&mut LedgerSource(it), 0, 0).ok()
         });

@@ -44,6 +44,9 @@ struct Request {
     /// The status of each transfer. The list is empty until the request is answered.
     statuses: Vec<Option<CreateTransferStatus>>,
     is_undisturbed: bool,
+    /// The group in which the client may lack the right to pay, and its version of the rules when the request was sent. The
+    /// answer removes it if the client has had that right throughout.
+    restricted: Option<(Scope, u64)>,
 }
 
 /// A transfer of an answered request.
@@ -93,6 +96,10 @@ impl Requests {
                 *least = (*least).min(*number);
             }
         }
+        let last = Scope::new(
+            local_cluster,
+            world.plan.asked.topology.clusters[local_cluster].groups - 1,
+        );
         self.all.push(Request {
             payer,
             local_cluster,
@@ -101,6 +108,10 @@ impl Requests {
             known,
             statuses: Vec::new(),
             is_undisturbed: false,
+            restricted: world
+                .plan
+                .has_rules()
+                .then(|| (last, world.version_in_force(last))),
         });
     }
 
@@ -115,6 +126,9 @@ impl Requests {
         let request = self.all.iter_mut().rfind(|one| one.payer == payer);
         let request = request.expect("the payer has sent it");
         request.statuses = results.iter().map(CreateResult::transfer_status).collect();
+        request
+            .restricted
+            .take_if(|(scope, since)| !world.has_withheld_right(*scope, *since));
         // After a clock jump, a resolver may mistake a recent transaction for an abandoned one.
         let has_jumps = [Kind::ClockStep, Kind::Strobe, Kind::Freeze]
             .iter()
@@ -154,7 +168,11 @@ impl Payments {
             if let Some(id) = journal.foreign.iter().find(|id| !is_booked(**id)) {
                 return Err(broken(scope, *id, "it is a change that nobody asked for"));
             }
-            let denied = world.denied(scope)?;
+            // A split does not wait for a refused transaction, whose record then goes to the former group.
+            let mut denied = BTreeSet::new();
+            for ancestor in world.plan.lineage(scope) {
+                denied.extend(world.denied(ancestor)?);
+            }
             for request in &self.requests.all {
                 self.judge_request(request, scope, &journal, &denied)?;
             }
@@ -224,26 +242,66 @@ impl Payments {
         for judged in self.judged(request).filter(|one| one.scope == scope) {
             let id = judged.event.id.get();
             if !denied.contains(&id) && !self.is_true(&judged, journal, first, &own) {
-                let how = "it was refused for a reason that the posted books never gave";
-                return Err(broken(scope, id, how));
+                let how = format!(
+                    "it was refused for a reason that the posted books never gave: {:?}",
+                    judged.status
+                );
+                return Err(broken(scope, id, &how));
             }
             // A refusal for a missing permission leaves the id free, so a later request may add its
-            // row.
+            // row. If the pending transfer does not exist either, the audit trail has no record of that.
+            let is_unrecorded = judged.status == CreateTransferStatus::PendingTransferNotFound
+                && request.restricted.is_some_and(|one| one.0 == scope);
             let adds_row = judged.status == CreateTransferStatus::Created
-                || judged.status.spends_id() && !denied.contains(&id);
+                || judged.status.spends_id() && !denied.contains(&id) && !is_unrecorded;
             if let Some(&index) = journal
                 .row_indexes
                 .get(&id)
                 .filter(|_| adds_row && keeps_order)
             {
                 if own.last().is_some_and(|last| *last > index) {
-                    let how = "it has overtaken an earlier transfer of its request";
-                    return Err(broken(scope, id, how));
+                    return Err(broken(scope, id, &self.overtaking(request, journal)));
                 }
                 own.push(index);
             }
         }
         Ok(())
+    }
+
+    /// Describes all requests that share a payment with one whose rows are out of order.
+    fn overtaking(&self, request: &Request, journal: &Journal) -> String {
+        let mut text = format!(
+            "it has overtaken an earlier transfer of its request from {} ns",
+            request.sent_at
+        );
+        for other in self
+            .requests
+            .all
+            .iter()
+            .filter(|one| one.payments.iter().any(|it| request.payments.contains(it)))
+        {
+            text += &format!(
+                "\n  request from {} ns, payments {:x?}",
+                other.sent_at, other.payments
+            );
+            for Judged {
+                scope,
+                event,
+                status,
+                ..
+            } in self.judged(other)
+            {
+                let (id, ledger, flags) = (event.id.get(), event.ledger, event.flags);
+                let row = journal
+                    .row_indexes
+                    .get(&id)
+                    .map(|at| journal.rows[*at].number);
+                text += &format!(
+                    "\n    {id:#x}, {scope}, ledger {ledger}, flags {flags}: {status:?}, row {row:?}"
+                );
+            }
+        }
+        text
     }
 
     /// Returns whether the ledger's state justified a transfer's status at some point from the row

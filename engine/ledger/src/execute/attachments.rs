@@ -1,0 +1,149 @@
+//! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers and writes notes.
+
+use rules::rights::Right;
+use rules::trail;
+use xxhash_rust::xxh3::xxh3_128;
+use zerocopy::IntoBytes;
+
+use crate::chapter::event_row::EventRow;
+use crate::execute::enforcement::account_facts;
+use crate::records::details::LedgerDefinition;
+use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subject};
+use crate::records::status::{CreateAccountStatus, CreateResult, PutStatus as S};
+use crate::records::transfer::Transfer;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::lane::Timestamps;
+
+/// Returns the id of a note's row. It is a one-way hash, so that a note cannot take an id that a transfer needs.
+pub(crate) fn note_id(key: u128) -> u128 {
+    let hash = blake3::derive_key("quorate note", &key.to_le_bytes());
+    u128::from_le_bytes(*hash.first_chunk().expect("it has 32 bytes"))
+}
+
+impl Books {
+    /// Executes the events in order. A piece gets the result of the event that it belongs to.
+    pub(crate) fn put_attachments(
+        &mut self,
+        digest: &mut Digest,
+        events: &[AttachmentEvent],
+        mut times: Timestamps,
+        reply: &mut Vec<u8>,
+    ) {
+        for run in pieces::runs(zerocopy::transmute_ref!(events)) {
+            let ((owner, own), at) = (run.split_last().expect("no run is empty"), times.first);
+            let is_valid =
+                !pieces::is_piece(owner) && owner.flags == 0 && pieces::are_valid(own, owner);
+            let status = match (
+                Subject::of(owner.code.get()).filter(|_| is_valid),
+                owner.ledger.get(),
+            ) {
+                (Some(Subject::Account), _) => self.replace(digest, owner, own, at),
+                (Some(Subject::Ledger), 0) => self.define(digest, own),
+                (Some(Subject::Note), 0) if !own.is_empty() => {
+                    self.write_note(digest, owner, own, at)
+                }
+                _ => S::MalformedDetails,
+            };
+            reply.extend(
+                CreateResult::new(at, status.number())
+                    .as_bytes()
+                    .repeat(run.len()),
+            );
+            times = times.after(run.len());
+        }
+    }
+
+    fn replace(&mut self, digest: &mut Digest, owner: &Transfer, own: &[Transfer], at: u64) -> S {
+        let (id, ledger) = (owner.id.get(), owner.ledger.get());
+        let entry = self.account_details.of(id);
+        let is_lost =
+            entry.position != 0 && self.transfers.is_lost(entry.position.get() as usize - 1);
+        if !self.rules.allows(Right::Open, ledger) {
+            let (facts, status) = (
+                account_facts(id, id, ledger, 0),
+                CreateAccountStatus::LedgerMustNotBeZero,
+            );
+            self.rules.deny(
+                trail::Subject::Account,
+                &facts,
+                Right::Open,
+                ledger,
+                status.number(),
+            );
+            self.record_refusal(digest, at);
+            S::Forbidden
+        } else if self
+            .accounts
+            .find(id)
+            .is_none_or(|row| self.accounts.row(row).ledger != ledger)
+        {
+            S::AccountNotFound
+        } else if !is_lost && self.account_details.has(id, &pieces::decode(own).1) {
+            S::Exists
+        } else if ![0, entry.changed_at.get().max(1)].contains(&owner.user_data_64.get()) {
+            S::ExistsWithDifferentAttachment
+        } else {
+            self.attach_to_account(digest, id, own, at);
+            S::Created
+        }
+    }
+
+    /// Gives an account the attachment in these pieces, and forgets the key of its former one.
+    pub(super) fn attach_to_account(
+        &mut self,
+        digest: &mut Digest,
+        id: u128,
+        own: &[Transfer],
+        at: u64,
+    ) {
+        let ((terms, mut attachment), mut entry) =
+            (pieces::decode(own), self.account_details.of(id));
+        entry.rekey(&terms.secret, &attachment);
+        entry.apply_keystream(&mut attachment);
+        entry.position.set(if attachment.is_empty() {
+            0
+        } else {
+            self.transfers.len() as u64 + 1
+        });
+        entry.changed_at.set(at);
+        self.account_details.put(entry);
+        self.transfers
+            .push_pieces(digest, attachment.chunks(PIECE_BYTES).map(Content::new));
+    }
+
+    fn define(&mut self, digest: &mut Digest, own: &[Transfer]) -> S {
+        let bytes = &mut &pieces::decode(own).1[..];
+        own.iter().for_each(|piece| digest.attached(piece));
+        match LedgerDefinition::take(bytes).filter(|_| bytes.is_empty()) {
+            None => S::MalformedDetails,
+            Some(new) if !self.rules.allows(Right::Open, new.ledger) => S::Forbidden,
+            Some(new) => self.definitions.put(new),
+        }
+    }
+
+    fn write_note(
+        &mut self,
+        digest: &mut Digest,
+        owner: &Transfer,
+        own: &[Transfer],
+        at: u64,
+    ) -> S {
+        let (id, ledger) = (note_id(owner.id.get()), owner.user_data_32.get());
+        let fingerprint = xxh3_128(&pieces::decode(own).1);
+        match self.transfers.event_of(id).map(|row| row.as_trail_key()) {
+            Some(Some((known, _))) if known == fingerprint => S::Exists,
+            _ if !self.rules.allows(Right::Pay, ledger) => S::Forbidden,
+            Some(_) => S::ExistsWithDifferentAttachment,
+            None if self.transfers.full() || self.transactions.has_promised(id) => S::Full,
+            None => {
+                let key = EventRow::trail_key(id, fingerprint, at, self.transfers.last_timestamp());
+                self.transfers
+                    .push_spent(key.of_note_in(ledger), id, self.hasher.hash(id));
+                self.transfers
+                    .push_pieces(digest, own.iter().map(Content::of));
+                S::Created
+            }
+        }
+    }
+}

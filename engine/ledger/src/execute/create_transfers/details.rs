@@ -1,0 +1,140 @@
+//! Validates and stores the details of transfers. They are judged at their last piece, and are stored once
+//! their transfer has succeeded.
+
+use rules::rights::Right;
+
+use super::ahead::AHEAD;
+use super::{RING_SLOTS, TRY_AGAIN, TransferCreation};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces::{self, CHANGED, Content, OTHER_ATTACHMENT, OTHER_VALUE_DATE, Terms};
+use crate::records::row::TransferRow;
+use crate::records::status::CreateTransferStatus as S;
+use crate::records::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags};
+use crate::tables::transfer_table::Known;
+
+impl TransferCreation<'_> {
+    /// Accepts a piece, unless it is the last one of details that must be refused. Whatever is wrong with
+    /// the transfer itself is left to that event.
+    #[inline(never)]
+    pub(super) fn judge_piece(&mut self, index: usize) -> Result<(), S> {
+        self.prefetch_for(index + AHEAD);
+        self.books.transfers.rows().prefetcher(AHEAD / 2)(0);
+        if self.held.binary_search(&index).is_ok() {
+            return Err(TRY_AGAIN);
+        }
+        self.pieces += 1;
+        let owner = self.events.get(index + 1).ok_or(S::ReservedFlag)?;
+        let own = &self.events[index + 1 - self.pieces..=index];
+        if pieces::is_piece(owner) {
+            return Ok(());
+        } else if !pieces::are_valid(own, owner) {
+            return Err(S::ReservedFlag);
+        }
+        let ahead = &self.ahead[(index + 1) % RING_SLOTS];
+        let known = self
+            .books
+            .transfers
+            .find_hashed(owner.id.get(), ahead.id_hash, ahead.sifted);
+        self.is_id_new = known.is_none();
+        match (known, pieces::terms_of(&own[0])) {
+            (Some(Known::Transfer(row)), _) if !self.books.transfers.is_lost(row.0 as usize) => {
+                self.compare_details(own, owner, row)
+            }
+            (None, Some(terms)) => self.check_versions(owner, terms),
+            _ => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn compare_details(
+        &mut self,
+        own: &[Transfer],
+        owner: &Transfer,
+        row: TransferRow,
+    ) -> Result<(), S> {
+        let (given, stored) = (pieces::decode(own), self.books.transfers.details_of(row));
+        let status = match self.compare(owner, row) {
+            S::Exists if given.1 != stored.1 => OTHER_ATTACHMENT,
+            S::Exists if given.0.value_date != stored.0.value_date => OTHER_VALUE_DATE,
+            _ => return Ok(()),
+        };
+        Err(self.disclosed(owner, status))
+    }
+
+    fn check_versions(&self, owner: &Transfer, terms: &Terms) -> Result<(), S> {
+        let (books, id) = (&*self.books, owner.id.get());
+        let has_changed = |side: &usize| {
+            let account = books
+                .accounts
+                .find(terms.accounts[*side].get())
+                .map(|row| books.accounts.row(row));
+            account.is_some_and(|account| {
+                [0, account.ledger].contains(&owner.ledger.get())
+                    && books.rules.allows(Right::Pay, account.ledger)
+                    && terms.versions[*side] != account.to_wire().version()
+            })
+        };
+        // A failed condition uses up the id. If that is impossible, the transfer itself fails.
+        let may_spend = ![0, u128::MAX].contains(&id)
+            && !books.transfers.full()
+            && !books.transactions.has_promised(id);
+        (0..2)
+            .find(has_changed)
+            .filter(|_| may_spend)
+            .map_or(Ok(()), |side| Err(CHANGED[side]))
+    }
+
+    /// Stores the pieces before the event with this index, whose transfer is the newest row.
+    #[inline(always)]
+    pub(super) fn store_details(&mut self, index: usize) {
+        if self.pieces > 0 {
+            self.store_pieces(index);
+        }
+    }
+
+    #[inline(never)]
+    fn store_pieces(&mut self, index: usize) {
+        self.is_id_new = false;
+        let own = &self.events[index - std::mem::take(&mut self.pieces)..index];
+        if let Some(terms) = pieces::terms_of(&own[0]).filter(|terms| terms.value_date != 0) {
+            self.dated.push((
+                self.books.transfers.newest_transfer(),
+                terms.value_date.get(),
+            ));
+        }
+        if !is_planted(Mutant::DetailsDropped) {
+            self.books
+                .transfers
+                .rows_mut()
+                .flag_newest(TransferFlags::DETAILED);
+        }
+        self.books
+            .transfers
+            .push_pieces(self.digest, own.iter().map(Content::of));
+    }
+
+    #[inline(always)]
+    pub(super) fn widen_spreads(&mut self) {
+        while let Some((row, value_date)) = self.dated.pop() {
+            self.widen_spread(row, value_date);
+        }
+    }
+
+    /// Records for both accounts how far a transfer's value date lies from its booking, which bounds the part of
+    /// the history that a statement must read.
+    #[inline(never)]
+    fn widen_spread(&mut self, row: TransferRow, value_date: u64) {
+        let transfer = self.books.transfers.row(row);
+        let booked = transfer.timestamp.get();
+        let seconds = u32::try_from(booked.abs_diff(value_date).div_ceil(NANOS_PER_SECOND))
+            .unwrap_or(u32::MAX);
+        for account in [transfer.debit_account_id, transfer.credit_account_id] {
+            let mut entry = self.books.account_details.of(account.get());
+            let bound = &mut entry.value_date_spread[usize::from(value_date > booked)];
+            if *bound < seconds {
+                bound.set(seconds);
+                self.books.account_details.put(entry);
+            }
+        }
+    }
+}

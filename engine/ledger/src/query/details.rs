@@ -1,0 +1,203 @@
+//! The lookup of details, definitions of ledgers and notes.
+
+use rules::rights::Right;
+use zerocopy::little_endian::U128;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use super::holds::EndSearch;
+use super::{ROW, SEARCH, cursor};
+use crate::chapter::balances::Side;
+use crate::chapter::event_row::RowKind;
+use crate::execute::attachments::note_id;
+use crate::records::detail_lookup::{DetailKey, DetailPart};
+use crate::records::details::{HoldState, LedgerDefinition};
+use crate::records::pieces::{PIECE_BYTES, Subject};
+use crate::records::row::TransferRow;
+use crate::records::transfer::TransferFlags;
+use crate::tables::active_rules::Permit;
+use crate::tables::books::Books;
+use crate::tables::cursors::Cursor;
+use crate::tables::outcomes::Ended;
+
+/// Begins `lookup_details`, which skips unknown keys, and accounts that have never had details.
+pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
+    let (mut done, mut current) = (0, None);
+    cursor(move |slice| {
+        let keys = <[DetailKey]>::ref_from_bytes(slice.body).unwrap_or_default();
+        let mut previous: Option<Found> = None;
+        for key in keys.iter().skip(done) {
+            let mut cost = SEARCH;
+            // The further parts of an attachment are asked for in a row, and it is decoded once for all of them.
+            let same = previous.take().filter(|one| {
+                key.offset != 0
+                    && DetailKey {
+                        offset: key.offset,
+                        ..one.part.key
+                    }
+                    .as_bytes()
+                        == key.as_bytes()
+            });
+            if let Some(mut found) = current
+                .take()
+                .or(same)
+                .or_else(|| Found::of(slice.books, key, &permit, is_first_group))
+            {
+                if found
+                    .end
+                    .as_mut()
+                    .is_some_and(|end| !end.advance(slice, &mut found.part))
+                {
+                    current = Some(found);
+                    return false;
+                }
+                slice
+                    .reply
+                    .extend_from_slice(found.part_for(key).as_bytes());
+                cost += ROW * (1 + found.attachment.len() / PIECE_BYTES);
+                previous = Some(found);
+            }
+            done += 1;
+            if !(slice.spend)(cost) {
+                break;
+            }
+        }
+        done >= keys.len()
+    })
+}
+
+/// A result, and the search that it still needs.
+#[derive(Clone)]
+struct Found {
+    part: DetailPart,
+    attachment: Vec<u8>,
+    end: Option<EndSearch>,
+}
+
+impl Found {
+    fn of(books: &Books, key: &DetailKey, permit: &Permit, is_first_group: bool) -> Option<Self> {
+        let (id, mut found) = (
+            key.id.get(),
+            Self {
+                part: DetailPart {
+                    key: *key,
+                    ..DetailPart::new_zeroed()
+                },
+                attachment: Vec::new(),
+                end: None,
+            },
+        );
+        let shows = |ledger: u32| [0, ledger].contains(&key.ledger.get()) && permit.shows(ledger);
+        let may_use = |ledger| {
+            [Right::Read, Right::Pay, Right::Open]
+                .into_iter()
+                .any(|right| permit.allows(right, ledger))
+        };
+        let definition = |one: &LedgerDefinition| may_use(one.ledger).then(|| one.encode());
+        found.attachment = match Subject::of(key.subject.get())? {
+            Subject::Transfer => {
+                let row = books.transfers.find_transfer(id)?;
+                let attachment = found.read_transfer(books, row, shows)?;
+                if key.offset == 0 {
+                    found.read_effects(books, row);
+                }
+                attachment
+            }
+            // A change stays with the group that has made it, even if its ledger moves.
+            Subject::Change if id < books.transfers.len() as u128 => {
+                found.read_transfer(books, TransferRow(id as u64), |ledger| {
+                    permit.allows(Right::Read, ledger)
+                })?
+            }
+            Subject::Account => found.read_account(books, id, shows)?,
+            Subject::Ledger => definition(books.definitions.find(id.try_into().ok()?)?)?,
+            // A hidden definition is empty, so that it does not look like the end of the list.
+            Subject::NthLedger => definition(books.definitions.all.get(usize::try_from(id).ok()?)?)
+                .unwrap_or_default(),
+            Subject::Note if is_first_group => {
+                let row = books.transfers.row_of(note_id(id))?;
+                let event = books.transfers.event(row);
+                event.note_ledger().filter(|ledger| may_use(*ledger))?;
+                found.part.timestamp.set(event.as_trail_key()?.1);
+                books.transfers.pieces_at(row.0 as usize + 1).1
+            }
+            Subject::LastReplacement if books.features.details => {
+                found.part.timestamp.set(books.account_details.changed_at);
+                Vec::new()
+            }
+            Subject::Readable => permit
+                .allows(Right::Read, key.ledger.get())
+                .then(Vec::new)?,
+            Subject::Change | Subject::Note | Subject::LastReplacement => return None,
+        };
+        Some(found)
+    }
+
+    fn part_for(&self, key: &DetailKey) -> DetailPart {
+        let mut part = DetailPart {
+            key: *key,
+            length: (self.attachment.len() as u16).into(),
+            ..self.part
+        };
+        let rest = self.attachment.iter().skip(key.offset.get().into());
+        part.bytes
+            .iter_mut()
+            .zip(rest)
+            .for_each(|(byte, value)| *byte = *value);
+        part
+    }
+
+    /// Notes the times of a transfer, and returns its attachment.
+    fn read_transfer(
+        &mut self,
+        books: &Books,
+        row: TransferRow,
+        shows: impl Fn(u32) -> bool,
+    ) -> Option<Vec<u8>> {
+        let event = books.transfers.event(row);
+        (event.kind() == RowKind::Transfer && shows(event.fields().ledger.get())).then_some(())?;
+        let (terms, attachment) = books.transfers.details_of(row);
+        (self.part.timestamp, self.part.value_date) = (event.fields().timestamp, terms.value_date);
+        Some(attachment)
+    }
+
+    /// Notes the balances after a transfer, and its state if it is pending.
+    fn read_effects(&mut self, books: &Books, row: TransferRow) {
+        let (both, transfer) = (books.transfers.balances(row), books.transfers.row(row));
+        self.part.balances = [Side::Debit, Side::Credit].map(|side| both.side(side).map(U128::new));
+        if !transfer.flags().has(TransferFlags::PENDING) {
+            return;
+        }
+        let state = match books.outcome(row) {
+            None => HoldState::Open,
+            Some(Ended::Posted) => HoldState::Posted,
+            Some(Ended::Voided) => HoldState::Voided,
+            Some(Ended::Expired) => HoldState::Expired,
+        };
+        self.part.hold.set(state as u16);
+        if state != HoldState::Open && self.part.key.wants_ending != 0 {
+            self.end = Some(EndSearch::new(books, row, &transfer, state));
+        }
+    }
+
+    /// Notes the entry of an account, and returns its attachment.
+    fn read_account(
+        &mut self,
+        books: &Books,
+        id: u128,
+        shows: impl Fn(u32) -> bool,
+    ) -> Option<Vec<u8>> {
+        let entry = books.account_details.find(id)?;
+        shows(books.accounts.row(books.accounts.find(id)?).ledger).then_some(())?;
+        (self.part.timestamp, self.part.value_date_spread) =
+            (entry.changed_at, entry.value_date_spread);
+        let first = entry
+            .position
+            .get()
+            .checked_sub(1)
+            .filter(|_| self.part.key.skips_attachment == 0);
+        let mut attachment =
+            first.map_or_else(Vec::new, |row| books.transfers.pieces_at(row as usize).1);
+        entry.apply_keystream(&mut attachment);
+        Some(attachment)
+    }
+}

@@ -1,0 +1,158 @@
+//! The reads about pending transfers (holds): the open ones of an account, and the row that has ended one.
+
+use core::ops::ControlFlow;
+use std::collections::BTreeMap;
+
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::U128;
+
+use super::known;
+use super::walk::{STEP_ROWS, Walk};
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::chapter::find_blocks::{Field, Key};
+use crate::records::detail_lookup::DetailPart;
+use crate::records::details::HoldState;
+use crate::records::filter::{AccountFilter, Period};
+use crate::records::limits::{RESULTS_MAX, TIMESTAMP_MAX};
+use crate::records::row::TransferRow;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::cursors::{Cursor, Slice};
+
+/// Begins `get_open_holds`. It scans the group's open pending transfers, which are all in memory.
+pub(crate) fn open(books: &Books, filter: AccountFilter) -> Box<dyn Cursor> {
+    let Some(mut period) = filter
+        .period()
+        .filter(|_| books.accounts.find(filter.account_id.get()).is_some())
+    else {
+        return known(Vec::new());
+    };
+    // Holds that are made during the scan may take slots that it has passed. All of them are left to the next page.
+    period.last = period.last.min(books.transfers.last_timestamp());
+    let slots = Walk {
+        rows: 0..books.pendings.slots(),
+        reversed: false,
+    };
+    Box::new(OpenHolds {
+        filter,
+        period,
+        slots,
+        found: BTreeMap::new(),
+    })
+}
+
+struct OpenHolds {
+    filter: AccountFilter,
+    period: Period,
+    slots: Walk,
+    /// The best results so far, in the order of the reply.
+    found: BTreeMap<u64, Transfer>,
+}
+
+impl Cursor for OpenHolds {
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        while !self.slots.rows.is_empty() {
+            for hold in slice.books.pendings.in_slots(self.slots.step()) {
+                let time = hold.timestamp.get();
+                if self.filter.selects(hold)
+                    && (self.period.first..=self.period.last).contains(&time)
+                {
+                    let shown = Transfer {
+                        flags: hold.flags & !TransferFlags::OF_ROW.0,
+                        ..*hold
+                    };
+                    self.found
+                        .insert(if self.filter.reversed() { !time } else { time }, shown);
+                }
+                if self.found.len() > RESULTS_MAX.min(self.filter.limit.get() as usize) {
+                    self.found.pop_last();
+                }
+            }
+            if !(slice.spend)(STEP_ROWS) {
+                return false;
+            }
+        }
+        self.found
+            .values()
+            .for_each(|hold| slice.reply.extend_from_slice(hold.as_bytes()));
+        true
+    }
+}
+
+/// The search for the row that has posted, voided or expired a pending transfer.
+#[derive(Clone)]
+pub(super) struct EndSearch {
+    id: U128,
+    account: Key,
+    walk: Walk,
+    found: Option<EventRow>,
+}
+
+impl EndSearch {
+    pub(super) fn new(
+        books: &Books,
+        row: TransferRow,
+        pending: &Transfer,
+        state: HoldState,
+    ) -> Self {
+        let (table, mut first) = (books.transfers.rows(), row.0 as usize);
+        // Only old history has an index of such rows. Newer rows are searched by account.
+        let unmapped = first..table.chapter_set().first_row();
+        let found = (!unmapped.is_empty())
+            .then(|| table.old().reader.ending(pending, unmapped.clone()))
+            .flatten();
+        if let Some(due) = pending
+            .expires_at()
+            .filter(|_| state == HoldState::Expired && found.is_none())
+        {
+            first = books
+                .transfers
+                .range_within(Period {
+                    first: due,
+                    last: TIMESTAMP_MAX,
+                })
+                .start;
+        }
+        // The account with the lower turnover is likely to have fewer rows.
+        let turnover = |id: &U128| {
+            let account = books.accounts.row(books.accounts.find(id.get())?);
+            Some(account.debits_posted.saturating_add(account.credits_posted))
+        };
+        let account = core::cmp::min_by_key(
+            pending.debit_account_id,
+            pending.credit_account_id,
+            turnover,
+        );
+        let walk = Walk {
+            rows: first.max(unmapped.end)..books.transfers.len(),
+            reversed: false,
+        };
+        Self {
+            id: pending.id,
+            account: Key::new(Field::Account, account.get()),
+            walk,
+            found,
+        }
+    }
+
+    /// Continues the search. Returns true once it has written the end into `part`.
+    pub(super) fn advance(&mut self, slice: &mut Slice<'_>, part: &mut DetailPart) -> bool {
+        let transfers = &slice.books.transfers;
+        let is_done = self.found.is_some()
+            || self.walk.by_key(slice, self.account, |row, _| {
+                let event = transfers.event(row);
+                if event.kind() == RowKind::Spent
+                    || event.has(TransferFlags::PENDING)
+                    || event.fields().pending_id != self.id
+                {
+                    return ControlFlow::Continue(());
+                }
+                self.found = Some(*event);
+                ControlFlow::Break(())
+            });
+        if let Some(end) = &self.found {
+            (part.ended_by, part.ended_at) = (end.fields().id, end.fields().timestamp);
+        }
+        is_done
+    }
+}

@@ -1,0 +1,94 @@
+//! Finds the end of the stream of changes without reading the stream.
+
+use ledger::account::Account;
+use ledger::change::{Change, ChangeKind, ChangesFilter};
+use ledger::directory::Directory;
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::{GET_CHANGES, QUERY_ACCOUNTS, QUERY_TRANSFERS};
+use ledger::limits::CHANGES_MAX;
+use ledger::transfer::Transfer;
+use raft::ids::GroupId;
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::position::{AccountCursor, InGroup};
+use super::{ChangesError, Cursor, Position, Source};
+use crate::client::Client;
+
+impl Position {
+    /// Returns the position after everything that has happened so far.
+    ///
+    /// # Errors
+    /// Fails if a group cannot be read.
+    pub fn now(client: &mut Client) -> Result<Self, ChangesError> {
+        client.with_directory(|client, directory| {
+            let ends = (0..directory.groups())
+                .map(|group| Ok((group, end_of(client, directory, GroupId(group))?)));
+            ends.collect::<Result<_, _>>().map(Self)
+        })?
+    }
+}
+
+fn end_of(
+    client: &mut Client,
+    directory: &Directory,
+    group: GroupId,
+) -> Result<InGroup, ChangesError> {
+    let mut newest = QueryFilter {
+        limit: 1.into(),
+        flags: QueryFilter::REVERSED.into(),
+        ..QueryFilter::new_zeroed()
+    };
+    let transfer = client
+        .records::<Transfer>(group, QUERY_TRANSFERS, newest.as_bytes())?
+        .pop();
+    if directory.version_of(group.0) > 0 {
+        newest.flags |= QueryFilter::CREATED_HERE;
+    }
+    let account = client
+        .records::<Account>(group, QUERY_ACCOUNTS, newest.as_bytes())?
+        .pop();
+    let time = transfer.map_or(0, |one| one.timestamp.get());
+    // The query leaves out the ledgers that the group has given away, whose changes are still in its stream.
+    let splits = directory.splits().filter(|split| split.parent == group.0);
+    let until = splits.map(|split| split.time).fold(time, u64::max);
+    Ok(InGroup {
+        change: last_change(client, group, time, until)?,
+        account: account.as_ref().map(AccountCursor::of),
+        is_split_off: group.0 >= directory.founding_groups(),
+    })
+}
+
+/// Reads from the transfer with the timestamp `first`, and returns the cursor before the first transfer after `until`.
+fn last_change(
+    client: &mut Client,
+    group: GroupId,
+    first: u64,
+    until: u64,
+) -> Result<Option<Cursor>, ChangesError> {
+    let filter = ChangesFilter {
+        timestamp_min: first.into(),
+        limit: 1.into(),
+        ..ChangesFilter::new_zeroed()
+    };
+    let found = client
+        .records::<Change>(group, GET_CHANGES, filter.as_bytes())?
+        .pop();
+    let mut cursor = found
+        .filter(|one| first > 0 && one.event.timestamp == first)
+        .map(|one| Cursor::of(&one, &one));
+    let is_past = |(change, _): &(Change, Cursor)| {
+        change.event.timestamp <= until
+            || matches!(
+                change.event.kind(),
+                Some(ChangeKind::Expired | ChangeKind::Spent)
+            )
+    };
+    loop {
+        let page = client.changes_after(group, cursor, CHANGES_MAX - 1)?;
+        let past = Vec::from_iter(page.into_iter().take_while(is_past));
+        cursor = past.last().map(|(_, cursor)| *cursor).or(cursor);
+        if past.len() < CHANGES_MAX - 1 {
+            return Ok(cursor);
+        }
+    }
+}

@@ -1,0 +1,400 @@
+//! Computes statements and past balances, by the time of booking or by value date. The commands use it too.
+//!
+//! The history is in the order of booking. Each account knows by how much its value dates can differ from
+//! that order, so a result needs only the transfers that were booked within this *spread* of its period.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::poll_fn;
+use std::ops::RangeInclusive;
+use std::pin::pin;
+use std::str::FromStr;
+use std::task::Poll;
+use std::time::Duration;
+
+use engine::{
+    Account, LedgerClient, LedgerClientError, LedgerDefinition, StoredDetails, Transfer,
+    TransferFlags,
+};
+use ledger::detail_lookup::DetailKey;
+use ledger::filter::AccountFilter;
+use ledger::period::{BalanceAt, Moment};
+use ledger::pieces::Subject;
+use tables::attachment::Attachment;
+use zerocopy::FromZeros;
+
+type Result<T> = std::result::Result<T, LedgerClientError>;
+
+/// The number of transfers that are read at once.
+const PAGE: usize = 2_000;
+
+/// Runs one of this module's functions on the calling thread. It fails if no answer arrives for this long.
+pub fn wait_for<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    let timed = async {
+        let (mut work, mut silence) = (pin!(work), pin!(tokio::time::sleep(time)));
+        poll_fn(|context| {
+            if silence.is_elapsed() {
+                return Poll::Ready(Err(LedgerClientError::TimedOut));
+            }
+            let progress = work.as_mut().poll(context);
+            silence.set(tokio::time::sleep(time));
+            if silence.as_mut().poll(context).is_ready() {
+                context.waker().wake_by_ref();
+            }
+            progress
+        })
+        .await
+    };
+    runtime.map_err(LedgerClientError::Thread)?.block_on(timed)
+}
+
+/// Returns an account's attachment if it `is_needed`, and the condition for its replacement.
+pub async fn attachment_of(
+    client: &LedgerClient,
+    account: &Account,
+    is_needed: bool,
+) -> Result<(Attachment, u64)> {
+    let key = DetailKey::new(Subject::Account, account.id.get(), account.ledger.get());
+    let key = if is_needed {
+        key
+    } else {
+        key.without_attachment()
+    };
+    let found = client
+        .details([key], Some)
+        .await?
+        .remove(0)
+        .unwrap_or_default();
+    Ok((
+        Attachment::decode(&found.attachment),
+        found.timestamp.max(1),
+    ))
+}
+
+/// Returns all definitions of ledgers that the client may see, in the order of their numbers.
+pub async fn definitions(client: &LedgerClient) -> Result<Vec<LedgerDefinition>> {
+    let mut all = Vec::new();
+    while all.last().is_none_or(Option::is_some) {
+        let positions = all.len()..2 * all.len() + 64;
+        let keys = positions.map(|at| DetailKey::new(Subject::NthLedger, at as u128, 0));
+        let read = client.details(keys, |found| {
+            Some(LedgerDefinition::take(&mut &found.attachment[..]))
+        });
+        all.extend(read.await?);
+    }
+    let mut all = Vec::from_iter(all.into_iter().flatten().flatten());
+    all.sort_by_key(|one| one.ledger);
+    Ok(all)
+}
+
+/// Returns the word for a transfer in a statement, and whether the transfer changes posted balances.
+#[must_use]
+pub fn kind_of(transfer: &Transfer) -> (&'static str, bool) {
+    match transfer.flags() {
+        flags if flags.has(TransferFlags::PENDING) => ("pending", false),
+        flags if flags.has(TransferFlags::VOID_PENDING_TRANSFER) => ("void", false),
+        flags if flags.has(TransferFlags::POST_PENDING_TRANSFER) => ("post", true),
+        _ => ("transfer", true),
+    }
+}
+
+/// Returns the details and the attachments of a statement's transfers. A post or a void without a description gets that of its hold.
+pub async fn describe(
+    client: &LedgerClient,
+    transfers: &[Transfer],
+) -> Result<Vec<(StoredDetails, Attachment)>> {
+    let found = client
+        .transfer_details(transfers)
+        .await?
+        .into_iter()
+        .map(Option::unwrap_or_default);
+    let mut all =
+        Vec::from_iter(found.map(|one| (one.clone(), Attachment::decode(&one.attachment))));
+    let lacking = Vec::from_iter(
+        (0..all.len())
+            .filter(|at| transfers[*at].pending_id != 0 && all[*at].1.description.is_none()),
+    );
+    let hold = |at: &usize| {
+        DetailKey::new(
+            Subject::Transfer,
+            transfers[*at].pending_id.get(),
+            transfers[*at].ledger.get(),
+        )
+    };
+    let read = client.details(lacking.iter().map(hold), |found| {
+        Attachment::decode(&found.attachment).description
+    });
+    read.await?
+        .into_iter()
+        .zip(lacking)
+        .for_each(|(description, at)| all[at].1.description = description);
+    Ok(all)
+}
+
+/// The posted sums of an account. They are displayed as its balance, which is the credits minus the debits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Posted {
+    pub debits: u128,
+    pub credits: u128,
+}
+
+impl Posted {
+    pub(crate) const fn of(account: &Account) -> Self {
+        Self {
+            debits: account.debits_posted.get(),
+            credits: account.credits_posted.get(),
+        }
+    }
+
+    /// Applies `change` to the sum in which a transfer counts for this account, if there is one.
+    pub(crate) fn count(
+        &mut self,
+        account: &Account,
+        transfer: &Transfer,
+        change: fn(u128, u128) -> u128,
+    ) {
+        let sum = if transfer.debit_account_id == account.id {
+            &mut self.debits
+        } else {
+            &mut self.credits
+        };
+        if kind_of(transfer).1 {
+            *sum = change(*sum, transfer.amount.get());
+        }
+    }
+}
+
+impl fmt::Display for Posted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}{}",
+            if self.debits > self.credits { "-" } else { "" },
+            self.credits.abs_diff(self.debits)
+        )
+    }
+}
+
+/// The point at which a statement goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StatementCursor {
+    /// The account's last change when the statement began. Later transfers are left out, so that the pages add up.
+    until: u64,
+    /// The time by which the last line is sorted, and its timestamp.
+    after: (u64, u64),
+    /// The sums after the last line.
+    pub posted: Posted,
+}
+
+impl fmt::Display for StatementCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            until,
+            after: (time, booked),
+            posted: Posted { debits, credits },
+        } = self;
+        write!(f, "{until:x}-{time:x}-{booked:x}-{debits:x}-{credits:x}")
+    }
+}
+
+impl FromStr for StatementCursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> std::result::Result<Self, ()> {
+        let numbers = text
+            .splitn(5, '-')
+            .map_while(|digits| u128::from_str_radix(digits, 16).ok());
+        let [until, time, booked, debits, credits] =
+            Vec::from_iter(numbers).try_into().map_err(drop)?;
+        let [until, time, booked] =
+            [until, time, booked].map(|one: u128| u64::try_from(one).map_err(drop));
+        Ok(Self {
+            until: until?,
+            after: (time?, booked?),
+            posted: Posted { debits, credits },
+        })
+    }
+}
+
+/// The transfers of an account, in the order of their value dates or of their booking.
+#[derive(Debug)]
+pub struct History {
+    client: LedgerClient,
+    account: Account,
+    until: u64,
+    /// The most by which a transfer counts earlier than it was booked, and later.
+    spread: [u64; 2],
+}
+
+impl History {
+    /// Fixes the end of an account's history at the present.
+    pub async fn open(
+        client: &LedgerClient,
+        account: &Account,
+        by_value_date: bool,
+    ) -> Result<Self> {
+        let client = client.clone().reading_group_of(account.ledger.get());
+        let mut history = Self {
+            client,
+            account: *account,
+            until: 0,
+            spread: [0; 2],
+        };
+        history.until = history.booked_at(0).await?.changed.get();
+        // The spread is read second, so that it covers every transfer up to the end.
+        let key = by_value_date
+            .then(|| DetailKey::new(Subject::Account, account.id.get(), account.ledger.get()));
+        let spread = history
+            .client
+            .details(key.map(DetailKey::without_attachment), |found| {
+                Some(found.value_date_spread)
+            })
+            .await?;
+        history.spread = spread.into_iter().flatten().next().unwrap_or_default();
+        Ok(history)
+    }
+
+    async fn booked_at(&self, time: u64) -> Result<BalanceAt> {
+        let moment = Moment {
+            account_id: self.account.id,
+            timestamp: time.into(),
+            reserved: 0.into(),
+        };
+        Ok(self
+            .client
+            .balances_at(&[moment])?
+            .await?
+            .pop()
+            .unwrap_or_else(BalanceAt::new_zeroed))
+    }
+
+    /// Takes the next transfers that were booked in this period, each with the time at which it counts.
+    async fn read(
+        &self,
+        period: &mut RangeInclusive<u64>,
+        limit: usize,
+    ) -> Result<Vec<(u64, Transfer)>> {
+        let mut filter = AccountFilter {
+            account_id: self.account.id,
+            limit: (limit as u32).into(),
+            ..AccountFilter::new_zeroed()
+        };
+        filter
+            .flags
+            .set(AccountFilter::DEBITS | AccountFilter::CREDITS);
+        (filter.timestamp_min, filter.timestamp_max) =
+            ((*period.start()).into(), (*period.end()).into());
+        let page = self.client.account_transfers(&filter)?.await?;
+        *period = page
+            .get(limit - 1)
+            .map_or(*period.end(), |last| last.timestamp.get())
+            + 1..=*period.end();
+        let dated = if self.spread == [0; 2] {
+            &[][..]
+        } else {
+            &page
+        };
+        let keys = Vec::from_iter(
+            dated
+                .iter()
+                .map(|one| DetailKey::new(Subject::Transfer, one.id.get(), one.ledger.get())),
+        );
+        let mut dates = self
+            .client
+            .details(keys, |found| {
+                Some(found.value_date).filter(|date| *date != 0)
+            })
+            .await?
+            .into_iter();
+        Ok(page
+            .into_iter()
+            .map(|one| (dates.next().flatten().unwrap_or(one.timestamp.get()), one))
+            .collect())
+    }
+
+    /// Returns the period in which the transfers that count from `first` to `last` were booked.
+    fn booked_around(&self, first: u64, last: u64, until: u64) -> RangeInclusive<u64> {
+        first.saturating_sub(self.spread[1]).max(1)
+            ..=last
+                .saturating_add(self.spread[0])
+                .min(until)
+                .min(self.until)
+    }
+
+    /// Returns the cursor after everything that counts up to this time.
+    pub async fn at(&self, time: u64) -> Result<StatementCursor> {
+        let mut cursor = StatementCursor {
+            until: self.until,
+            after: (time, u64::MAX),
+            posted: Posted::default(),
+        };
+        if time == 0 {
+            return Ok(cursor);
+        }
+        let booked = self.booked_at(time.min(self.until)).await?;
+        cursor.posted = Posted {
+            debits: booked.debits_posted.get(),
+            credits: booked.credits_posted.get(),
+        };
+        let mut period = self.booked_around(time.saturating_add(1), time, self.until);
+        while !period.is_empty() {
+            for (counts_at, transfer) in self.read(&mut period, PAGE).await? {
+                match (transfer.timestamp <= time, counts_at <= time) {
+                    (true, false) => {
+                        cursor
+                            .posted
+                            .count(&self.account, &transfer, u128::wrapping_sub)
+                    }
+                    (false, true) => {
+                        cursor
+                            .posted
+                            .count(&self.account, &transfer, u128::wrapping_add)
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(cursor)
+    }
+
+    /// Returns the next `limit` transfers that count up to the time `last`, each with the sums after it, and advances the cursor.
+    pub async fn page(
+        &self,
+        cursor: &mut StatementCursor,
+        last: u64,
+        limit: usize,
+    ) -> Result<Vec<(Transfer, Posted)>> {
+        let (mut period, mut next) = (
+            self.booked_around(cursor.after.0, last, cursor.until),
+            BTreeMap::new(),
+        );
+        let at_once = if self.spread == [0; 2] {
+            PAGE.min(limit + 1)
+        } else {
+            PAGE
+        };
+        while !period.is_empty() {
+            for (time, transfer) in self.read(&mut period, at_once).await? {
+                let order = (time, transfer.timestamp.get());
+                next.extend((order > cursor.after && time <= last).then_some((order, transfer)));
+                if next.len() > limit {
+                    next.pop_last();
+                }
+            }
+            if let Some(((time, _), _)) = next.last_key_value().filter(|_| next.len() == limit) {
+                period = *period.start()..=*self.booked_around(0, *time, cursor.until).end();
+            }
+        }
+        let line = |(order, transfer)| {
+            cursor.after = order;
+            cursor
+                .posted
+                .count(&self.account, &transfer, u128::wrapping_add);
+            (transfer, cursor.posted)
+        };
+        Ok(next.into_iter().map(line).collect())
+    }
+}

@@ -1,0 +1,107 @@
+//! Finds out who has sent a request, from the certificate of its connection or from its bearer token.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use net::tls::handshake::Peer;
+use net::tls::name::Holder;
+use tokio::sync::Notify;
+
+use crate::budget::{Budget, Share};
+use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED};
+use crate::tokens::{Tokens, UNKNOWN_KEY};
+
+/// What the requests of one connection share.
+pub(crate) struct Connection {
+    pub(crate) certificate: Option<Mutex<Peer>>,
+    pub(crate) tokens: Option<Arc<Tokens>>,
+    pub(crate) connections: Arc<Budget>,
+    /// The connection's share of that budget. It is taken only for a known sender, so that strangers keep nobody out.
+    pub(crate) share: OnceLock<Share>,
+    pub(crate) admitted: Notify,
+}
+
+/// The sender of a request.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    connection: Arc<Connection>,
+    authorization: Option<HeaderValue>,
+    /// The holder with whose rights the request has begun.
+    first_holder: OnceLock<Option<Holder>>,
+}
+
+impl Caller {
+    pub(crate) fn new(connection: &Arc<Connection>, headers: &HeaderMap) -> Self {
+        let mut values = headers.get_all(AUTHORIZATION).iter();
+        let authorization = match (values.next(), values.next()) {
+            // A proxy may have judged the other one.
+            (_, Some(_)) => Some(HeaderValue::from_static("")),
+            (only, None) => only.cloned(),
+        };
+        Self {
+            connection: Arc::clone(connection),
+            authorization,
+            first_holder: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn needs_credential(&self) -> bool {
+        self.connection.certificate.is_some() || self.connection.tokens.is_some()
+    }
+
+    /// Returns the holder of the token, or else of the certificate, and admits the connection. Fails if either
+    /// credential is revoked or expired by now, or if too many connections are open.
+    pub(crate) fn holder(&self) -> Result<Option<Holder>, Problem> {
+        let connection = &*self.connection;
+        let check =
+            |peer: &Mutex<Peer>| peer.lock().unwrap_or_else(PoisonError::into_inner).check();
+        let certified = connection.certificate.as_ref().map(check).transpose();
+        let mut holder = certified.map_err(|error| {
+            FORBIDDEN.because(format!("{error}; connect with a new certificate"))
+        })?;
+        if let Some(tokens) = &connection.tokens
+            && (holder.is_none() || self.authorization.is_some())
+        {
+            let lacks =
+                || UNAUTHORIZED.because("send exactly one header  Authorization: Bearer TOKEN");
+            holder = Some(tokens.holder(self.token().ok_or_else(lacks)?)?);
+        }
+        if *self.first_holder.get_or_init(|| holder) != holder {
+            return Err(
+                UNAUTHORIZED.because("the token has another holder now; repeat the request")
+            );
+        }
+        if connection.share.get().is_none() {
+            drop(
+                connection
+                    .share
+                    .set(connection.connections.take(holder, 1)?),
+            );
+            connection.admitted.notify_one();
+        }
+        Ok(holder)
+    }
+
+    /// Acts as [`Self::holder`], but gives the node time to fetch a key that the identity provider has just begun to use.
+    pub(crate) async fn holder_with_new_keys(&self) -> Result<Option<Holder>, Problem> {
+        match (self.holder(), &self.connection.tokens) {
+            (Err(problem), Some(tokens)) if problem.detail == UNKNOWN_KEY => {
+                tokens.await_keys().await;
+                self.holder()
+            }
+            (holder, _) => holder,
+        }
+    }
+
+    fn token(&self) -> Option<&str> {
+        let (scheme, token) = self
+            .authorization
+            .as_ref()?
+            .to_str()
+            .ok()?
+            .split_once(' ')?;
+        scheme
+            .eq_ignore_ascii_case("bearer")
+            .then_some(token.trim())
+    }
+}

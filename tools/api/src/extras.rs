@@ -1,0 +1,209 @@
+//! Resolves the values of a request that its records cannot hold as they are: details, dates and decimals.
+
+use engine::{Details, LedgerClient, Transfer, TransferFlags};
+use ledger::pieces::Events;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use tables::attachment::Attachment;
+use tables::notation;
+use zerocopy::FromBytes;
+
+use crate::decode::Parsed;
+use crate::handler::unsent;
+use crate::plausible;
+use crate::presentation::Scales;
+use crate::problem::{IMPLAUSIBLE, Problem, quoted};
+use crate::records::{MOMENT, Record};
+
+/// Parses a time in ISO 8601. `origin` says where the request has it.
+pub(crate) fn time(text: &str, is_end: bool, origin: &str) -> Result<u64, Problem> {
+    notation::of_iso(text, is_end).ok_or_else(|| {
+        let fix = "write 2026-06-30 or 2026-06-30T14:05:00Z, and in a query %2B for a plus sign";
+        IMPLAUSIBLE.because(format!(
+            "{origin}: {} is no date and no time with an offset from 1970-01-02 to 2261; {fix}",
+            quoted(text)
+        ))
+    })
+}
+
+/// The details of one element, whose attachment is not encoded yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Given {
+    pub(crate) attachment: Attachment,
+    pub(crate) details: Details,
+}
+
+impl Given {
+    pub(crate) fn encode(mut self, origin: &str) -> Result<Details, Problem> {
+        let refuse =
+            |fault| IMPLAUSIBLE.because(format!("{origin}: {}", plausible::explained(&fault)));
+        self.details.attachment = self.attachment.encode().map_err(refuse)?;
+        Ok(self.details)
+    }
+}
+
+fn metadata(index: usize, text: &str) -> Result<String, Problem> {
+    let cause = |fault| format!("/{index}/metadata: {}", plausible::explained(&fault));
+    Attachment::parse_metadata(text).map_err(|fault| IMPLAUSIBLE.because(cause(fault)))
+}
+
+/// Writes dates into the records, and returns the details of each element. Only decimal amounts stay among the extras.
+pub(crate) fn details(of: &Record, parsed: &mut Parsed) -> Result<Vec<Given>, Problem> {
+    let mut all = vec![Given::default(); parsed.records.len() / of.bytes];
+    for (index, field, value) in parsed
+        .extras
+        .extract_if(.., |(_, field, _)| field.name != "amount")
+    {
+        let Given {
+            attachment,
+            details,
+        } = &mut all[index];
+        let number = match &value {
+            Value::String(text) if field.is_time() => time(
+                text,
+                of.name == MOMENT.name,
+                &format!("/{index}/{}", field.name),
+            )?,
+            other => other.as_u64().unwrap_or(0),
+        };
+        match (field.name, value) {
+            ("id", Value::String(text)) => {
+                attachment.name = notation::name_in(&text).map(str::to_owned)
+            }
+            ("description", Value::String(text)) => attachment.description = Some(text),
+            ("metadata", Value::String(text)) => {
+                attachment.metadata = Some(metadata(index, &text)?)
+            }
+            ("value_date", _) if number == 0 => {}
+            (name, _) if number == 0 => {
+                let cause = "no account has the version 0; give the one that you have read";
+                return Err(IMPLAUSIBLE.because(format!("/{index}/{name}: {cause}")));
+            }
+            ("value_date", _) => {
+                plausible::check_parameter(field.name, number.into())?;
+                details.value_date = number;
+            }
+            ("debit_account_version", _) => details.debit_version = number,
+            ("credit_account_version", _) => details.credit_version = number,
+            _ => field.replace(&mut parsed.records[index * of.bytes..], number.into()),
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the number of events that transfers or accounts with these details take at most.
+pub(crate) fn event_count(details: &[Details]) -> usize {
+    details
+        .iter()
+        .map(|one| 2 + one.attachment.len().div_ceil(ledger::pieces::PIECE_BYTES))
+        .sum()
+}
+
+/// Returns the ledger of each record. That of a post or a void is looked up if the request has left it out.
+pub(crate) async fn ledgers(
+    client: &LedgerClient,
+    of: &Record,
+    records: &[u8],
+) -> Result<Vec<u32>, Problem> {
+    let transfers = match of.field("pending_id") {
+        Some(_) => <[Transfer]>::ref_from_bytes(records).unwrap_or_default(),
+        None => {
+            return Ok(of
+                .column("ledger", records)
+                .map(|ledger| ledger as u32)
+                .collect());
+        }
+    };
+    let is_open = |one: &Transfer| one.ledger == 0 && one.flags().has(TransferFlags::RESOLVING);
+    let ids = Vec::from_iter(
+        transfers
+            .iter()
+            .filter(|one| is_open(one))
+            .map(|one| one.pending_id.get()),
+    );
+    let stored = match ids[..] {
+        [] => Vec::new(),
+        _ => client
+            .clone()
+            .with_duplicates()
+            .lookup_transfers(&ids)
+            .map_err(unsent)?
+            .await
+            .map_err(unsent)?,
+    };
+    // Of several entries for one id the last counts, which is the one stored in the lowest group.
+    let named = transfers
+        .iter()
+        .rev()
+        .chain(stored.iter().rev())
+        .filter(|one| one.ledger != 0 && one.flags().has(TransferFlags::PENDING));
+    let known = BTreeMap::from_iter(named.map(|one| (one.id.get(), one.ledger)));
+    let ledger_of = |one: &Transfer| {
+        known
+            .get(&one.pending_id.get())
+            .filter(|_| is_open(one))
+            .unwrap_or(&one.ledger)
+            .get()
+    };
+    Ok(transfers.iter().map(ledger_of).collect())
+}
+
+/// Converts the amounts into the smallest unit if `scales` is given, and otherwise refuses decimals.
+pub(crate) async fn amounts(
+    client: &LedgerClient,
+    scales: Option<&Scales>,
+    of: &Record,
+    parsed: &mut Parsed,
+) -> Result<(), Problem> {
+    let refuse = |index, text: &str, cause: &str| {
+        IMPLAUSIBLE.because(format!("/{index}/amount: {} {cause}", quoted(text)))
+    };
+    let decimals = BTreeMap::from_iter(
+        parsed
+            .extras
+            .iter()
+            .filter_map(|(index, _, text)| Some((*index, text.as_str()?))),
+    );
+    let Some((scales, field)) = scales.zip(of.field("amount")) else {
+        let cause = "has a decimal point, but amounts count the ledger's smallest unit; add  amounts=decimal  to the query";
+        return decimals
+            .first_key_value()
+            .map_or(Ok(()), |(index, text)| Err(refuse(*index, text, cause)));
+    };
+    let ledgers = ledgers(client, of, &parsed.records).await?;
+    scales.learn(client, ledgers.clone()).await?;
+    for (index, record) in parsed.records.chunks_exact_mut(of.bytes).enumerate() {
+        let text = match (decimals.get(&index), field.get(record)) {
+            (Some(text), _) => (*text).to_owned(),
+            (None, 0 | u128::MAX) if ledgers[index] == 0 => continue,
+            // The reply may need the scale, and must not fail once the event is booked.
+            (None, 0 | u128::MAX) => {
+                scales.of(ledgers[index])?;
+                continue;
+            }
+            (None, whole) => whole.to_string(),
+        };
+        let scale = scales.of(ledgers[index])?;
+        // Write the assumed ledger into the event, so that a wrong assumption causes a refusal and not a wrong amount.
+        of.field("ledger")
+            .into_iter()
+            .for_each(|own| own.replace(record, ledgers[index].into()));
+        let cause = format!(
+            "is too large, or has more than the {scale} decimal places of ledger {}; round it yourself",
+            ledgers[index]
+        );
+        let amount = notation::of_decimal(&text, scale).filter(|amount| *amount < u128::MAX);
+        field.replace(record, amount.ok_or_else(|| refuse(index, &text, &cause))?);
+    }
+    Ok(())
+}
+
+/// Returns the body of a write of these transfers.
+pub(crate) fn events(transfers: &[Transfer], details: &[Details]) -> Events {
+    let mut events = Events::default();
+    transfers
+        .iter()
+        .zip(details)
+        .for_each(|(transfer, details)| events.transfer(transfer, details));
+    events
+}

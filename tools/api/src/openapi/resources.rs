@@ -1,0 +1,227 @@
+//! The schemas of details, and of the resources that are no single record of the ledger.
+
+use engine::{HoldState, LedgerDefinition};
+use serde_json::{Map, Value, json};
+
+use super::{Schemas, ValueSite, object, quantity};
+use crate::records::{BALANCE, NEW_ATTACHMENT, NEW_LEG, NEW_TRANSACTION, TRANSFER};
+use crate::resources::Resource;
+use crate::transactions::LEGS_MAX;
+
+const ATTACHMENT: &str = "name description metadata transaction_id attachment_hex";
+const OF_TRANSFER: &str = "value_date state ended_by ended_at";
+const BALANCES: &str = "debit_balance credit_balance";
+
+/// The members that are numbers of more than 32 bits, with their descriptions.
+const NUMBERS: [(&str, &str); 19] = [
+    ("id", "The id."),
+    ("account_id", "The account."),
+    ("counterparty_id", "The transfer's other account."),
+    (
+        "transaction_id",
+        "The transaction whose leg the transfer is.",
+    ),
+    ("reverses", "The transaction that this one reverses."),
+    ("reversed_by", "The transaction that has reversed this one."),
+    (
+        "ended_by",
+        "The transfer that has posted or voided this hold.",
+    ),
+    ("ended_at", "The time at which this hold has ended."),
+    (
+        "timestamp",
+        "The time of booking. In a trial balance, it is that of the last transfer that counts.",
+    ),
+    (
+        "value_date",
+        "The time from which the amount counts in statements by value date.",
+    ),
+    (
+        "version",
+        "A hash of the account's balances, which a transfer can demand to be unchanged.",
+    ),
+    ("amount", "The transfer's amount."),
+    ("balance", "The posted credits minus the posted debits."),
+    (
+        "opening_balance",
+        "The balance before the page's first line.",
+    ),
+    ("closing_balance", "The balance after the page's last line."),
+    (
+        "available",
+        "What the account may still spend, after its holds and with its credit limit.",
+    ),
+    (
+        "credit_limit",
+        "The amount by which the account may be overdrawn.",
+    ),
+    ("debit", "The sum of the debit balances."),
+    ("credit", "The sum of the credit balances."),
+];
+
+fn list(items: Value) -> Value {
+    json!({ "type": "array", "items": items })
+}
+
+impl Schemas {
+    /// Returns the schema of a member, which means the same in every reply that has it.
+    fn member(&mut self, name: &str) -> Value {
+        let typed =
+            |kind: &str, description: &str| json!({ "type": kind, "description": description });
+        let mut choice =
+            |schema, names: &[&str]| self.named(schema, json!({ "type": "string", "enum": names }));
+        match name {
+            "name" => typed("string", "The name."),
+            "debit_account_name" | "credit_account_name" | "counterparty_name" => {
+                typed("string", "The stored name of that account.")
+            }
+            "description" => typed("string", "A text for people."),
+            "metadata" => typed("object", "The application's own data."),
+            "attachment_hex" => typed("string", "The bytes of an attachment that is no text."),
+            "currency" => typed("string", "A code such as EUR."),
+            "reason" => typed("string", "The status with which a leg was refused."),
+            "cursor" => typed(
+                "string",
+                "The value of `after` for the next page. The last page has none.",
+            ),
+            "refused_leg" => typed("integer", "The position of that leg, from 0."),
+            "refused_leg_id" => quantity(name, "The id of that leg."),
+            "ledger" => typed("integer", "The ledger's number."),
+            "code" => typed("integer", "The code."),
+            "scale" => {
+                json!({ "type": "integer", "minimum": 0, "maximum": LedgerDefinition::SCALE_MAX, "description": "The number of decimal places." })
+            }
+            "state" => choice(
+                "HoldState",
+                &Vec::from_iter(HoldState::ALL.iter().map(|state| state.name())),
+            ),
+            "status" => choice("TransactionStatus", &["booked", "refused", "unfinished"]),
+            "type" => choice("LineType", &["transfer", "pending", "post", "void"]),
+            "side" => choice("Side", &["debit", "credit"]),
+            "debit_balance" | "credit_balance" => self.record(&BALANCE, ValueSite::Reply),
+            "legs" => list(self.record(&TRANSFER, ValueSite::Reply)),
+            _ => quantity(
+                name,
+                NUMBERS
+                    .iter()
+                    .find(|one| one.0 == name)
+                    .expect("every member is described")
+                    .1,
+            ),
+        }
+    }
+
+    /// Returns the members with these names, which spaces separate.
+    fn members(&mut self, names: &str) -> Map<String, Value> {
+        names
+            .split_whitespace()
+            .map(|name| (name.to_owned(), self.member(name)))
+            .collect()
+    }
+
+    fn having(&mut self, schema: &str, required: &str, optional: &str) -> Value {
+        let properties = self.members(&format!("{required} {optional}"));
+        self.named(
+            schema,
+            object(
+                properties.into(),
+                &Vec::from_iter(required.split_whitespace()),
+            ),
+        )
+    }
+
+    /// Adds a required member to a named schema.
+    fn require(&mut self, schema: &str, name: &str, member: Value) {
+        self.0[schema]["properties"][name] = member;
+        self.0[schema]["required"]
+            .as_array_mut()
+            .expect("it is an object's schema")
+            .push(name.into());
+    }
+
+    /// Adds the optional members that `details=true` gives to the schema with this name.
+    pub(super) fn add_details(&mut self, schema: &str, properties: &mut Value) {
+        let names = match schema {
+            "Account" => format!("{ATTACHMENT} balance version"),
+            "Transfer" => format!(
+                "{ATTACHMENT} {OF_TRANSFER} {BALANCES} debit_account_name credit_account_name"
+            ),
+            "TransferResult" => format!("ledger {BALANCES}"),
+            "Balance" => "balance version".to_owned(),
+            _ => return,
+        };
+        self.members(&names)
+            .into_iter()
+            .for_each(|(name, member)| properties[name] = member);
+    }
+
+    pub(super) fn reply_of(&mut self, resource: Resource) -> Value {
+        let (schema, required, optional, line) = match resource {
+            Resource::Statement => {
+                let optional = format!("{ATTACHMENT} {OF_TRANSFER} counterparty_name");
+                let line = self.having(
+                    "StatementLine",
+                    "id timestamp type side counterparty_id code amount balance",
+                    &optional,
+                );
+                (
+                    "Statement",
+                    "ledger opening_balance closing_balance",
+                    "cursor",
+                    Some(line),
+                )
+            }
+            Resource::TrialBalance => {
+                let line = self.having("TrialBalanceLine", "code debit credit", "account_id");
+                (
+                    "TrialBalance",
+                    "ledger timestamp debit credit",
+                    "",
+                    Some(line),
+                )
+            }
+            Resource::Available => (
+                "Available",
+                "ledger balance available credit_limit version",
+                "",
+                None,
+            ),
+            Resource::ReplaceAttachment | Resource::EraseAttachment => {
+                ("Attachment", "", ATTACHMENT, None)
+            }
+            Resource::Ledgers => return list(self.reply_of(Resource::Ledger)),
+            Resource::Ledger | Resource::DefineLedger => {
+                ("Ledger", "ledger name currency scale", "", None)
+            }
+            Resource::CreateTransaction | Resource::Transaction | Resource::ReverseTransaction => {
+                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by";
+                ("Transaction", "id status legs", optional, None)
+            }
+        };
+        let reference = self.having(schema, required, optional);
+        line.into_iter()
+            .for_each(|line| self.require(schema, "lines", list(line)));
+        reference
+    }
+
+    pub(super) fn body_of(&mut self, resource: Resource) -> Option<Value> {
+        let reference;
+        match resource {
+            Resource::ReplaceAttachment => {
+                reference = self.record(&NEW_ATTACHMENT, ValueSite::Request)
+            }
+            Resource::DefineLedger => {
+                reference = self.having("NewLedger", "name currency scale", "");
+                self.0["NewLedger"]["additionalProperties"] = false.into();
+            }
+            Resource::CreateTransaction => {
+                reference = self.record(&NEW_TRANSACTION, ValueSite::Request);
+                let mut legs = list(self.record(&NEW_LEG, ValueSite::Request));
+                (legs["minItems"], legs["maxItems"]) = (1.into(), LEGS_MAX.into());
+                self.require(NEW_TRANSACTION.name, "legs", legs);
+            }
+            _ => return None,
+        }
+        Some(reference)
+    }
+}

@@ -1,0 +1,251 @@
+//! The routes whose answers take several calls of the ledger.
+
+mod reports;
+
+use std::sync::Arc;
+
+use engine::{Account, CreateResult, LedgerClient, LedgerClientError, LedgerDefinition, Pending};
+use ledger::status::PutStatus;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tables::attachment::Attachment;
+
+use crate::handler::{Admitted, Handler, failed_write, unsent};
+use crate::problem::{
+    CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
+};
+use crate::records::{
+    BY_VALUE_DATE, NEW_ATTACHMENT, OF_ID, OF_LEDGER, PRESENTATION, Record, STATEMENT_OPTIONS,
+    TRIAL_BALANCE_OPTIONS,
+};
+use crate::{books, decode, extras};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Statement,
+    Available,
+    TrialBalance,
+    ReplaceAttachment,
+    EraseAttachment,
+    Ledgers,
+    Ledger,
+    DefineLedger,
+    CreateTransaction,
+    Transaction,
+    ReverseTransaction,
+}
+
+impl Resource {
+    pub(crate) const fn method(self) -> &'static str {
+        match self {
+            Self::ReplaceAttachment | Self::DefineLedger => "PUT",
+            Self::EraseAttachment => "DELETE",
+            Self::CreateTransaction | Self::ReverseTransaction => "POST",
+            _ => "GET",
+        }
+    }
+
+    pub(crate) const fn has_body(self) -> bool {
+        matches!(
+            self,
+            Self::ReplaceAttachment | Self::DefineLedger | Self::CreateTransaction
+        )
+    }
+
+    /// Returns the parameters of the path and the query, other than the timeout.
+    pub(crate) const fn options(self) -> &'static [Record] {
+        match self {
+            Self::Statement => &[OF_ID, STATEMENT_OPTIONS, BY_VALUE_DATE, PRESENTATION],
+            Self::TrialBalance => &[OF_LEDGER, TRIAL_BALANCE_OPTIONS, PRESENTATION],
+            Self::Ledger | Self::DefineLedger => &[OF_LEDGER, PRESENTATION],
+            Self::Ledgers | Self::CreateTransaction => &[PRESENTATION],
+            _ => &[OF_ID, PRESENTATION],
+        }
+    }
+}
+
+impl From<LedgerClientError> for Problem {
+    /// Converts the failure of a read, or of a call that was not sent.
+    fn from(error: LedgerClientError) -> Self {
+        unsent(error)
+    }
+}
+
+/// One request, with the clients that act for its sender.
+pub(crate) struct Exchange {
+    pub(crate) handler: Arc<Handler>,
+    pub(crate) admitted: Admitted,
+    pub(crate) reader: LedgerClient,
+    pub(crate) writer: LedgerClient,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewLedger {
+    name: String,
+    currency: String,
+    /// JSON Schema counts `2.0` as an integer.
+    scale: f64,
+}
+
+fn ledger_value(one: &LedgerDefinition) -> Value {
+    json!({ "ledger": one.ledger, "name": one.name, "currency": one.currency, "scale": one.scale })
+}
+
+/// Waits for the status of a write that stores bytes under a key, and turns the refusals that all such writes share into errors.
+pub(crate) async fn stored(sent: Pending<CreateResult>, ledger: u32) -> Result<PutStatus, Problem> {
+    match sent
+        .await
+        .map_err(failed_write)?
+        .first()
+        .and_then(CreateResult::put_status)
+    {
+        Some(PutStatus::Forbidden) => Err(FORBIDDEN.because(format!(
+            "the rules do not give this client the right in ledger {ledger}"
+        ))),
+        Some(PutStatus::AccountNotFound) => {
+            Err(NOT_FOUND.because(format!("ledger {ledger} has no such account")))
+        }
+        Some(PutStatus::Full) => Err(UNAVAILABLE
+            .because("a table of group 0 is full; `quorate cluster limits` shows the limits")),
+        Some(PutStatus::MalformedDetails) | None => {
+            Err(IMPLAUSIBLE.because("the request is too large to be stored; send less"))
+        }
+        Some(status) => Ok(status),
+    }
+}
+
+impl Exchange {
+    pub(crate) async fn answer(&self, resource: Resource, body: &[u8]) -> Result<Value, Problem> {
+        let options = &self.admitted.parameters.options;
+        let (id, ledger) = (options.id.get(), options.ledger.get());
+        if !resource.has_body() && !matches!(body.trim_ascii(), b"" | b"{}") {
+            return Err(MALFORMED.because("this request takes no body; leave it out"));
+        }
+        let mut reply = match resource {
+            Resource::Statement => self.statement().await?,
+            Resource::Available => self.available().await?,
+            Resource::TrialBalance => self.trial_balance().await?,
+            Resource::ReplaceAttachment => self.replace_attachment(Some(body)).await?,
+            Resource::EraseAttachment => self.replace_attachment(None).await?,
+            Resource::Ledgers => books::definitions(&self.reader)
+                .await?
+                .iter()
+                .map(ledger_value)
+                .collect(),
+            Resource::Ledger => match self
+                .reader
+                .ledger_definitions(&[ledger])
+                .await?
+                .pop()
+                .flatten()
+            {
+                Some(found) => ledger_value(&found),
+                None => return Err(NOT_FOUND.because(format!("ledger {ledger} is not defined"))),
+            },
+            Resource::DefineLedger => self.define_ledger(ledger, body).await?,
+            Resource::CreateTransaction => self.create_transaction(body).await?,
+            Resource::Transaction => self.transaction(id).await?,
+            Resource::ReverseTransaction => self.reverse_transaction(id).await?,
+        };
+        options
+            .present(&self.reader, &self.handler.scales, &mut reply)
+            .await?;
+        Ok(reply)
+    }
+
+    /// Returns the error for a path whose id belongs to nothing.
+    pub(crate) fn unknown(&self, kind: &str) -> Problem {
+        let parameters = &self.admitted.parameters;
+        NOT_FOUND.because(format!(
+            "there is no {kind} {}",
+            parameters.named(parameters.options.id.get())
+        ))
+    }
+
+    /// Fails if the client has been told to repeat the request. A write that began now could undo what has happened since.
+    pub(crate) fn check_deadline(&self) -> Result<(), Problem> {
+        match tokio::time::Instant::now() < self.admitted.deadline {
+            true => Ok(()),
+            false => Err(UNAVAILABLE.because("the cluster has not answered in time")),
+        }
+    }
+
+    async fn account(&self) -> Result<Account, Problem> {
+        let found = self
+            .reader
+            .lookup_accounts(&[self.admitted.parameters.options.id.get()])?
+            .await?
+            .pop();
+        found.ok_or_else(|| self.unknown("account"))
+    }
+
+    async fn replace_attachment(&self, body: Option<&[u8]>) -> Result<Value, Problem> {
+        let mut parsed = decode::object(&NEW_ATTACHMENT, body.unwrap_or(b"{}"))?;
+        let mut given = extras::details(&NEW_ATTACHMENT, &mut parsed)?.remove(0);
+        let account = self.account().await?;
+        let (id, ledger) = (account.id.get(), account.ledger.get());
+        // The write is conditional, so that it cannot bring back a name that was erased meanwhile.
+        loop {
+            let (present, changed_at) = books::attachment_of(
+                &self.reader,
+                &account,
+                body.is_some() && self.admitted.parameters.name.is_none(),
+            )
+            .await?;
+            self.check_deadline()?;
+            given.attachment.name = self
+                .admitted
+                .parameters
+                .name
+                .clone()
+                .or(present.name)
+                .filter(|_| body.is_some());
+            let bytes = given.clone().encode("the body")?.attachment;
+            if stored(
+                self.writer
+                    .replace_attachment_from(id, ledger, &bytes, changed_at)?,
+                ledger,
+            )
+            .await?
+                != PutStatus::ExistsWithDifferentAttachment
+            {
+                let mut reply = json!({});
+                crate::details::add_attachment(&mut reply, &Attachment::decode(&bytes));
+                return Ok(reply);
+            }
+        }
+    }
+
+    async fn define_ledger(&self, ledger: u32, body: &[u8]) -> Result<Value, Problem> {
+        let NewLedger {
+            name,
+            currency,
+            scale,
+        } = decode::document(body)?;
+        let most = LedgerDefinition::SCALE_MAX;
+        let scale = (0..=most)
+            .find(|one| f64::from(*one) == scale)
+            .ok_or_else(|| {
+                MALFORMED.because(format!(
+                    "/scale: {scale} is invalid; give a whole number from 0 to {most}"
+                ))
+            })?;
+        let definition =
+            LedgerDefinition::new(ledger, &name, &currency, scale).ok_or_else(|| {
+                let (name, currency) = (
+                    LedgerDefinition::NAME_BYTES_MAX,
+                    LedgerDefinition::CURRENCY_BYTES_MAX,
+                );
+                IMPLAUSIBLE.because(format!(
+                    "a name may have {name} bytes and a currency {currency}; shorten them"
+                ))
+            })?;
+        match stored(self.writer.define_ledger(&definition)?, ledger).await? {
+            PutStatus::ScaleMustNotChange => Err(CONFLICT.because(format!(
+                "ledger {ledger} has another scale than {scale}, on which its amounts depend; keep that scale, or use another ledger"
+            ))),
+            _ => Ok(ledger_value(&definition)),
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! Verifies bearer tokens, and follows the files and the keys on which that depends.
+//!
+//! - Only a request whose token has an unknown key waits for the identity provider.
+//! - A file or a set of keys that cannot be used changes nothing, and is reported until it is mended.
+
+mod certificate;
+pub mod file;
+pub(crate) mod provider;
+mod signatures;
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fmt, io};
+
+use engine::Holder;
+use engine::clock::SystemClock;
+use net::tls::handshake::Handshake;
+use rustls::ServerConfig;
+
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::certificate::Certificate;
+use self::file::{Digest, Grant, TokenFile};
+use self::provider::KeySet;
+use crate::problem::{Problem, UNAUTHORIZED, UNAVAILABLE};
+
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two fetches of the provider's keys, normally and after a failure or a token with an unknown key.
+const FETCH_EVERY: Duration = Duration::from_secs(300);
+const FETCH_EARLY: Duration = Duration::from_secs(2);
+const VERIFIED_MAX: usize = 10_000;
+/// The longest time for which a request waits for new keys.
+const KEYS_WAIT_MAX: Duration = Duration::from_secs(3);
+pub(crate) const UNKNOWN_KEY: &str = "the token is not signed with a key of the identity provider, or its algorithm is not supported";
+
+type Report = dyn Fn(&[String], bool) + Send + Sync;
+
+/// The bearer tokens that an [`Api`](crate::Api) accepts, and the protection of their way to it.
+pub struct Tokens {
+    path: PathBuf,
+    transport: Transport,
+    report: Box<Report>,
+    state: Mutex<State>,
+    fetched: Notify,
+}
+
+#[derive(Debug)]
+enum Transport {
+    /// The node's own TLS, or else the loopback.
+    OfNode,
+    Certificate(PathBuf),
+    Proxy,
+}
+
+/// The inputs that are read again and again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Input {
+    File,
+    Certificate,
+    Keys,
+}
+
+#[derive(Default)]
+struct State {
+    file: TokenFile,
+    /// The text from which `file` was parsed.
+    text: String,
+    certificate: Option<Certificate>,
+    keys: Option<Arc<KeySet>>,
+    wants_keys: bool,
+    /// The provider's tokens whose signatures the present keys have verified.
+    verified: BTreeMap<Digest, Grant>,
+    failures: BTreeMap<Input, String>,
+    /// The troubles that are in the log already.
+    logged: Vec<String>,
+}
+
+impl State {
+    fn set_keys(&mut self, keys: Option<KeySet>) {
+        if self.keys.as_deref() != keys.as_ref() {
+            self.keys = keys.map(Arc::new);
+            self.verified.clear();
+        }
+    }
+
+    fn set_file(&mut self, text: String, file: TokenFile) {
+        if self.file.provider != file.provider {
+            self.set_keys(
+                self.keys
+                    .as_ref()
+                    .zip(file.provider.as_ref())
+                    .map(|(keys, provider)| keys.under(provider)),
+            );
+            self.failures.remove(&Input::Keys);
+        }
+        log::info!(
+            "the HTTP API has taken a changed file, which lists {} tokens",
+            file.own.len()
+        );
+        (self.text, self.file) = (text, file);
+    }
+
+    /// Returns what needs attention, and whether valid requests fail for it.
+    fn troubles(&self) -> (Vec<String>, bool) {
+        let lacks_keys = self.keys.is_none() && self.failures.contains_key(&Input::Keys);
+        let failures = self.failures.iter().map(|(input, error)| match input {
+            Input::Keys if lacks_keys => {
+                format!("the HTTP API refuses the provider's tokens, because it cannot use {error}")
+            }
+            _ => format!(
+                "the HTTP API goes on with what it had before, because it cannot use {error}"
+            ),
+        });
+        let own = self.certificate.as_ref();
+        (
+            failures.chain(own.and_then(Certificate::trouble)).collect(),
+            lacks_keys || own.is_some_and(|own| !own.is_valid()),
+        )
+    }
+}
+
+/// Adds the name of a file or an address to an error.
+fn failure(origin: impl fmt::Display, cause: impl fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{origin}: {cause}"))
+}
+
+/// Reads one of the files that the API follows.
+fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
+    let read = || {
+        let about = path.metadata()?;
+        let cause = match () {
+            () if !about.is_file() => {
+                "it must be a regular file, because it is read again and again"
+            }
+            () if about.nlink() == 0 => {
+                "it was replaced, but the old one is still mounted; mount its folder instead"
+            }
+            () if about.mode() & 0o002 != 0 => "every user may change it; chmod o-w it",
+            () => return engine::config::text::read(path, bytes_max),
+        };
+        Err(io::Error::other(cause))
+    };
+    read().map_err(|error| failure(path.display(), error))
+}
+
+impl Tokens {
+    /// Reads a file of tokens, which `docs/tokens.md` describes. A running API follows its changes.
+    ///
+    /// # Errors
+    /// Fails if that file, or a file of keys that it names, cannot be used.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let text = read_text(path, file::BYTES_MAX)?;
+        let mut state = State {
+            file: TokenFile::parse(&text).map_err(|cause| failure(path.display(), cause))?,
+            text,
+            ..State::default()
+        };
+        let local = state
+            .file
+            .provider
+            .as_ref()
+            .filter(|provider| !provider.is_remote());
+        state.set_keys(local.map(|provider| provider.read_keys(path)).transpose()?);
+        Ok(Self {
+            path: path.to_owned(),
+            transport: Transport::OfNode,
+            report: Box::new(|_, _| {}),
+            state: Mutex::new(state),
+            fetched: Notify::new(),
+        })
+    }
+
+    /// Serves TLS with the ordinary server certificate in this folder, and follows its renewals.
+    ///
+    /// # Errors
+    /// Fails if the folder has no certificate with its key.
+    pub fn with_certificate(self, folder: &Path) -> io::Result<Self> {
+        self.state().certificate = Some(certificate::read(folder)?);
+        Ok(Self {
+            transport: Transport::Certificate(folder.to_owned()),
+            ..self
+        })
+    }
+
+    /// Serves plain HTTP at any address, because a proxy ends TLS and the network behind it is trusted.
+    #[must_use]
+    pub fn behind_proxy(self) -> Self {
+        Self {
+            transport: Transport::Proxy,
+            ..self
+        }
+    }
+
+    /// Tells `report` every second what needs attention, and whether valid requests fail for it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reporting(self, report: impl Fn(&[String], bool) + Send + Sync + 'static) -> Self {
+        Self {
+            report: Box::new(report),
+            ..self
+        }
+    }
+
+    /// Returns the scheme of the API's address, unless that depends on the node's TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scheme(&self) -> Option<&'static str> {
+        match self.transport {
+            Transport::OfNode => None,
+            Transport::Certificate(_) => Some("https"),
+            Transport::Proxy => Some("http"),
+        }
+    }
+
+    pub(crate) fn may_cross_network(&self) -> bool {
+        !matches!(self.transport, Transport::OfNode)
+    }
+
+    /// Returns the TLS configuration for one connection, or `None` for plain HTTP. A node with TLS passes its `handshake`.
+    pub(crate) fn tls_config(&self, handshake: Option<&Handshake>) -> Option<Arc<ServerConfig>> {
+        let own = match self.transport {
+            Transport::OfNode => Arc::clone(&handshake?.config().cert_resolver),
+            Transport::Certificate(_) => self
+                .state()
+                .certificate
+                .as_ref()
+                .expect("it was read with the folder")
+                .resolver
+                .clone(),
+            Transport::Proxy => return None,
+        };
+        Some(certificate::config(own, handshake))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the holder of a token that is valid now.
+    pub(crate) fn holder(&self, token: &str) -> Result<Holder, Problem> {
+        let (digest, state) = (file::digest(token), self.state());
+        let known = state
+            .file
+            .own
+            .get(&digest)
+            .or(state.verified.get(&digest))
+            .copied();
+        drop(state);
+        let grant = known.map_or_else(|| self.verify(token, digest), Ok)?;
+        if self.state().file.refused.contains(&grant.holder) {
+            return Err(UNAUTHORIZED.because(format!("all tokens of {} are refused", grant.holder)));
+        }
+        let is_valid = SystemClock.wall() < grant.until;
+        is_valid
+            .then_some(grant.holder)
+            .ok_or_else(|| UNAUTHORIZED.because(provider::EXPIRED))
+    }
+
+    fn verify(&self, token: &str, digest: Digest) -> Result<Grant, Problem> {
+        let state = self.state();
+        if state.file.provider.is_none() || token.starts_with(file::PREFIX) {
+            return Err(UNAUTHORIZED.because(
+                "the token is unknown or revoked; `quorate cert token add` makes a new one",
+            ));
+        }
+        let lacks = || {
+            UNAVAILABLE.because(
+                "this node does not have the identity provider's keys yet; its log says why",
+            )
+        };
+        let keys = state.keys.clone().ok_or_else(lacks)?;
+        drop(state);
+        let (verdict, mut state) = (keys.verify(token), self.state());
+        let Some(grant) = verdict.map_err(|cause| UNAUTHORIZED.because(cause))? else {
+            state.wants_keys = true;
+            return Err(UNAUTHORIZED.because(UNKNOWN_KEY));
+        };
+        if state.verified.len() == VERIFIED_MAX {
+            state.verified.pop_first();
+        }
+        if state
+            .keys
+            .as_ref()
+            .is_some_and(|present| Arc::ptr_eq(present, &keys))
+        {
+            state.verified.insert(digest, grant);
+        }
+        Ok(grant)
+    }
+
+    /// Waits a little for the next fetch of the provider's keys, unless they are in a file.
+    pub(crate) async fn await_keys(&self) {
+        if self
+            .state()
+            .file
+            .provider
+            .as_ref()
+            .is_some_and(|provider| provider.is_remote())
+        {
+            _ = timeout(KEYS_WAIT_MAX, self.fetched.notified()).await;
+        }
+    }
+
+    /// Starts the tasks that follow the inputs. They are apart, so that a silent provider delays no revocation.
+    pub(crate) fn follow(self: &Arc<Self>) {
+        let tokens = Arc::clone(self);
+        tokio::spawn(async move {
+            loop {
+                sleep(READ_EVERY).await;
+                let tokens = Arc::clone(&tokens);
+                drop(spawn_blocking(move || tokens.read_files()).await);
+            }
+        });
+        tokio::spawn(Arc::clone(self).follow_provider());
+    }
+
+    fn read_files(&self) {
+        let changed = read_text(&self.path, file::BYTES_MAX).and_then(|text| {
+            let is_new = text != self.state().text;
+            let file = is_new
+                .then(|| TokenFile::parse(&text))
+                .transpose()
+                .map_err(|cause| failure(self.path.display(), cause))?;
+            Ok(file.map(|file| (text, file)))
+        });
+        self.take(Input::File, changed, |state, changed| {
+            if let Some((text, file)) = changed {
+                state.set_file(text, file);
+            }
+        });
+        if let Transport::Certificate(folder) = &self.transport {
+            let has_valid = self
+                .state()
+                .certificate
+                .as_ref()
+                .is_some_and(Certificate::is_valid);
+            let read = certificate::read(folder).and_then(|new| match new.trouble() {
+                Some(cause) if has_valid && !new.is_valid() => {
+                    Err(failure(folder.display(), cause))
+                }
+                _ => Ok(new),
+            });
+            self.take(Input::Certificate, read, |state, own| {
+                state.certificate = Some(own)
+            });
+        }
+        let provider = self.state().file.provider.clone();
+        if let Some(provider) = provider.filter(|provider| !provider.is_remote()) {
+            self.take(
+                Input::Keys,
+                provider.read_keys(&self.path),
+                |state, keys| state.set_keys(Some(keys)),
+            );
+        }
+        let (causes, is_failure) = self.state().troubles();
+        let logged = std::mem::replace(&mut self.state().logged, causes.clone());
+        for cause in causes.iter().filter(|cause| !logged.contains(cause)) {
+            log::warn!("{cause}");
+        }
+        (self.report)(&causes, is_failure);
+    }
+
+    async fn follow_provider(self: Arc<Self>) {
+        loop {
+            let provider = self.state().file.provider.clone();
+            let mut pause = FETCH_EARLY;
+            if let Some(remote) = provider.as_ref().filter(|provider| provider.is_remote()) {
+                self.state().wants_keys = false;
+                let fetched = remote.fetch_keys().await;
+                if self.state().file.provider != provider {
+                    continue;
+                }
+                self.take(Input::Keys, fetched, |state, keys| {
+                    if state.file.provider == provider {
+                        state.set_keys(Some(keys));
+                        pause = FETCH_EVERY;
+                    }
+                });
+            }
+            self.fetched.notify_waiters();
+            let fetched_at = Instant::now();
+            let is_due = |state: &State| {
+                state.file.provider != provider
+                    || fetched_at.elapsed() >= if state.wants_keys { FETCH_EARLY } else { pause }
+            };
+            while !is_due(&self.state()) {
+                sleep(READ_EVERY).await;
+            }
+        }
+    }
+
+    /// Applies an input that was read, or records why it cannot be used.
+    fn take<T>(&self, input: Input, read: io::Result<T>, apply: impl FnOnce(&mut State, T)) {
+        let mut state = self.state();
+        match read.map(|value| apply(&mut state, value)) {
+            Ok(()) => state.failures.remove(&input),
+            Err(error) => state.failures.insert(input, error.to_string()),
+        };
+    }
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tokens")
+            .field("path", &self.path)
+            .field("transport", &self.transport)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,430 @@
+//! A *transaction* is a chain of transfers, its *legs*, with one key, one description and one outcome.
+//!
+//! ```text
+//! note the request --> send the chain --> booked
+//!                            |
+//!                            +-- refused --> use up the id of a leg --> note the reason
+//! ```
+//!
+//! - A note is written once, and group 0 has them all. The first note therefore exposes a changed repetition
+//!   whatever ledgers it names, and the second gives every repetition the same reason.
+//! - The id is used up first, so that no other copy of the request can be booked after one was refused.
+//! - Every step can be repeated at any node, and nothing is held between two steps.
+
+mod outcome;
+mod reading;
+
+use std::collections::BTreeMap;
+
+use engine::{Details, Transfer, TransferFlags};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use tables::attachment::Attachment;
+use tables::notation::derived_id;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::decode::{self, Parsed};
+use crate::extras::{self, Given};
+use crate::handler::outcome_unknown;
+use crate::plausible;
+use crate::problem::{BUSY, CONFLICT, IMPLAUSIBLE, MALFORMED, Problem, UNAVAILABLE};
+use crate::records::{NEW_LEG, NEW_TRANSACTION, NEW_TRANSFER};
+use crate::resources::Exchange;
+
+/// The most legs of a transaction. Even with the longest attachments they fit into one request.
+pub(crate) const LEGS_MAX: usize = 128;
+
+/// The kinds of id that are derived from a transaction's id. These texts are part of the stored format.
+const LEG: &str = "quorate transaction leg";
+const REQUEST_NOTE: &str = "quorate transaction request";
+const REFUSAL_NOTE: &str = "quorate transaction refusal";
+const REVERSAL: &str = "quorate transaction reversal";
+
+fn derived(purpose: &str, id: u128, number: usize) -> u128 {
+    derived_id(
+        purpose,
+        [id, number as u128].map(u128::to_le_bytes).as_flattened(),
+    )
+}
+
+/// Returns the id of a leg. It depends on the ledger of the first leg, so that equal keys of two regions do not collide.
+fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
+    if index == 0 {
+        id
+    } else {
+        derived(LEG, id, (first_ledger as usize) << 32 | index)
+    }
+}
+
+/// The first note of a transaction.
+#[derive(Serialize, Deserialize)]
+struct RequestNote {
+    /// A hash of the legs and their details, without the conditions, which a client may renew.
+    hash: u128,
+    /// The ledger of each leg.
+    ledgers: Vec<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reverses: Option<u128>,
+    /// The position, the accounts, the amount and the code of each leg in another region, which cannot be looked up here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    remote: Vec<(usize, u128, u128, u128, u16)>,
+}
+
+/// The second note of a transaction, which only a refused one has.
+#[derive(Serialize, Deserialize)]
+struct Refusal {
+    leg: usize,
+    reason: String,
+}
+
+/// A transaction that is ready to be sent.
+struct Chain {
+    id: u128,
+    note: RequestNote,
+    legs: Vec<Transfer>,
+    details: Vec<Details>,
+}
+
+impl Chain {
+    /// Gives each condition to the first leg that names its account, because later legs see what that one has changed.
+    fn add_conditions(&mut self, given: &[Given]) {
+        let accounts = Vec::from_iter(
+            self.legs
+                .iter()
+                .flat_map(|leg| [leg.debit_account_id, leg.credit_account_id]),
+        );
+        let mut versions = Vec::from_iter(
+            given
+                .iter()
+                .flat_map(|one| [one.details.debit_version, one.details.credit_version]),
+        );
+        for at in 0..versions.len() {
+            let first = accounts
+                .iter()
+                .position(|account| *account == accounts[at])
+                .unwrap_or(at);
+            if [0, versions[at]].contains(&versions[first]) {
+                versions[first] = std::mem::take(&mut versions[at]);
+            }
+        }
+        for (details, both) in self.details.iter_mut().zip(versions.chunks(2)) {
+            (details.debit_version, details.credit_version) = (both[0], both[1]);
+        }
+    }
+}
+
+/// The members of a body, with its legs apart.
+struct Members<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de> serde::de::Visitor<'de> for Members<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose())
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Members<'de> {
+    fn deserialize<D: serde::Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
+        parser.deserialize_map(Self(Vec::new()))
+    }
+}
+
+fn in_legs(problem: Problem) -> Problem {
+    match problem
+        .detail
+        .strip_prefix("the body")
+        .or(problem.detail.starts_with('/').then_some(&problem.detail))
+    {
+        Some(rest) => problem.kind.because(format!("/legs{rest}")),
+        None => problem,
+    }
+}
+
+/// Parses a body into the transaction's id, its details and its legs.
+pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
+    let (legs, others): (Vec<_>, Vec<_>) = decode::document::<Members<'_>>(body)?
+        .0
+        .into_iter()
+        .partition(|(name, _)| name == "legs");
+    let others = Vec::from_iter(
+        others
+            .iter()
+            .map(|(name, value)| format!("{}:{value}", Value::from(name.as_str()))),
+    );
+    let mut head = decode::object(
+        &NEW_TRANSACTION,
+        format!("{{{}}}", others.join(",")).as_bytes(),
+    )?;
+    let wrong_legs = || {
+        MALFORMED.because(format!(
+            "give `legs` once, as a list of 1 to {LEGS_MAX} transfers"
+        ))
+    };
+    let [(_, legs)] = legs[..] else {
+        return Err(wrong_legs());
+    };
+    let legs =
+        decode::list(&NEW_LEG, crate::limits::ROWS_MAX, legs.get().as_bytes()).map_err(in_legs)?;
+    if !(1..=LEGS_MAX).contains(&(legs.records.len() / NEW_LEG.bytes)) {
+        return Err(wrong_legs());
+    }
+    let given = extras::details(&NEW_TRANSACTION, &mut head)?.remove(0);
+    match NEW_TRANSACTION.fields[0].get(&head.records) {
+        0 | u128::MAX => Err(IMPLAUSIBLE.because("/id: use a name, or an id from 1 to 2^128 - 2")),
+        id => Ok((id, given, legs)),
+    }
+}
+
+fn view(records: &mut [u8]) -> &mut [Transfer] {
+    <[Transfer]>::mut_from_bytes(records).expect("legs are transfers")
+}
+
+impl Exchange {
+    pub(crate) async fn create_transaction(&self, body: &[u8]) -> Result<Value, Problem> {
+        let chain = self.prepare(parse(body)?).await?;
+        let conflict = match self.book_and_show(&chain).await {
+            Err(problem) if *problem.kind == CONFLICT => problem,
+            outcome => return outcome,
+        };
+        match self.prepare_as_first_time(body).await {
+            Ok(chain) => self.book_and_show(&chain).await,
+            Err(problem) if [BUSY, UNAVAILABLE].contains(problem.kind) => Err(problem),
+            Err(_) => Err(conflict),
+        }
+    }
+
+    /// Takes two things that a true repetition may have otherwise from the stored transaction. Its id may be given as a name
+    /// or as a number, and a ledger that it leaves out is ambiguous once another group has a hold with the same id.
+    async fn prepare_as_first_time(&self, body: &[u8]) -> Result<Chain, Problem> {
+        let (id, mut head, mut legs) = parse(body)?;
+        let ledgers = self.request_note(id).await?.ledgers;
+        for (leg, ledger) in view(&mut legs.records)
+            .iter_mut()
+            .zip(&ledgers)
+            .filter(|(leg, _)| leg.ledger == 0)
+        {
+            leg.ledger.set(*ledger);
+        }
+        let first = Vec::from_iter(ledgers.first().map(|ledger| Transfer::new(id, *ledger, 0)));
+        if let Some(Some(stored)) = self.reader.transfer_details(&first).await?.pop() {
+            head.attachment.name = Attachment::decode(&stored.attachment).name;
+        }
+        self.prepare((id, head, legs)).await
+    }
+
+    async fn prepare(&self, (id, head, mut legs): (u128, Given, Parsed)) -> Result<Chain, Problem> {
+        let conditions = extras::details(&NEW_LEG, &mut legs).map_err(in_legs)?;
+        self.complete(&mut legs.records).await?;
+        let scales = self
+            .admitted
+            .parameters
+            .options
+            .has_decimals()
+            .then_some(&*self.handler.scales);
+        extras::amounts(&self.reader, scales, &NEW_LEG, &mut legs)
+            .await
+            .map_err(in_legs)?;
+        plausible::check_list(&NEW_TRANSFER, &legs.records).map_err(in_legs)?;
+        let mut chain = self.chain(id, head, view(&mut legs.records).to_vec(), None)?;
+        if conditions
+            .iter()
+            .any(|one| one.details.debit_version | one.details.credit_version != 0)
+        {
+            self.name_accounts_of_holds(&mut chain.legs).await?;
+            chain.add_conditions(&conditions);
+        }
+        Ok(chain)
+    }
+
+    /// Fills in the accounts that posts and voids have left out, so that they can carry the conditions on those accounts.
+    async fn name_accounts_of_holds(&self, legs: &mut [Transfer]) -> Result<(), Problem> {
+        for leg in legs
+            .iter_mut()
+            .filter(|leg| leg.flags().has(TransferFlags::RESOLVING))
+        {
+            let holds = self
+                .reader
+                .clone()
+                .with_duplicates()
+                .lookup_transfers(&[leg.pending_id.get()])?
+                .await?;
+            let Some(hold) = holds.iter().find(|hold| hold.ledger == leg.ledger) else {
+                continue;
+            };
+            for (own, of_hold) in [
+                (&mut leg.debit_account_id, hold.debit_account_id),
+                (&mut leg.credit_account_id, hold.credit_account_id),
+            ] {
+                if *own == 0 {
+                    *own = of_hold;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills in the ledgers and the codes that the legs have left out.
+    async fn complete(&self, records: &mut [u8]) -> Result<(), Problem> {
+        let ledgers = extras::ledgers(&self.reader, &NEW_LEG, records).await?;
+        let unknown = view(records)
+            .iter()
+            .zip(&ledgers)
+            .filter(|(_, ledger)| **ledger == 0);
+        let ids = Vec::from_iter(unknown.map(|(leg, _)| leg.debit_account_id.get()));
+        let accounts = if ids.is_empty() {
+            Vec::new()
+        } else {
+            self.reader.lookup_accounts(&ids)?.await?
+        };
+        let of_accounts =
+            BTreeMap::from_iter(accounts.iter().map(|one| (one.id, one.ledger.get())));
+        for (index, (leg, ledger)) in view(records).iter_mut().zip(ledgers).enumerate() {
+            let found = Some(ledger)
+                .filter(|ledger| *ledger != 0)
+                .or(of_accounts.get(&leg.debit_account_id).copied());
+            let cause = "has no ledger, and its debit account or its pending transfer was not found; check that id, or name the ledger";
+            leg.ledger
+                .set(found.ok_or_else(|| IMPLAUSIBLE.because(format!("/legs/{index} {cause}")))?);
+            if leg.code == 0 && !leg.flags().has(TransferFlags::RESOLVING) {
+                leg.code.set(1);
+            }
+        }
+        Ok(())
+    }
+
+    /// Links the legs, and gives them their ids and their details. A leg in another region gets no attachment.
+    fn chain(
+        &self,
+        id: u128,
+        mut head: Given,
+        mut legs: Vec<Transfer>,
+        reverses: Option<u128>,
+    ) -> Result<Chain, Problem> {
+        head.attachment.transaction_id = Some(id.to_string());
+        let first = head.clone().encode("the body")?;
+        head.attachment.name = None;
+        let (mut details, mut remote) = (vec![head.encode("the body")?; legs.len()], Vec::new());
+        let home = legs[0].ledger.get();
+        let mut hashed = [&first.value_date.to_le_bytes()[..], &details[0].attachment].concat();
+        details[0] = first;
+        for (index, leg) in legs.iter_mut().enumerate() {
+            leg.id.set(leg_id(id, home, index));
+            leg.flags = leg.flags & !TransferFlags::LINKED.0 | u16::from(index + 1 < details.len());
+            hashed.extend_from_slice(leg.as_bytes());
+            if self
+                .handler
+                .clients
+                .destinations([leg.ledger.get()].into_iter(), || false)
+                .1
+            {
+                details[index].attachment.clear();
+                remote.push((
+                    index,
+                    leg.debit_account_id.get(),
+                    leg.credit_account_id.get(),
+                    leg.amount.get(),
+                    leg.code.get(),
+                ));
+            }
+        }
+        // The first leg's attachment also has the transaction's name, so it counts for the hash too.
+        hashed.extend_from_slice(&details[0].attachment);
+        // A repetition is recognized by its first leg, and only a leg of this region says whose it is.
+        if remote.first().is_some_and(|leg| leg.0 == 0) {
+            return Err(
+                IMPLAUSIBLE.because("/legs/0 is in another region; put a leg of this region first")
+            );
+        }
+        let ledgers = legs.iter().map(|leg| leg.ledger.get()).collect();
+        let note = RequestNote {
+            hash: derived_id(REQUEST_NOTE, &hashed),
+            ledgers,
+            reverses,
+            remote,
+        };
+        Ok(Chain {
+            id,
+            note,
+            legs,
+            details,
+        })
+    }
+
+    async fn book_and_show(&self, chain: &Chain) -> Result<Value, Problem> {
+        // The reply must not fail for lack of a scale once the transaction is booked.
+        if self.admitted.parameters.options.has_decimals() {
+            self.handler
+                .scales
+                .learn(&self.reader, chain.note.ledgers.clone())
+                .await?;
+            chain
+                .note
+                .ledgers
+                .iter()
+                .try_for_each(|ledger| self.handler.scales.of(*ledger).map(drop))?;
+        }
+        let refusal = self.book(chain).await?;
+        let shown = async {
+            let legs = if refusal.is_some() {
+                Vec::new()
+            } else {
+                self.legs(chain.id, &chain.note).await?
+            };
+            Ok(reading::to_value(chain.id, &chain.note, refusal, legs))
+        };
+        shown
+            .await
+            .map_err(|problem: Problem| outcome_unknown(&problem.detail))
+    }
+
+    /// Books the opposite of a transaction. A refused reversal can be tried again under the next id of a fixed
+    /// sequence, and only then, so at most one is ever booked.
+    pub(crate) async fn reverse_transaction(&self, id: u128) -> Result<Value, Problem> {
+        let note = self.request_note(id).await?;
+        let legs = self.legs(id, &note).await?;
+        let obstacle = match () {
+            () if !note.remote.is_empty() => {
+                Some("it has a leg in another region; let that region pay back")
+            }
+            () if legs.len() < note.ledgers.len() => {
+                Some("it was not booked, or this client may not read all its legs")
+            }
+            () if legs.iter().any(|(leg, _)| !crate::books::kind_of(leg).1) => {
+                Some("it makes or voids a hold; void that hold, or reverse its post")
+            }
+            () => None,
+        };
+        if let Some(obstacle) = obstacle {
+            return Err(CONFLICT.because(format!(
+                "the transaction cannot be reversed, because {obstacle}"
+            )));
+        }
+        let mut head = Given::default();
+        head.details.value_date = legs[0].1["value_date"]
+            .as_str()
+            .and_then(|date| date.parse().ok())
+            .unwrap_or(0);
+        head.attachment.description = Some(match legs[0].1["description"].as_str() {
+            Some(text) => format!("Reversal: {text:.500}"),
+            None => "Reversal".to_owned(),
+        });
+        let opposite = |(leg, _): &(Transfer, _)| Transfer {
+            flags: 0.into(),
+            pending_id: 0.into(),
+            timestamp: 0.into(),
+            ..leg.between(leg.credit_account_id.get(), leg.debit_account_id.get())
+        };
+        let legs = legs.iter().rev().map(opposite).collect();
+        let chain = self.chain(self.last_reversal(id).await?, head, legs, Some(id))?;
+        self.check_deadline()?;
+        self.book_and_show(&chain).await
+    }
+}

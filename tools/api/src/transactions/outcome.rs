@@ -1,0 +1,136 @@
+//! Gives a transaction its one outcome.
+
+use std::time::Duration;
+
+use engine::{CreateResult, CreateTransferStatus as S, LedgerClient, Transfer};
+use ledger::instruction::operation::{CREATE_TRANSFERS, PUT_ATTACHMENTS};
+use ledger::pieces::Events;
+use ledger::status::{DetailStatus, PutStatus};
+
+use super::{Chain, REFUSAL_NOTE, REQUEST_NOTE, Refusal, derived};
+use crate::clients::{caller_of, unavailable};
+use crate::extras;
+use crate::handler::{memory_for, outcome_unknown};
+use crate::problem::{CONFLICT, Problem};
+use crate::resources::{Exchange, stored};
+
+/// How often, and with what pause, a request looks for the reason that another copy of it is about to note.
+const LOOKS: usize = 20;
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Sends the legs. Returns `None` if they are booked, now or earlier.
+async fn send(client: &LedgerClient, chain: &Chain) -> Result<Option<Refusal>, Problem> {
+    let events = extras::events(&chain.legs, &chain.details);
+    let results: Vec<CreateResult> = client.submit_events(CREATE_TRANSFERS, events)?.await?;
+    let leg = results
+        .iter()
+        .position(|one| one.transfer_status() != Some(S::LinkedEventFailed))
+        .unwrap_or(0);
+    let reason = match results[leg].transfer_status() {
+        Some(S::Created | S::Exists) if leg == 0 => return Ok(None),
+        Some(status) => status.name(),
+        None => results[leg]
+            .detail_status()
+            .map_or("unknown_status", DetailStatus::name),
+    };
+    Ok(Some(Refusal {
+        leg,
+        reason: reason.to_owned(),
+    }))
+}
+
+impl Exchange {
+    /// Books a transaction unless it has an outcome already. Returns `None` if it is booked.
+    pub(super) async fn book(&self, chain: &Chain) -> Result<Option<Refusal>, Problem> {
+        let (handler, holder) = (&self.handler, self.admitted.holder);
+        let (destinations, is_remote) = handler
+            .clients
+            .destinations(chain.note.ledgers.iter().copied(), || true);
+        let memory = memory_for(extras::event_count(&chain.details));
+        let _share =
+            handler
+                .budget_of_writes(is_remote)
+                .take_for(holder, memory, Some(destinations))?;
+        let client = match is_remote {
+            true => handler
+                .clients
+                .remote()
+                .await?
+                .acting_for(caller_of(holder)),
+            false => self.writer.clone(),
+        };
+        let noted = self.write_note(REQUEST_NOTE, chain, &chain.note).await?;
+        if noted == PutStatus::ExistsWithDifferentAttachment {
+            let cause = "this id belongs to a transaction with other legs or another description; read it before you book yours under a new id";
+            return Err(CONFLICT.because(cause));
+        }
+        let outcome = async {
+            if noted == PutStatus::Exists
+                && let Some(refusal) = self.refusal(chain.id).await?
+            {
+                return Ok(Some(refusal));
+            }
+            match send(&client, chain).await? {
+                Some(refusal) => self.refuse(&client, chain, refusal).await,
+                None => Ok(None),
+            }
+        };
+        outcome
+            .await
+            .map_err(|problem| outcome_unknown(&problem.detail))
+    }
+
+    /// Makes a refusal final, and returns the one that counts. Returns `None` if another copy of the request was booked first.
+    async fn refuse(
+        &self,
+        client: &LedgerClient,
+        chain: &Chain,
+        refusal: Refusal,
+    ) -> Result<Option<Refusal>, Problem> {
+        // A post of a pending transfer that does not exist fails in a way that uses up its id.
+        let doomed = Transfer::new(chain.legs[0].id.get(), chain.legs[0].ledger.get(), 0)
+            .posting(derived(REFUSAL_NOTE, chain.id, 1));
+        match self.writer.create_transfers(&[doomed])?.await?[0].transfer_status() {
+            Some(S::PendingTransferNotFound | S::IdAlreadyFailed) => {}
+            Some(status) if status.name().starts_with("exists_") => {
+                if send(client, chain).await?.is_none()
+                    || !self.legs(chain.id, &chain.note).await?.is_empty()
+                {
+                    return Ok(None);
+                }
+            }
+            status => {
+                return Err(unavailable(format!(
+                    "the refusal cannot be recorded ({status:?})"
+                )));
+            }
+        }
+        for _ in (0..LOOKS).take_while(|_| refusal.reason == S::IdAlreadyFailed.name()) {
+            match self.refusal(chain.id).await? {
+                None => tokio::time::sleep(PAUSE).await,
+                noted => return Ok(noted),
+            }
+        }
+        match self.write_note(REFUSAL_NOTE, chain, &refusal).await? {
+            PutStatus::ExistsWithDifferentAttachment => {
+                Ok(self.refusal(chain.id).await?.or(Some(refusal)))
+            }
+            _ => Ok(Some(refusal)),
+        }
+    }
+
+    async fn write_note(
+        &self,
+        purpose: &str,
+        chain: &Chain,
+        note: &impl serde::Serialize,
+    ) -> Result<PutStatus, Problem> {
+        let (mut events, ledger) = (Events::default(), chain.legs[0].ledger.get());
+        events.note(
+            derived(purpose, chain.id, 0),
+            ledger,
+            &serde_json::to_vec(note).expect("it has no maps"),
+        );
+        stored(self.writer.submit_events(PUT_ATTACHMENTS, events)?, ledger).await
+    }
+}

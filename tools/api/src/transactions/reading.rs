@@ -1,0 +1,166 @@
+//! Reads a transaction back from its notes and its legs.
+
+use engine::Transfer;
+use ledger::detail_lookup::DetailKey;
+use ledger::pieces::Subject;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use zerocopy::IntoBytes;
+
+use super::{REFUSAL_NOTE, REQUEST_NOTE, REVERSAL, Refusal, RequestNote, derived, leg_id};
+use crate::details;
+use crate::problem::{FORBIDDEN, Problem};
+use crate::records::TRANSFER;
+use crate::resources::Exchange;
+
+/// Returns a transaction that is booked or refused as JSON.
+pub(super) fn to_value(
+    id: u128,
+    note: &RequestNote,
+    refusal: Option<Refusal>,
+    legs: Vec<(Transfer, Value)>,
+) -> Value {
+    let mut shown = match refusal {
+        Some(Refusal { leg, reason }) => {
+            json!({ "status": "refused", "reason": reason, "refused_leg": leg, "refused_leg_id": leg_id(id, note.ledgers[0], leg).to_string() })
+        }
+        None => json!({ "status": "booked" }),
+    };
+    shown["id"] = id.to_string().into();
+    note.reverses
+        .iter()
+        .for_each(|id| shown["reverses"] = id.to_string().into());
+    let mut legs = Vec::from_iter(legs.into_iter().map(|(_, leg)| leg));
+    for leg in legs.iter_mut().rev().filter_map(Value::as_object_mut) {
+        for name in ["name", "description", "metadata", "value_date"] {
+            leg.remove(name)
+                .into_iter()
+                .for_each(|value| shown[name] = value);
+        }
+        shown["timestamp"] = leg["timestamp"].clone();
+    }
+    for &(index, debit, credit, amount, code) in &note.remote {
+        if let Some(ledger) = note.ledgers.get(index).filter(|_| !legs.is_empty()) {
+            let leg = Transfer::new(leg_id(id, note.ledgers[0], index), *ledger, code)
+                .between(debit, credit)
+                .with_amount(amount);
+            legs.insert(
+                index.min(legs.len()),
+                details::to_value(&TRANSFER, leg.as_bytes()),
+            );
+        }
+    }
+    shown["legs"] = legs.into();
+    shown
+}
+
+impl Exchange {
+    async fn notes<T: DeserializeOwned>(
+        &self,
+        purpose: &str,
+        ids: &[u128],
+    ) -> Result<Vec<Option<T>>, Problem> {
+        let keys = Vec::from_iter(
+            ids.iter()
+                .map(|id| DetailKey::new(Subject::Note, derived(purpose, *id, 0), 0)),
+        );
+        Ok(self
+            .reader
+            .details(keys, |found| serde_json::from_slice(&found.attachment).ok())
+            .await?)
+    }
+
+    pub(super) async fn request_note(&self, id: u128) -> Result<RequestNote, Problem> {
+        let note = self
+            .notes::<RequestNote>(REQUEST_NOTE, &[id])
+            .await?
+            .remove(0);
+        note.filter(|note| !note.ledgers.is_empty())
+            .ok_or_else(|| self.unknown("transaction"))
+    }
+
+    pub(super) async fn refusal(&self, id: u128) -> Result<Option<Refusal>, Problem> {
+        Ok(self.notes(REFUSAL_NOTE, &[id]).await?.remove(0))
+    }
+
+    /// Returns the id of the first attempt to reverse a transaction that was not refused. It may not have been made.
+    pub(super) async fn last_reversal(&self, id: u128) -> Result<u128, Problem> {
+        let mut attempts = 0..2;
+        loop {
+            let ids = Vec::from_iter(
+                attempts
+                    .clone()
+                    .map(|attempt| derived(REVERSAL, id, attempt)),
+            );
+            if let Some(at) = self
+                .notes::<Refusal>(REFUSAL_NOTE, &ids)
+                .await?
+                .iter()
+                .position(Option::is_none)
+            {
+                return Ok(ids[at]);
+            }
+            attempts = attempts.end..2 * attempts.end;
+        }
+    }
+
+    /// Returns the booked legs of this region that the client may read, each also as JSON with its details.
+    pub(super) async fn legs(
+        &self,
+        id: u128,
+        note: &RequestNote,
+    ) -> Result<Vec<(Transfer, Value)>, Problem> {
+        let ids =
+            Vec::from_iter((0..note.ledgers.len()).map(|index| leg_id(id, note.ledgers[0], index)));
+        let found = self
+            .reader
+            .clone()
+            .with_duplicates()
+            .lookup_transfers(&ids)?
+            .await?;
+        let mut rows = Vec::from_iter(
+            found
+                .iter()
+                .map(|leg| details::to_value(&TRANSFER, leg.as_bytes())),
+        );
+        let with_names =
+            self.admitted.parameters.options.details != 0 && !self.admitted.route.writes();
+        details::of_transfers(&self.reader, &mut rows, with_names).await?;
+        // Another transfer may have the transaction's id.
+        let id = id.to_string();
+        Ok(found
+            .into_iter()
+            .zip(rows)
+            .filter(|(_, row)| row["transaction_id"] == id)
+            .collect())
+    }
+
+    pub(crate) async fn transaction(&self, id: u128) -> Result<Value, Problem> {
+        let note = self.request_note(id).await?;
+        let keys = Vec::from_iter(
+            note.ledgers
+                .iter()
+                .map(|ledger| DetailKey::new(Subject::Readable, 0, *ledger)),
+        );
+        let readable = self.reader.details(keys, Some).await?;
+        if readable.contains(&None) {
+            return Err(FORBIDDEN.because("this needs the right to read the ledgers of all legs"));
+        }
+        let legs = self.legs(id, &note).await?;
+        // Groups store the legs one after the other, so a transaction counts as booked only when all are there.
+        if legs.len() + note.remote.len() < note.ledgers.len() {
+            return Ok(match self.refusal(id).await? {
+                None => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
+                refusal => to_value(id, &note, refusal, Vec::new()),
+            });
+        }
+        let (mut shown, reversal) = (
+            to_value(id, &note, None, legs),
+            self.last_reversal(id).await?,
+        );
+        if !self.reader.lookup_transfers(&[reversal])?.await?.is_empty() {
+            shown["reversed_by"] = reversal.to_string().into();
+        }
+        Ok(shown)
+    }
+}

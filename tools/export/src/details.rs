@@ -1,0 +1,122 @@
+//! Exports attachments, value dates and the definitions of ledgers.
+//!
+//! They have tables of their own. As further columns they would give the old and the new files of one folder
+//! different schemas, which most readers refuse.
+
+use std::path::Path;
+
+use engine::changes::Source;
+use engine::{GroupId, LedgerDefinition, StoredDetails};
+use ledger::detail_lookup::DetailKey;
+use ledger::pieces::Subject;
+use tables::attachment::Attachment;
+
+use crate::columns::{Column, ColumnKind, Row};
+use crate::error::ExportError;
+use crate::folder::{Folder, Writer};
+
+struct Described {
+    id: u128,
+    ledger: u32,
+    value_date: u64,
+    transaction: u128,
+    texts: [Option<String>; 4],
+}
+
+impl Row for Described {
+    const GROUP_ROWS: usize = 1 << 13;
+
+    fn text(&self, index: usize) -> Option<&str> {
+        self.texts[index].as_deref()
+    }
+}
+
+const COLUMNS: &[Column<Described>] = &[
+    ("ledger", ColumnKind::Long, |row| row.ledger.into()),
+    ("id", ColumnKind::Id, |row| row.id),
+    ("name", ColumnKind::Text, |_| 0),
+    ("description", ColumnKind::Text, |_| 1),
+    ("metadata", ColumnKind::Text, |_| 2),
+    ("attachment_hex", ColumnKind::Text, |_| 3),
+    ("value_date", ColumnKind::Date, |row| row.value_date.into()),
+    ("transaction_id", ColumnKind::Id, |row| row.transaction),
+];
+
+/// The file with the details of the rows in another file. It exists only if some row has any.
+pub(crate) struct DetailsFile<'a>(&'a Folder, Option<Writer<'a, Described>>);
+
+impl<'a> DetailsFile<'a> {
+    pub(crate) const fn new(folder: &'a Folder) -> Self {
+        Self(folder, None)
+    }
+
+    pub(crate) fn push(
+        &mut self,
+        id: u128,
+        ledger: u32,
+        details: Option<StoredDetails>,
+    ) -> Result<(), ExportError> {
+        let Some(details) = details.filter(|one| one.value_date != 0 || !one.attachment.is_empty())
+        else {
+            return Ok(());
+        };
+        let one = Attachment::decode(&details.attachment);
+        let transaction = one
+            .transaction_id
+            .and_then(|id| id.parse().ok())
+            .unwrap_or(0);
+        let file = match &mut self.1 {
+            Some(file) => file,
+            none => none.insert(self.0.begin(COLUMNS)?),
+        };
+        file.push(Described {
+            id,
+            ledger,
+            value_date: details.value_date,
+            transaction,
+            texts: [one.name, one.description, one.metadata, one.attachment_hex],
+        })
+    }
+
+    /// Call it before the other file is finished, because that one records the export's progress.
+    pub(crate) fn finish(self, path: &Path) -> Result<(), ExportError> {
+        match self.1 {
+            Some(file) => file.finish(path, &[]),
+            None if path.exists() => self.0.begin(COLUMNS)?.finish(path, &[]),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Row for LedgerDefinition {
+    fn text(&self, index: usize) -> Option<&str> {
+        Some([&self.name, &self.currency][index])
+    }
+}
+
+const LEDGER_COLUMNS: &[Column<LedgerDefinition>] = &[
+    ("ledger", ColumnKind::Long, |row| row.ledger.into()),
+    ("name", ColumnKind::Text, |_| 0),
+    ("currency", ColumnKind::Text, |_| 1),
+    ("scale", ColumnKind::Short, |row| row.scale.into()),
+];
+
+/// Writes the definitions of the ledgers, if there are any.
+pub(crate) fn update_ledgers(folder: &Folder, source: &mut impl Source) -> Result<(), ExportError> {
+    let (mut all, path) = (Vec::new(), folder.path.join("ledgers/ledgers.parquet"));
+    while all.last().is_none_or(Option::is_some) {
+        let keys = (all.len()..2 * all.len() + 64)
+            .map(|at| DetailKey::new(Subject::NthLedger, at as u128, 0));
+        all.extend(source.details(GroupId(0), keys.collect())?);
+    }
+    if all[0].is_none() && !path.exists() {
+        return Ok(());
+    }
+    let mut file = folder.begin(LEDGER_COLUMNS)?;
+    let mut definitions = all
+        .iter()
+        .flatten()
+        .filter_map(|one| LedgerDefinition::take(&mut &one.attachment[..]));
+    definitions.try_for_each(|one| file.push(one))?;
+    file.finish(&path, &[])
+}

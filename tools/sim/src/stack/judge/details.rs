@@ -1,0 +1,117 @@
+//! Gives payments details, and checks that each stored transfer has its own and has met its condition.
+
+use ledger::detail_lookup::{DetailKey, DetailLookup};
+use ledger::details::Details;
+use ledger::instruction::operation::LOOKUP_DETAILS;
+use ledger::ledger::Ledger;
+use ledger::pieces::{self, Events, Subject};
+use ledger::status::{CreateResult, CreateTransferStatus, DetailStatus};
+use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::Features;
+use raft::state_machine::StateMachine;
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::{Broken, Chance, Payment, Payments, Scope, World};
+
+impl Payment {
+    pub(super) fn draw_details(&mut self, world: &World, number: usize) {
+        if !world.plan.has_details() {
+            return;
+        }
+        let mut chance = Chance::named(world.plan.seed ^ (number as u64) << 32, "details");
+        let draw = |(scope, event): &(Scope, Transfer)| {
+            let level = world.newest(*scope, Ledger::level).unwrap_or(0);
+            if scope.cluster != self.local_cluster || !Features::of(level).details {
+                return Details::default();
+            }
+            let length = chance.pick(&[0, 0, 20, 100, 350]);
+            let mut details =
+                Details::attaching(Vec::from_iter((0..length).map(|_| chance.roll() as u8)));
+            details.value_date = chance.pick(&[0, 0, 0, 1 << 50]);
+            if [TransferFlags::NONE, TransferFlags::LINKED].contains(&event.flags())
+                && chance.permille(150)
+            {
+                let account = world.newest(*scope, |ledger| {
+                    ledger.account(event.credit_account_id.get())
+                });
+                details.credit_version = account.flatten().map_or(0, |one| one.version());
+            }
+            details
+        };
+        self.details = self.events.iter().map(draw).collect();
+    }
+
+    pub(super) fn judge_details(&self, world: &World, number: usize) -> Result<(), Broken> {
+        for ((scope, event), sent) in self
+            .events
+            .iter()
+            .zip(&self.details)
+            .filter(|(event, _)| world.has_transfer(event))
+        {
+            let mut lookup =
+                DetailLookup::new([DetailKey::new(Subject::Transfer, event.id.get(), 0)]);
+            while let Some(keys) = lookup.next_request() {
+                let parts = world.read(*scope, LOOKUP_DETAILS, keys.as_bytes());
+                lookup.answered(&parts);
+            }
+            let stored = lookup.finish().remove(0).unwrap_or_default();
+            if (&stored.attachment, stored.value_date) != (&sent.attachment, sent.value_date) {
+                return Err(self.broken(number, "its stored details are not those that were sent"));
+            }
+            if let Some([_, mut before]) = stored.balances.filter(|_| sent.credit_version != 0) {
+                before.credits_posted -= event.amount;
+                if before.version() != sent.credit_version {
+                    return Err(
+                        self.broken(number, "it was booked, although its account had changed")
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Payments {
+    fn encode<'a>(
+        &self,
+        payments: &[usize],
+        mut transfers: impl Iterator<Item = &'a Transfer>,
+    ) -> Events {
+        let (mut events, none) = (Events::default(), Details::default());
+        for payment in payments.iter().map(|number| &self.all[*number]) {
+            for (at, transfer) in transfers.by_ref().take(payment.events.len()).enumerate() {
+                events.transfer(transfer, payment.details.get(at).unwrap_or(&none));
+            }
+        }
+        events
+    }
+
+    /// Returns the transfers of these payments, each after the pieces of its details.
+    pub(super) fn with_details(&self, payments: &[usize], transfers: &[Transfer]) -> Vec<Transfer> {
+        <[Transfer]>::ref_from_bytes(&self.encode(payments, transfers.iter()).bytes)
+            .expect("events")
+            .to_vec()
+    }
+
+    /// Returns one result for each transfer. For the other judges, a failed condition becomes an ordinary status that spends the id.
+    pub(super) fn without_pieces(
+        &self,
+        payments: &[usize],
+        results: &[CreateResult],
+    ) -> Vec<CreateResult> {
+        let transfers = payments
+            .iter()
+            .flat_map(|number| &self.all[*number].events)
+            .map(|(_, event)| event);
+        let mut results = pieces::fold(results, &self.encode(payments, transfers).counts, false);
+        for result in results
+            .iter_mut()
+            .filter(|one| one.detail_status() == Some(DetailStatus::CreditAccountChanged))
+        {
+            result
+                .status
+                .set(CreateTransferStatus::CreditAccountNotFound.number());
+        }
+        results
+    }
+}

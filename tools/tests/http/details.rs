@@ -1,0 +1,444 @@
+//! Tests names, details, transactions and statements, over HTTP and with the commands.
+
+use serde_json::{Value, json};
+
+use super::client::{Http, JSON, column};
+use super::{alone, flagged};
+use crate::cluster::Cluster;
+use crate::processes::until;
+
+/// Starts a node with euros in the ledger 1 and yen in the ledger 2. The shop has 100 euros, and may not overdraw.
+fn books() -> (Cluster, Http) {
+    let (cluster, mut http) = alone("");
+    cluster.remote().await_health();
+    cluster
+        .remote()
+        .text("account ledger 1 --name Euro --currency EUR --scale 2");
+    assert_eq!(
+        http.request(
+            "PUT /v1/ledgers/2",
+            JSON,
+            r#"{"name":"Yen","currency":"JPY","scale":0}"#
+        )
+        .0,
+        200
+    );
+    let mut accounts = [
+        ("@bank", 1),
+        ("@shop", 1),
+        ("@bank-yen", 2),
+        ("@shop-yen", 2),
+    ]
+    .map(|(id, ledger)| json!({ "id": id, "ledger": ledger, "code": 1 }));
+    accounts[1]["flags"] = json!(["debits_must_not_exceed_credits"]);
+    assert_eq!(http.write("/v1/accounts", &json!(accounts)), ["created"; 4]);
+    assert_eq!(
+        book(&mut http, "@first", &[leg("bank", "shop", "100")])["status"],
+        "booked"
+    );
+    (cluster, http)
+}
+
+fn leg(payer: &str, payee: &str, amount: &str) -> Value {
+    json!({ "debit_account_id": format!("@{payer}"), "credit_account_id": format!("@{payee}"), "amount": amount })
+}
+
+fn book(http: &mut Http, key: &str, legs: &[Value]) -> Value {
+    let body = json!({ "id": key, "description": "Goods", "legs": legs });
+    http.request(
+        "POST /v1/transactions?amounts=decimal",
+        JSON,
+        &body.to_string(),
+    )
+    .1
+}
+
+/// Returns a transfer of one euro to the shop, with these further members.
+fn deposit(id: u64, members: Value) -> Value {
+    let mut transfer = json!({ "id": id, "debit_account_id": "@bank", "credit_account_id": "@shop", "amount": 100, "ledger": 1, "code": 1 });
+    members
+        .as_object()
+        .into_iter()
+        .flatten()
+        .for_each(|(name, value)| transfer[name] = value.clone());
+    transfer
+}
+
+#[test]
+fn a_transaction_has_one_outcome_and_is_reversed_once() {
+    let (_cluster, mut http) = books();
+    let exchange = [
+        leg("bank-yen", "shop-yen", "24000"),
+        leg("shop", "bank", "150.00"),
+    ];
+    let refused = book(&mut http, "@early", &exchange);
+    assert_eq!(
+        (&refused["reason"], &refused["refused_leg"]),
+        (&json!("exceeds_credits"), &json!(1))
+    );
+    book(&mut http, "@second", &[leg("bank", "shop", "50.01")]);
+    assert_eq!(book(&mut http, "@early", &exchange), refused);
+    let booked = book(&mut http, "@late", &exchange);
+    assert_eq!(
+        booked["legs"][1]["debit_balance"]["balance"], "0.01",
+        "{booked}"
+    );
+    assert_eq!(book(&mut http, "@late", &exchange), booked);
+    assert_eq!(http.get("/v1/transactions/@late?amounts=decimal"), booked);
+    for key in ["@first", "@early", "@late"] {
+        assert_eq!(book(&mut http, key, &exchange[..1])["status"], 409);
+    }
+    let reversals = [(); 2].map(|()| {
+        http.request("POST /v1/transactions/@late/reversal", "", "")
+            .1
+    });
+    assert_eq!(
+        (&reversals[0]["reverses"], &reversals[0]),
+        (&booked["id"], &reversals[1])
+    );
+    assert_eq!(
+        http.get("/v1/transactions/@late")["reversed_by"],
+        reversals[0]["id"]
+    );
+    let trial = http.get("/v1/ledgers/1/trial-balance?amounts=decimal");
+    assert_eq!([&trial["debit"], &trial["credit"]], ["150.01"; 2]);
+}
+
+#[test]
+fn copies_of_a_transaction_that_race_with_its_cover_all_get_the_same_outcome() {
+    let (cluster, mut http) = books();
+    book(&mut http, "@empty", &[leg("shop", "bank", "100")]);
+    for round in 0..30 {
+        let legs = [leg("bank-yen", "shop-yen", "1"), leg("shop", "bank", "2")];
+        let copy = || book(&mut Http::of(&cluster, 0), &format!("@race-{round}"), &legs);
+        let replies = std::thread::scope(|scope| {
+            let copies = [(); 4].map(|()| scope.spawn(copy));
+            book(
+                &mut http,
+                &format!("@cover-{round}"),
+                &[leg("bank", "shop", "1")],
+            );
+            copies.map(|one| one.join().expect("it ends"))
+        });
+        assert_eq!(replies, [(); 4].map(|()| copy()));
+    }
+}
+
+#[test]
+fn details_are_compared_read_and_streamed() {
+    let (_cluster, mut http) = books();
+    let now = http.get("/v1/changes?after=now")["cursor"].take();
+    let version = http.get("/v1/accounts/@shop/available")["version"].take();
+    let first = deposit(
+        1,
+        json!({ "description": "é".repeat(2_000), "metadata": { "id": "7" }, "credit_account_version": version }),
+    );
+    let events = [
+        first.clone(),
+        first.clone(),
+        deposit(1, json!({ "description": "other" })),
+        deposit(2, json!({ "credit_account_version": version })),
+    ];
+    assert_eq!(
+        http.pay(&events),
+        [
+            "created",
+            "exists",
+            "exists_with_different_attachment",
+            "credit_account_changed"
+        ]
+    );
+    let stored = http.get("/v1/transfers/1?details=true&id_form=uuid&times=iso");
+    assert_eq!(
+        [&stored["description"], &stored["metadata"]],
+        [&first["description"], &first["metadata"]]
+    );
+    assert_eq!(stored["id"], "00000000-0000-0000-0000-000000000001");
+    assert!(
+        stored["timestamp"]
+            .as_str()
+            .is_some_and(|time| time.parse::<jiff::Timestamp>().is_ok())
+    );
+    assert!(http.get("/v1/transfers/1")["description"].is_null());
+    for (filter, count) in [
+        ("account_id=@shop", 1),
+        ("account_id=@shop-yen", 0),
+        ("ledger=1", 1),
+        ("ledger=2", 0),
+    ] {
+        let page = http.get(&format!(
+            "/v1/changes?details=true&{filter}&after={}",
+            now.as_str().expect("a cursor")
+        ));
+        assert_eq!(
+            page["changes"].as_array().map(Vec::len),
+            Some(count),
+            "{filter}: {page}"
+        );
+        assert_eq!(page.to_string().contains("ééé"), count == 1);
+    }
+}
+
+#[test]
+fn the_attachment_of_an_account_is_replaced_and_erased() {
+    let (_cluster, mut http) = books();
+    for (method, body, expected) in [
+        (
+            "PUT",
+            r#"{"description":"A shop"}"#,
+            json!(["shop", "A shop"]),
+        ),
+        ("DELETE", "", json!([null, null])),
+    ] {
+        assert_eq!(
+            http.request(
+                &format!("{method} /v1/accounts/@shop/attachment"),
+                JSON,
+                body
+            )
+            .0,
+            200
+        );
+        let account = http.get("/v1/accounts/@shop?details=true");
+        assert_eq!(json!([account["name"], account["description"]]), expected);
+    }
+}
+
+#[test]
+fn a_hold_shows_its_state_and_what_has_ended_it() {
+    let (cluster, mut http) = books();
+    let holds = [0, 0, 0, 1]
+        .into_iter()
+        .zip(1..)
+        .map(|(timeout, id)| flagged(deposit(id, json!({ "timeout": timeout })), "pending"));
+    let ends = [(2, "post_pending_transfer"), (3, "void_pending_transfer")]
+        .map(|(hold, flag)| flagged(deposit(hold + 10, json!({ "pending_id": hold })), flag));
+    assert_eq!(http.pay(&Vec::from_iter(holds.chain(ends))), ["created"; 6]);
+    until("the hold has expired", || {
+        http.get("/v1/transfers/4")["state"] == "expired"
+    });
+    let all = http.post("/v1/lookup/transfers?details=true", &json!([1, 2, 3, 4]));
+    assert_eq!(
+        column(&all, "state"),
+        ["open", "posted", "voided", "expired"]
+    );
+    assert_eq!([&all[1]["ended_by"], &all[2]["ended_by"]], ["12", "13"]);
+    assert_eq!(column(&http.get("/v1/accounts/@shop/holds"), "id"), ["1"]);
+    assert_eq!(
+        http.get("/v1/accounts/@bank/available")["available"],
+        "-10200"
+    );
+    cluster
+        .remote()
+        .ends("transfer show 4 --details", 0, &["expired"]);
+}
+
+#[test]
+fn a_statement_by_value_date_adds_up_over_its_pages() {
+    let (_cluster, mut http) = books();
+    let dates = [
+        (1, "2020-03-02"),
+        (2, "2200-01-01"),
+        (3, "2020-02-29"),
+        (4, "2020-03-01"),
+        (5, "2020-03-01"),
+        (6, "2020-03-31T23:00:00Z"),
+    ];
+    http.pay(&dates.map(|(id, date)| deposit(id, json!({ "value_date": date }))));
+    let march = "/v1/accounts/@shop/statement?by_value_date=true&timestamp_min=2020-03-01&timestamp_max=2020-03-31&amounts=decimal&limit=3";
+    let first = http.get(march);
+    let second = http.get(&format!(
+        "{march}&after={}",
+        first["cursor"].as_str().expect("a cursor")
+    ));
+    let both = |name| {
+        [&first, &second]
+            .map(|page| column(&page["lines"], name))
+            .concat()
+    };
+    assert_eq!(both("id"), ["4", "5", "1", "6"]);
+    assert_eq!(both("balance"), ["2.00", "3.00", "4.00", "5.00"]);
+    for (query, credits) in [
+        ("by_value_date=true&timestamp=2020-03-01", "300"),
+        ("by_value_date=true", "10500"),
+        ("by_value_date=false", "10600"),
+    ] {
+        assert_eq!(
+            http.get(&format!("/v1/accounts/@shop/balance?{query}"))["credits_posted"],
+            credits,
+            "{query}"
+        );
+    }
+}
+
+#[test]
+fn a_file_with_details_reaches_the_api_the_statement_and_the_export() {
+    let (cluster, mut http) = books();
+    let file = "id,debit_account_id,credit_account_id,amount,ledger,code,description,metadata,value_date\r\n\
+        @rent,@shop,@bank,12.50,1,1,\"=1+1, \"\"May\"\"\",\"{\"\"flat\"\": 4}\",2020-05-01\r\n";
+    std::fs::write(cluster.path("rows.csv"), file).expect("it is writable");
+    let shell = cluster.remote();
+    for existed in 0..2 {
+        assert_eq!(
+            shell.json("transfer load rows.csv --decimals ledger")["ledgers"][0]["existed"],
+            existed
+        );
+    }
+    let stored = http.get("/v1/transfers/@rent?details=true");
+    assert_eq!(
+        json!([stored["amount"], stored["description"], stored["metadata"]]),
+        json!(["1250", "=1+1, \"May\"", { "flat": 4 }])
+    );
+    let shop = ledger::details::id_of_name("shop");
+    shell.ends(
+        &format!("statement {shop} --details --decimals ledger --by-value-date --output csv"),
+        0,
+        &["-12.50", "87.50", "'=1+1"],
+    );
+    shell.ends("changes --all --details", 0, &["flat"]);
+    shell.text("export --to lake");
+    for (table, part) in [
+        ("transfer_details", "=1+1"),
+        ("account_details", "shop-yen"),
+        ("ledgers", "JPY"),
+    ] {
+        let files = crate::processes::files_below(&cluster.path("lake").join(table));
+        assert!(
+            files
+                .iter()
+                .flat_map(|file| crate::export::rows_in(file))
+                .any(|row| format!("{row:?}").contains(part)),
+            "{table}"
+        );
+    }
+}
+
+#[test]
+fn a_transaction_keeps_its_conditions_its_value_date_and_its_key_in_any_spelling() {
+    let (_cluster, mut http) = books();
+    let mut guarded = leg("shop", "bank", "1");
+    guarded["debit_account_version"] = http.get("/v1/accounts/@shop/available")["version"].take();
+    let mut body = json!({ "id": "@fee", "value_date": "2200-01-01", "metadata": { "a": [1.5] }, "legs": [guarded, guarded] });
+    let booked = http.post("/v1/transactions", &body);
+    assert_eq!(booked["metadata"], body["metadata"], "{booked}");
+    body["id"] = booked["id"].clone();
+    assert_eq!(http.post("/v1/transactions", &body), booked);
+    body["id"] = "@stale".into();
+    assert_eq!(
+        http.post("/v1/transactions", &body)["reason"],
+        "debit_account_changed"
+    );
+    assert_eq!(
+        http.request(
+            "POST /v1/transactions/@fee/reversal",
+            JSON,
+            r#"{"amount":1}"#
+        )
+        .0,
+        400
+    );
+    assert_eq!(
+        http.post("/v1/transactions/@fee/reversal", &json!({}))["value_date"],
+        booked["value_date"]
+    );
+}
+
+#[test]
+fn a_change_after_a_long_run_of_attachments_is_not_missed() {
+    let (_cluster, mut http) = books();
+    let accounts = (100..200)
+        .map(|id| json!({ "id": id, "ledger": 1, "code": 1, "description": "x".repeat(3_000) }));
+    http.post("/v1/accounts", &accounts.collect());
+    let end = http.get("/v1/changes?limit=2000")["cursor"].take();
+    let next = format!("/v1/changes?after={}", end.as_str().expect("a cursor"));
+    assert_eq!(http.get(&next)["changes"], json!([]));
+    http.pay(&[deposit(1, json!({}))]);
+    assert_eq!(http.get(&next)["changes"][0]["transfer"]["id"], "1");
+}
+
+#[test]
+fn commands_neither_guess_nor_drop_details() {
+    let (cluster, _) = books();
+    let shell = cluster.remote();
+    let load = |rows: &[u8], code, part| {
+        std::fs::write(
+            cluster.path("rows.csv"),
+            [b"id,debit,credit,amount,flags,description\n", rows].concat(),
+        )
+        .expect("it is writable");
+        shell.ends("transfer load rows.csv --ledger 1 --code 1", code, &[part]);
+    };
+    load(
+        b"1,@bank,@shop,1,linked,a\n2,@bank,@shop,1,,b\n",
+        0,
+        "created",
+    );
+    load(
+        b"1,@bank,@shop,1,linked,a\n2,@bank,@shop,1,,c\n",
+        1,
+        "exists_with_different_chain",
+    );
+    std::fs::write(
+        cluster.path("old.csv"),
+        b"id,debit,credit,amount\n@caf\xe9,@bank,@shop,1\n",
+    )
+    .expect("it is writable");
+    shell.refused(
+        "transfer load old.csv --ledger 1 --code 1",
+        &["not in UTF-8"],
+    );
+    for (amount, part) in [
+        ("1.5 --decimals 3", "is defined with 2"),
+        ("1.5USD --decimals ledger", "is defined in EUR"),
+    ] {
+        shell.refused(
+            &format!("transfer make --debit=@bank --credit=@shop --amount {amount}"),
+            &[part],
+        );
+    }
+    let shop = engine::id_of_name("shop");
+    for flag in ["--metadata {\"floor\":1}", "--description Corner"] {
+        shell.text(&format!("account describe {shop} {flag}"));
+    }
+    shell.ends(
+        &format!("account show {shop} --details"),
+        0,
+        &["shop", "floor", "Corner"],
+    );
+}
+
+#[test]
+fn the_stream_from_now_has_nothing_old_after_a_split() {
+    let (cluster, mut http) = books();
+    http.post(
+        "/v1/accounts",
+        &json!([{ "id": 7, "ledger": 3, "code": 1 }]),
+    );
+    cluster.remote().text("cluster split --ledgers 1");
+    assert_eq!(http.get("/v1/changes?after=now")["changes"], json!([]));
+    assert_eq!(http.get("/v1/transactions/@first")["description"], "Goods");
+}
+
+#[test]
+fn a_post_that_names_only_its_hold_keeps_its_ledger_and_its_transactions_conditions() {
+    let cluster = Cluster::of(1).groups(2).with_http().started();
+    let mut http = Http::of(&cluster, 0);
+    let accounts = [(1, 1), (2, 1), (3, 2), (4, 2)]
+        .map(|(id, ledger)| json!({ "id": id, "ledger": ledger, "code": 1 }));
+    http.write("/v1/accounts", &json!(accounts));
+    let hold = |debit, ledger| {
+        [super::flagged(
+            super::transfer(9, debit, debit + 1, 50, ledger),
+            "pending",
+        )]
+    };
+    assert_eq!(http.pay(&hold(1, 1)), ["created"]);
+    let version = http.get("/v1/accounts/1/available")["version"].take();
+    let post = json!({ "pending_id": 9, "amount": 40, "flags": ["post_pending_transfer"] });
+    let fee = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1, "debit_account_version": version });
+    let capture = json!({ "id": "@capture", "legs": [post, fee] });
+    let booked = http.post("/v1/transactions", &capture);
+    assert_eq!(booked["status"], "booked", "{booked}");
+    assert_eq!(http.pay(&hold(3, 2)), ["created"]);
+    assert_eq!(http.post("/v1/transactions", &capture), booked);
+}
