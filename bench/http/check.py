@@ -30,6 +30,8 @@ from quorate_client.models import (
     TransferResult,
     TransferStatus,
 )
+from tokens import check_the_tokens
+from wallet_check import check_the_wallet
 
 PAYERS, PAYMENTS, CONNECTIONS_MAX = 8, 150, 1024
 
@@ -42,6 +44,8 @@ def check_the_description() -> None:
         # A value can fit its schema and still be implausible, which is answered with 422.
         (cluster.folder / "schemathesis.toml").write_text(
             "[checks.positive_data_acceptance]\nexpected-statuses = [200, 404, 409, 422, 429]\n"
+            # A filter that matches nothing would make each long poll wait as long as it asks for.
+            '[parameters]\n"query.wait_ms" = 1\n'
         )
         flags = ["--checks=all", "--seed=1", "--max-examples=50", "--generation-database=none"]
         command = ["schemathesis", "run", f"{cluster.urls[0]}/openapi.json", *flags]
@@ -129,5 +133,7 @@ def check_the_connections() -> None:
 
 check_the_connections()
 check_a_generated_client()
+check_the_wallet()
 check_the_description()
 check_the_proxy()
+check_the_tokens()

@@ -6,7 +6,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -74,9 +74,9 @@ class Cluster:
         self.processes.pop(node).wait()
 
     def leader(self) -> int:
-        """Waits until the cluster is healthy, and returns the leader of its only group."""
+        """Waits until the cluster is healthy, and returns the first node that leads a group."""
         status = quorate("status", *self.contact, "--until=healthy")
-        [leader] = re.findall(r"^node (\d+) .* leads 1,", status, re.MULTILINE)
+        [leader, *_] = re.findall(r"^node (\d+) .* leads [1-9],", status, re.MULTILINE)
         return int(leader) - 1
 
     def get(self, path: str) -> Any:
@@ -104,12 +104,15 @@ class Cluster:
 
 
 @contextmanager
-def running(nodes: int = 1, groups: int = 1, has_store: bool = False) -> Iterator[Cluster]:
+def running(
+    nodes: int = 1, groups: int = 1, has_store: bool = False, flags: Sequence[str] = ()
+) -> Iterator[Cluster]:
     """Runs a cluster in a temporary folder, and removes both afterwards."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-http-")))
         (folder / "store").mkdir()
         cluster = Cluster(folder, nodes, groups, [f"--cold=file://{folder}/store"] if has_store else [])
+        cluster.flags += flags
 
         @stack.callback
         def kill_all() -> None:

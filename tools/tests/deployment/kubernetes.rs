@@ -1,4 +1,4 @@
-//! Runs the start script and the settings of the Kubernetes example, with a process for each pod.
+//! Runs the start script and the settings of the Helm chart, with a process for each pod.
 //!
 //! The test runs itself again in namespaces of its own, where it has the loopback network and
 //! `/etc/hosts` to itself. Each pod has one address of that network.
@@ -13,14 +13,17 @@ use serde_json::Value;
 
 use crate::processes::{KillOnDrop, outcome, quorate, results_of, transfers, until};
 
-const EXAMPLE: &str = include_str!("../../packaging/kubernetes.yaml");
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/chart");
 /// The variable that gives the folder of the test to its run inside the namespaces.
 const INSIDE: &str = "KUBERNETES_TEST_FOLDER";
 
 #[test]
-fn the_example_grows_to_four_pods_and_everybody_follows_them_to_new_addresses() {
+fn the_chart_grows_to_four_pods_and_everybody_follows_them_to_new_addresses() {
     if let Some(base) = std::env::var_os(INSIDE) {
         return Pods { base: base.into() }.grow_and_move();
+    }
+    if Command::new("helm").arg("version").output().is_err() {
+        return crate::skipping::skip("helm", "the chart cannot be rendered");
     }
     let base = tempfile::tempdir().expect("a temporary folder");
     fs::write(base.path().join("hosts"), "").expect("a file");
@@ -57,9 +60,21 @@ fn the_example_grows_to_four_pods_and_everybody_follows_them_to_new_addresses() 
     assert!(code == Some(0) && printed.contains("1 passed"), "{printed}");
 }
 
-/// Returns the block of text that follows the line with `start` in the example.
-fn block(start: &str) -> String {
-    let mut lines = EXAMPLE
+/// Returns the block of text that follows the line with `start` in the chart, as it is rendered for this pod.
+fn block(pod: usize, start: &str) -> String {
+    let (code, rendered) = outcome(Command::new("helm").args([
+        "template",
+        "quorate",
+        CHART,
+        "--set=tigerbeetle=true",
+        if pod < 3 {
+            "--set=replicas=3"
+        } else {
+            "--set=replicas=4,founding=false"
+        },
+    ]));
+    assert_eq!(code, Some(0), "{rendered}");
+    let mut lines = rendered
         .lines()
         .skip_while(|line| line.trim() != start)
         .skip(1)
@@ -107,18 +122,21 @@ impl Pods {
             .join(format!("quorate-{pod}"))
             .display()
             .to_string();
+        fs::create_dir_all(&volume).expect("a folder");
         let in_pod = |text: String| {
             let (address, token) = (format!("127.0.1.{host}"), self.base.display().to_string());
             let text = text
                 .replace("/var/lib/quorate", &volume)
-                .replace("/run/quorate", &token);
+                .replace("/run/quorate/admin", &token);
             let text = text.replace("quorate format", "quorate format --segment 4MiB");
             text.replace("[::]", &address).replace("0.0.0.0", &address)
         };
-        fs::write(self.settings(pod), in_pod(block("node.toml: |"))).expect("a file");
+        fs::write(self.settings(pod), in_pod(block(pod, "node.toml: |"))).expect("a file");
         let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("");
         let mut shell = Command::new("bash");
-        shell.args(["-ec", &in_pod(block("- |"))]).env_clear();
+        shell
+            .args(["-ec", &in_pod(block(pod, "start.sh: |"))])
+            .env_clear();
         shell.env("PATH", format!("{}:/usr/bin:/bin", programs.display()));
         shell
             .env("HOSTNAME", format!("quorate-{pod}"))

@@ -1,0 +1,50 @@
+"""Tests the wallet against the real ledger."""
+
+from datetime import date, timedelta
+
+import pytest
+from wallet import Wallet
+
+
+@pytest.fixture
+def wallet(quorate_ledger):
+    quorate_ledger.advance(date(2100, 1, 15))
+    wallet = Wallet([quorate_ledger.url], quorate_ledger.token)
+    with wallet.client:
+        wallet.set_up()
+        wallet.open("bakery", "A customer")
+        wallet.open("mill", "A supplier")
+        wallet.top_up("top-up", "bakery", "100")
+        yield wallet
+
+
+def test_a_payment_is_booked_once_and_reversed_once(wallet):
+    assert [wallet.pay("order", "bakery", "mill", "12.50", "Flour") for _ in range(2)] == ["booked"] * 2
+    assert wallet.available("bakery") == "87.40"
+    assert [wallet.reverse("order") for _ in range(2)] == ["booked"] * 2
+    assert wallet.available("bakery") == "100.00"
+
+
+def test_a_payment_without_room_for_its_fee_moves_nothing(wallet):
+    assert wallet.pay("order", "bakery", "mill", "100", "Flour") == "exceeds_credits"
+    assert wallet.available("mill") == "0.00"
+
+
+def test_a_hold_expires_after_a_week(wallet, quorate_ledger):
+    wallet.hold("hotel", "bakery", "50", "Hotel")
+    quorate_ledger.advance(timedelta(days=6))
+    assert wallet.available("bakery") == "50.00"
+    quorate_ledger.advance(timedelta(days=1))
+    assert wallet.available("bakery") == "100.00"
+    assert wallet.capture("check-out", "hotel", "50") == "pending_transfer_expired"
+
+
+def test_a_statement_has_only_its_month(wallet, quorate_ledger):
+    quorate_ledger.advance(date(2100, 2, 1))
+    wallet.exchange("trip", "bakery", "10", "1630")
+    months = [
+        [(line["description"], line["balance"]) for line in wallet.statement("bakery", 2100, month)]
+        for month in (1, 2)
+    ]
+    assert months == [[("Top-up", "100.00")], [("Exchange", "90.00")]]
+    assert wallet.available("bakery", "JPY") == "1630"

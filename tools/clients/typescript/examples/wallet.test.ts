@@ -1,0 +1,54 @@
+// Tests the wallet against the real ledger.
+
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { testLedger } from "quorate/testing";
+import { Wallet } from "./wallet.js";
+
+async function setUp(context: TestContext) {
+  const ledger = await testLedger(context);
+  await ledger.advance(new Date("2100-01-15"));
+  const wallet = new Wallet([ledger.url], ledger.token);
+  await wallet.setUp();
+  await wallet.open("bakery", "A customer");
+  await wallet.open("mill", "A supplier");
+  await wallet.topUp("top-up", "bakery", "100");
+  return { ledger, wallet };
+}
+
+test("a payment is booked once and reversed once", async (context) => {
+  const { wallet } = await setUp(context);
+  const pay = () => wallet.pay("order", "bakery", "mill", "12.50", "Flour");
+  assert.deepEqual([await pay(), await pay(), await wallet.available("bakery")], ["booked", "booked", "87.40"]);
+  const reverse = () => wallet.reverse("order");
+  assert.deepEqual(
+    [await reverse(), await reverse(), await wallet.available("bakery")],
+    ["booked", "booked", "100.00"],
+  );
+});
+
+test("a payment without room for its fee moves nothing", async (context) => {
+  const { wallet } = await setUp(context);
+  assert.equal(await wallet.pay("order", "bakery", "mill", "100", "Flour"), "exceeds_credits");
+  assert.equal(await wallet.available("mill"), "0.00");
+});
+
+test("a hold expires after a week", async (context) => {
+  const { ledger, wallet } = await setUp(context);
+  await wallet.hold("hotel", "bakery", "50", "Hotel");
+  await ledger.advance("6d");
+  assert.equal(await wallet.available("bakery"), "50.00");
+  await ledger.advance("1d");
+  assert.equal(await wallet.available("bakery"), "100.00");
+  assert.equal(await wallet.capture("check-out", "hotel", "50"), "pending_transfer_expired");
+});
+
+test("a statement has only its month", async (context) => {
+  const { ledger, wallet } = await setUp(context);
+  await ledger.advance(new Date("2100-02-01"));
+  await wallet.exchange("trip", "bakery", "10", "1630");
+  const lines = async (month: number) =>
+    (await wallet.statement("bakery", 2100, month)).map((line) => `${line.description} ${line.balance}`);
+  assert.deepEqual([await lines(1), await lines(2)], [["Top-up 100.00"], ["Exchange 90.00"]]);
+  assert.equal(await wallet.available("bakery", "JPY"), "1630");
+});

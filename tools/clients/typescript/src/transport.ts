@@ -1,0 +1,233 @@
+// Sends a request to one node after the other, until it has an outcome.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { encode, refuseLoss } from "./values.js";
+
+/** The time for which the first attempt waits. It doubles whenever all nodes were silent. */
+export const FIRST_WAIT_MS = 5_000;
+export const PAUSE_MAX_MS = 1_000;
+/** Each call needs a connection, and a node shares 1,024 among all its clients. */
+const CALLS_MAX = 64;
+
+/** A call has no result. */
+export class QuorateError extends Error {
+  override name = this.constructor.name;
+}
+
+/** The API has refused the request, and nothing has changed. */
+export class Refused extends QuorateError {
+  constructor(
+    readonly status: number,
+    /** The kind of error, such as `not-found`, or null if a proxy has answered. */
+    readonly kind: string | null,
+    readonly detail: string,
+  ) {
+    super(`${status}: ${detail}`);
+  }
+}
+
+/** No node has served the request in time, and nothing has changed. */
+export class Unavailable extends QuorateError {}
+
+/** The write may have happened, or may still happen. Repeat it with the same ids. */
+export class OutcomeUnknown extends QuorateError {}
+
+export interface Options {
+  /** A function is called for every attempt. */
+  token?: string | (() => string | Promise<string>);
+  /** The default of the parameter `amounts`. */
+  amounts?: "decimal";
+  /** The default of the parameter `times`. */
+  times?: "iso";
+  /** The time for all attempts of a call. The default is a minute. */
+  timeoutMs?: number;
+  /** Replaces the global `fetch`, for example by one that has a client certificate. */
+  fetch?: typeof fetch;
+}
+
+export interface Route {
+  method: string;
+  path: string;
+  writes: boolean;
+  /** Whether the route takes the parameters `amounts` and `times`. */
+  presents: boolean;
+}
+
+interface Reply {
+  value: unknown;
+  cursor: string | null;
+  /** Whether an earlier attempt may have been executed. */
+  isRepetition: boolean;
+}
+
+export async function refusal(response: Response): Promise<Refused> {
+  const text = await response.text();
+  try {
+    const { type, detail } = JSON.parse(text) as { type: string; detail: string };
+    if (type.startsWith("/problems/")) return new Refused(response.status, type.slice("/problems/".length), detail);
+  } catch {
+    // The answer is a proxy's own.
+  }
+  return new Refused(response.status, null, text.slice(0, 200));
+}
+
+/** Returns whether TLS is set up wrongly. */
+function isOfHandshake(error: Error): boolean {
+  return /CERT|LEAF_SIGNATURE|UNKNOWN_CA|WRONG_VERSION|PACKET_LENGTH/.test(
+    String((error.cause as { code?: string } | undefined)?.code),
+  );
+}
+
+function mayHaveEffect(error: Error): boolean {
+  if (isOfHandshake(error)) return false;
+  if (error instanceof Refused) {
+    // A proxy may give any server error after it has passed the request on.
+    return error.kind
+      ? error.kind === "outcome-unknown"
+      : error.status === 408 || error.status < 300 || error.status >= 500;
+  }
+  const { code, syscall } = (error.cause ?? {}) as { code?: string; syscall?: string };
+  return !/^(connect|getaddrinfo) |ECONNREFUSED|CONNECT_TIMEOUT/.test(`${syscall} ${code}`);
+}
+
+/** Fails if the token has not come by the deadline. */
+function before<T>(deadline: number, headers: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(
+      () => reject(new Unavailable("the function for the token has not returned in time")),
+      Math.max(1, deadline - performance.now()),
+    );
+    void headers.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
+}
+
+export class Transport {
+  readonly #nodes: string[];
+  readonly #options: Options & { timeoutMs: number };
+  #current = 0;
+  #calls = 0;
+  readonly #waiting = new Set<() => void>();
+
+  /** The nodes are addresses such as `https://db1:8400`. */
+  constructor(nodes: string | readonly string[], options: Options = {}) {
+    this.#nodes = (typeof nodes === "string" ? nodes.split(",") : nodes).map((node) => node.trim().replace(/\/$/, ""));
+    if (this.#nodes.some((node) => node.includes("@")))
+      throw new TypeError("an address has a user; give a token instead");
+    if (!this.#nodes.length || !this.#nodes.every((node) => /^https?:\/\//.test(node) && URL.canParse(node))) {
+      throw new TypeError(`the nodes are ${JSON.stringify(nodes)}; give addresses such as http://127.0.0.1:8400`);
+    }
+    this.#options = { ...options, timeoutMs: Number(options.timeoutMs ?? 60_000) };
+    if (!(this.#options.timeoutMs > 0 && this.#options.timeoutMs <= 86_400_000)) {
+      throw new RangeError(`timeoutMs is ${options.timeoutMs}; give a time above 0, and at most a day`);
+    }
+  }
+
+  async #headers(): Promise<Record<string, string>> {
+    const [given, headers] = [this.#options.token, { "content-type": "application/json" }];
+    if (given === undefined || given === null) return headers;
+    const token = (typeof given === "string" ? given : await given()).trim();
+    if (!/^[!-~]+$/.test(token))
+      throw new TypeError("the token is empty, or has a space or a character that no token has");
+    return { ...headers, authorization: `Bearer ${token}` };
+  }
+
+  #params(route: Route, query: object): URLSearchParams {
+    const [{ amounts, times }, params] = [this.#options, new URLSearchParams()];
+    for (const [name, value] of Object.entries({ ...(route.presents && { amounts, times }), ...query })) {
+      if (value !== undefined && value !== null) params.set(name, String(encode(value, name)));
+    }
+    return params;
+  }
+
+  protected async send(
+    route: Route,
+    variable: unknown,
+    query: object,
+    content?: unknown,
+    stop?: AbortSignal,
+  ): Promise<Reply> {
+    const [id, params] = [String(encode(variable, "the id")), this.#params(route, query)];
+    if (["", ".", ".."].includes(id)) throw new TypeError(`"${id}" is no id; a name begins with @`);
+    const target = `${route.path.replace("{}", encodeURIComponent(id))}?${params.toString()}`;
+    const body = JSON.stringify(encode(content, "the body"), refuseLoss);
+
+    const longPoll = Number(params.get("wait_ms"));
+    const repeat = () => this.#repeat(route, target, body, longPoll, stop);
+    return longPoll ? repeat() : this.#inTurn(repeat);
+  }
+
+  /** Runs a call once fewer than the limit are running. Its wait for that has a timeout of its own. */
+  async #inTurn(call: () => Promise<Reply>): Promise<Reply> {
+    const deadline = performance.now() + this.#options.timeoutMs;
+    if (++this.#calls > CALLS_MAX) await new Promise<void>((resolve) => this.#waiting.add(resolve));
+    try {
+      if (performance.now() > deadline)
+        throw new Unavailable("the call has waited too long behind this client's other calls");
+      return await call();
+    } finally {
+      const [next] = this.#waiting;
+      this.#calls--;
+      if (this.#waiting.delete(next)) next();
+    }
+  }
+
+  async #repeat(
+    route: Route,
+    target: string,
+    body: string | undefined,
+    longPoll: number,
+    stop?: AbortSignal,
+  ): Promise<Reply> {
+    const { timeoutMs, fetch = globalThis.fetch } = this.#options;
+    const count = this.#nodes.length;
+    const deadline = performance.now() + timeoutMs + longPoll;
+    let [node, wait, isUnknown] = [this.#current, Math.min(FIRST_WAIT_MS, timeoutMs / count), false];
+    try {
+      for (let attempts = 1, badHandshakes = 0; ; attempts++) {
+        const [headers, attempt] = [await before(deadline, this.#headers()), new AbortController()];
+        stop?.throwIfAborted();
+        const abort = () => attempt.abort(new Error("it is silent"));
+        const timer = setTimeout(abort, Math.max(1, Math.min(wait + longPoll, deadline - performance.now())));
+        stop?.addEventListener("abort", abort);
+        let failure: Error;
+        try {
+          const response = await fetch(this.#nodes[node] + target, {
+            method: route.method,
+            headers,
+            body,
+            signal: attempt.signal,
+            redirect: "manual",
+          });
+          if (response.status === 200)
+            return {
+              value: await response.json(),
+              cursor: response.headers.get("next-cursor"),
+              isRepetition: isUnknown,
+            };
+          failure = await refusal(response);
+        } catch (error) {
+          failure = error as Error;
+        } finally {
+          clearTimeout(timer);
+          stop?.removeEventListener("abort", abort);
+        }
+        isUnknown ||= route.writes && mayHaveEffect(failure);
+        if (failure instanceof Refused && failure.status < 500 && ![408, 429].includes(failure.status)) throw failure;
+        const cause = `${this.#nodes[node]}: ${(failure.cause as Error | undefined)?.message || failure.message}`;
+        this.#current = node = (node + 1) % count;
+        if (attempt.signal.aborted) wait *= 2 ** (1 / count);
+        const pause =
+          attempts % count ? 0 : (0.5 + Math.random() / 2) * Math.min(PAUSE_MAX_MS, (50 * attempts) / count);
+        badHandshakes += Number(isOfHandshake(failure));
+        if (performance.now() + pause >= deadline || (attempts === count && badHandshakes === count))
+          throw new Unavailable(`no node has served the request; the last was ${cause}`, { cause: failure });
+        await sleep(pause);
+      }
+    } catch (cause) {
+      if (!isUnknown) throw cause;
+      throw new OutcomeUnknown(`the write may have happened, so repeat it with the same ids (${String(cause)})`, {
+        cause,
+      });
+    }
+  }
+}

@@ -1,0 +1,102 @@
+// Tests the installed client, with proxies that fail in front of a test ledger.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { Client, newId, OutcomeUnknown, Refused, Unavailable } from "quorate";
+import { testLedger } from "quorate/testing";
+
+const transfer = (more) => ({
+  id: newId(),
+  debit_account_id: 1n,
+  credit_account_id: 2n,
+  ledger: 1,
+  code: 1,
+  amount: 1n,
+  ...more,
+});
+
+async function setUp(context) {
+  const ledger = await testLedger(context);
+  await ledger.client.createAccounts([1n, 2n].map((id) => ({ id, ledger: 1, code: 1 })));
+  return ledger;
+}
+
+/** Passes each write to the node, if there is one. Then it answers with a status, hangs up, or stays silent. */
+async function proxy(context, answer, node) {
+  const server = createServer(async (request, response) => {
+    const body = await text(request);
+    if (node)
+      await fetch(node + request.url, { method: "POST", body, headers: { "content-type": "application/json" } });
+    if (answer === "hang-up") response.destroy();
+    else if (answer !== "silence") response.writeHead(answer).end();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close().closeAllConnections());
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+for (const answer of ["hang-up", "silence", 502, 503, 504]) {
+  test(`after ${answer}, a chain is booked once`, async (context) => {
+    const { client, url } = await setUp(context);
+    const events = [{ flags: ["linked"] }, {}].map(transfer);
+    const results = await new Client([await proxy(context, answer, url), url]).createTransfers(events);
+    assert.equal(results[0].status, "exists");
+    assert.equal((await client.getAccount(2n)).credits_posted, "2");
+  });
+}
+
+test("a refusal does not hide an unknown outcome, and a closed port causes none", async (context) => {
+  const nodes = [await proxy(context, 502), await proxy(context, 401)];
+  await assert.rejects(new Client(nodes).createTransfers([transfer()]), OutcomeUnknown);
+  await assert.rejects(new Client(nodes).lookupAccounts([1n]), Refused);
+  const ledger = await testLedger(context);
+  await ledger.close();
+  await assert.rejects(new Client([ledger.url, nodes[1]]).createTransfers([transfer()]), Refused);
+  await assert.rejects(new Client(ledger.url, { timeoutMs: 200 }).getAccount(1n), Unavailable);
+  await assert.rejects(
+    new Client(nodes, { timeoutMs: 200, token: () => new Promise(() => {}) }).getAccount(1n),
+    Unavailable,
+  );
+});
+
+test("a write without an id reports its unanswered attempt", async (context) => {
+  const nodes = [await proxy(context, 502), (await setUp(context)).url];
+  await assert.rejects(new Client(nodes).eraseAttachment(1n), OutcomeUnknown);
+});
+
+test("amounts are exact and floats are refused", async (context) => {
+  const { client } = await setUp(context);
+  await client.createTransfers([transfer({ amount: 2n ** 100n + 1n, metadata: { amount: 1.5 } })]);
+  for (const float of [{ amount: 1 }, { id: 2 ** 53 }])
+    await assert.rejects(client.createTransfers([transfer(float)]), TypeError);
+  assert.equal(BigInt((await client.getAccount(2n)).credits_posted), 2n ** 100n + 1n);
+});
+
+test("ids rise, and lists and the stream have every row once", async (context) => {
+  const [{ client }, stop] = [await setUp(context), new AbortController()];
+  const stream = await client.follow({ after: "now", limit: 7 }, stop.signal);
+  const [events, listed, stated, seen] = [Array.from({ length: 25 }, transfer), [], [], []];
+  assert(events.slice(1).every((one, before) => one.id > events[before].id));
+  await client.createTransfers(events);
+  for await (const one of client.listTransfers({ limit: 7, reversed: true })) listed.unshift(one);
+  for await (const page of client.getStatementPages(1n, { limit: 7 })) stated.push(...page.lines);
+  for await (const page of stream) {
+    if (seen.push(...page.changes.map((change) => change.transfer)) >= events.length) setImmediate(() => stop.abort());
+  }
+  const ids = (rows) => rows.map((one) => BigInt(one.id));
+  for (const rows of [listed, stated, seen]) assert.deepEqual(ids(rows), ids(events));
+});
+
+test("a burst of calls takes few connections", async (context) => {
+  let [running, most] = [0, 0];
+  const counting = (...request) => {
+    most = Math.max(most, ++running);
+    return fetch(...request).finally(() => running--);
+  };
+  const client = new Client((await setUp(context)).url, { fetch: counting });
+  await Promise.all(Array.from({ length: 200 }, () => client.createTransfers([transfer()])));
+  assert.deepEqual([most, (await client.getAccount(2n)).credits_posted], [64, "200"]);
+});

@@ -1,0 +1,39 @@
+{{- $labels := merge (include "quorate.labels" . | fromYaml) .Values.monitoring.labels | toJson }}
+{{- if .Values.monitoring.prometheus }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ $labels }}
+spec:
+  selector:
+    matchLabels: {{- include "quorate.selector" . | nindent 6 }}
+  podMetricsEndpoints:
+    - port: admin
+      path: /metrics
+      interval: 15s
+      authorization:
+        credentials: { name: {{ quote .Values.secrets.admin }}, key: token }
+      # The alerts and the dashboard expect these labels.
+      relabelings:
+        - { targetLabel: job, replacement: quorate }
+        - { targetLabel: cluster, replacement: {{ include "quorate.cluster" . | quote }} }
+        - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ $labels }}
+spec: {{- .Files.Get "files/quorate.rules.yml" | nindent 2 }}
+{{- end }}
+{{- if .Values.monitoring.grafana }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-dashboard
+  labels: {{- include "quorate.labels" . | nindent 4 }}
+    grafana_dashboard: "1"
+data: {{- (.Files.Glob "files/quorate.json").AsConfig | nindent 2 }}
+{{- end }}

@@ -1,0 +1,44 @@
+{{- if and .Values.founding (gt (int .Values.replicas) 15) }}
+  {{- fail "at most 15 replicas can found a cluster; add the others later" }}
+{{- end }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
+  {{- fail "the release's name must begin with a letter, and have at most 52 letters, digits and hyphens" }}
+{{- end }}
+{{- $addresses := list }}
+{{- $founders := list }}
+{{- range $pod, $node := include "quorate.nodes" . | splitList " " | compact }}
+  {{- $addresses = printf "%s-%d.%s:4000" $.Release.Name $pod $.Release.Name | append $addresses }}
+  {{- $founders = printf "%s=%s" $node (last $addresses) | append $founders }}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{- include "quorate.labels" . | nindent 4 }}
+data:
+  # The script is not in the pod's template, so that a change of `founding` restarts no pod.
+  start.sh: |
+    nodes=({{ include "quorate.nodes" . }})
+    node=${nodes[${HOSTNAME##*-}]}
+    data=/var/lib/quorate/node
+    # This file has flags that hold until the node has been ready once.
+    flags=/var/lib/quorate/flags
+    {{- if .Values.secrets.nodeTls }}
+    # All pods share one settings file, which names this link.
+    ln -sfn /run/quorate/node-$node /tmp/tls
+    {{- end }}
+    format() { quorate format --data-dir $data --cluster {{ include "quorate.cluster" . }} --node $node "$@"; }
+    if [ ! -e $data/quorate.toml ]; then
+      # Without this flag, most nodes on new volumes could begin an empty ledger even after they have joined.
+      echo --lost-disk >$flags
+      sync $flags ${flags%/*}
+      format --join {{ join "," $addresses }} --address $HOSTNAME.{{ .Release.Name }}:4000 {{- if .Values.secrets.nodeTls }} --tls /tmp/tls{{ end }} ||
+        {{- if .Values.founding }}
+        { rm $flags && format --nodes {{ join "," $founders }} --groups {{ int .Values.groups }} --cores {{ .Values.cores }}; } ||
+        {{- end }}
+        exit
+    fi
+    [ -e $flags ] || exec quorate start
+    is_ready() (exec 3<>/dev/tcp/0.0.0.0/9640 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3 && grep -q '200 OK' <&3)
+    while sleep 1 && kill -0 $$; do if is_ready; then exec rm $flags; fi; done 2>/dev/null &
+    exec quorate start $(cat $flags)
