@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 
 import httpx
-from cluster import PATIENCE_SECONDS, Cluster, running
+from cluster import TIMEOUT_SECONDS, Cluster, running
 from proxy import check_the_proxy
 from quorate_client import Client
 from quorate_client.api.ledger import (
@@ -62,7 +62,7 @@ class Payer:
 
     def pay(self, id: int) -> TransferResult:
         transfer = NewTransfer(id=id, debit_account_id=1, credit_account_id=2, amount=1, ledger=1, code=1)
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             try:
                 results = create_transfers.sync(client=self.client, body=[transfer])
@@ -101,7 +101,7 @@ def check_a_generated_client() -> None:
 
         with ThreadPoolExecutor(PAYERS) as pool:
             counts = pool.map(pay_all, range(PAYERS))
-            assert are_busy.wait(PATIENCE_SECONDS)
+            assert are_busy.wait(TIMEOUT_SECONDS)
             cluster.kill(leader)
             set_limit(4, total + 2)
             past = get_balance.sync("2", client=other.client, timestamp=first.timestamp)

@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 
 QUORATE = os.environ["QUORATE"]
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 # The accounts among which `transfers.lua` pays. Account n is in the ledger 1 + n % ledgers.
 ACCOUNTS = range(1, 1001)
 
@@ -48,18 +48,18 @@ class Cluster:
         self.urls = [f"http://{address}" for address in ports[nodes:]]
         self.contact = ["--cluster=7", f"--addresses={','.join(self.addresses)}"]
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        self.http = httpx.Client(base_url=self.urls[0], timeout=PATIENCE_SECONDS, trust_env=False)
+        self.http = httpx.Client(base_url=self.urls[0], timeout=TIMEOUT_SECONDS, trust_env=False)
         members = ",".join(f"{node + 1}={address}" for node, address in enumerate(self.addresses))
         for node in range(nodes):
-            place = [f"--data-dir={folder}/{node}", f"--node={node + 1}", f"--nodes={members}"]
-            quorate("format", "--cluster=7", f"--groups={groups}", *place)
+            identity = [f"--data-dir={folder}/{node}", f"--node={node + 1}", f"--nodes={members}"]
+            quorate("format", "--cluster=7", f"--groups={groups}", *identity)
 
     def start(self, node: int) -> None:
         """Starts a node, and waits until its API answers."""
         flags = [f"--data-dir={self.folder}/{node}", f"--http={self.urls[node].removeprefix('http://')}"]
         command = [QUORATE, "start", "--admin=none", "--log=error", *flags, *self.flags]
         self.processes[node] = subprocess.Popen(command)
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             try:
                 self.http.get(f"{self.urls[node]}/openapi.json").raise_for_status()

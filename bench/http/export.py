@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 import duckdb
-from cluster import ACCOUNTS, PATIENCE_SECONDS, Cluster, quorate, running
+from cluster import ACCOUNTS, TIMEOUT_SECONDS, Cluster, quorate, running
 
 GROUPS = 2
 BALANCES = ["debits_posted", "credits_posted", "debits_pending", "credits_pending"]
@@ -30,7 +30,7 @@ def reserve(cluster: Cluster) -> None:
     events.append({"id": 5, "pending_id": 1, "amount": 70, "flags": ["post_pending_transfer"]})
     events.append({"id": 6, "pending_id": 2, "amount": 0, "flags": ["void_pending_transfer"]})
     cluster.create("/v1/transfers", events)
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while cluster.get("/v1/accounts/2")["debits_pending"] != "400":
         assert time.monotonic() < deadline, "the transfer does not expire"
         time.sleep(0.1)
@@ -58,7 +58,7 @@ def export(cluster: Cluster, name: str, source: list[str]) -> None:
     wrote = quorate("export", "--to", lake, *source).split(" to ")[0]
     seconds, size = time.monotonic() - began, sum(path.stat().st_size for path in lake.rglob("*.parquet"))
     # The backup is a few seconds behind the node.
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while wrong := differences(cluster, lake):
         assert name == "store" and time.monotonic() < deadline, f"{wrong} balances differ"
         quorate("export", "--to", lake, *source)

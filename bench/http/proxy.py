@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
-from cluster import PATIENCE_SECONDS, Cluster, free_addresses, running
+from cluster import TIMEOUT_SECONDS, Cluster, free_addresses, running
 
 MANUAL = Path(__file__).parents[2] / "docs" / "http.md"
 EVENTS = {"accept": "text/event-stream"}
@@ -36,7 +36,7 @@ def nginx(cluster: Cluster) -> Iterator[httpx.Client]:
     process = subprocess.Popen(["nginx", "-c", folder / "nginx.conf", "-e", folder / "nginx.log"])
     try:
         transport = httpx.HTTPTransport(retries=8)
-        yield httpx.Client(base_url=f"http://{own}", timeout=PATIENCE_SECONDS, transport=transport)
+        yield httpx.Client(base_url=f"http://{own}", timeout=TIMEOUT_SECONDS, transport=transport)
     finally:
         process.kill()
         process.wait()

@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 import jwt
-from cluster import PATIENCE_SECONDS, Cluster, quorate, running
+from cluster import TIMEOUT_SECONDS, Cluster, quorate, running
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from proxy import EVENTS, nginx, payments
 
@@ -49,7 +49,7 @@ def bearer(key: Any = RSA, algorithm: str = "RS256", **changes: object) -> dict[
 
 
 def until_every_node(cluster: Cluster, status: int, headers: dict[str, str]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while {cluster.http.get(f"{url}/v1/accounts", headers=headers).status_code for url in cluster.urls} != {
         status
     }:

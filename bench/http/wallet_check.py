@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import wallet as example
-from cluster import PATIENCE_SECONDS, QUORATE, Cluster, quorate, running
+from cluster import TIMEOUT_SECONDS, QUORATE, Cluster, quorate, running
 from wallet import Wallet
 
 CUSTOMERS = [f"Café <{number}>/ü" for number in range(12)]
@@ -61,7 +61,7 @@ def restore_on_one_node(cluster: Cluster) -> None:
     newest = int(cluster.get("/v1/transfers?reversed=true&limit=1")[0]["timestamp"])
     command, deadline = (
         [QUORATE, "status", "--output=json", *cluster.contact],
-        time.monotonic() + PATIENCE_SECONDS,
+        time.monotonic() + TIMEOUT_SECONDS,
     )
     while True:
         status = json.loads(subprocess.run(command, check=False, stdout=subprocess.PIPE).stdout)
@@ -72,8 +72,8 @@ def restore_on_one_node(cluster: Cluster) -> None:
     for node in list(cluster.processes):
         cluster.kill(node)
         shutil.rmtree(cluster.folder / str(node))
-    place = [f"--data-dir={cluster.folder}/0", "--node=1", f"--nodes=1={cluster.addresses[0]}"]
-    quorate("restore", f"--from=file://{cluster.folder}/store", "--cluster=8", *place)
+    identity = [f"--data-dir={cluster.folder}/0", "--node=1", f"--nodes=1={cluster.addresses[0]}"]
+    quorate("restore", f"--from=file://{cluster.folder}/store", "--cluster=8", *identity)
     cluster.flags = []
     cluster.start(0)
 
@@ -86,7 +86,7 @@ def check_the_wallet() -> None:
         wallet.open("mill", "A supplier")
         with ThreadPoolExecutor(4) as pool:
             served = pool.map(lambda name: serve(cluster.urls, name, is_busy), CUSTOMERS)
-            is_busy.wait(PATIENCE_SECONDS)
+            is_busy.wait(TIMEOUT_SECONDS)
             cluster.kill(leader)
             cluster.start(leader)
             list(served)

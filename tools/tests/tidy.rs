@@ -14,6 +14,7 @@ mod levels;
 mod links;
 mod names;
 mod reads;
+mod signatures;
 mod sizes;
 mod tokens;
 mod tree;
@@ -70,6 +71,11 @@ fn no_name_is_a_catch_all() {
 #[test]
 fn long_files_and_functions_are_listed_with_a_reason() {
     assert_tidy(&sizes::check(&Tree::read(), &exceptions()));
+}
+
+#[test]
+fn parameters_have_names_and_the_central_types_have_few_methods() {
+    assert_tidy(&signatures::check(&Tree::read()));
 }
 
 #[test]

@@ -180,13 +180,13 @@ impl Feed {
         Ok(None)
     }
 
-    fn write(&self, out: &mut Vec<u8>, (group, event): &(GroupId, Event)) -> Result<(), Problem> {
+    fn write(&self, out: &mut Vec<u8>, group: GroupId, event: &Event) -> Result<(), Problem> {
         let start = out.len();
-        encode::change(out, *group, event, None);
+        encode::change(out, group, event, None);
         if !self.options.is_plain() {
             let mut value: serde_json::Value =
                 serde_json::from_slice(&out.split_off(start)).map_err(unavailable)?;
-            if let Some(stored) = self.stream.details(*group, event) {
+            if let Some(stored) = self.stream.details(group, event) {
                 crate::details::add_stored(
                     &mut value[if event.account().is_some() {
                         "account"
@@ -220,9 +220,9 @@ fn page(
     let mut until = SystemClock.now().plus(SEARCH_NS);
     while count < limit {
         match feed.next(client, until.0)? {
-            Some(event) => {
+            Some((group, event)) => {
                 text.extend((count > 0).then_some(b','));
-                feed.write(&mut text, &event)?;
+                feed.write(&mut text, group, &event)?;
                 count += 1;
             }
             None if count == 0 && may_wait() => {
@@ -284,10 +284,10 @@ fn follow(
 fn next_chunk(client: &mut Client, feed: &mut Feed) -> Result<Vec<u8>, Problem> {
     let (mut chunk, until) = (Vec::new(), SystemClock.now().plus(SEARCH_NS));
     while chunk.len() < CHUNK_BYTES
-        && let Some(event) = feed.next(client, until.0)?
+        && let Some((group, event)) = feed.next(client, until.0)?
     {
         _ = write!(chunk, "id: {}\ndata: ", feed.stream.position());
-        feed.write(&mut chunk, &event)?;
+        feed.write(&mut chunk, group, &event)?;
         chunk.extend_from_slice(b"\n\n");
     }
     Ok(chunk)

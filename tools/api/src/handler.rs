@@ -150,7 +150,7 @@ impl Handler {
             deadline: Instant::now() + request_timeout,
         };
         timing.route = Some(route);
-        let list = match &route.form {
+        let (list, details) = match &route.form {
             Form::Write(element, _) | Form::Lookup(element, _) => {
                 let budget = if route.writes() {
                     &self.writes
@@ -172,7 +172,7 @@ impl Handler {
             _ => (Vec::new(), Vec::new()),
         };
         timing.has_body();
-        self.execute(caller, request, admitted, list).await
+        self.execute(caller, request, admitted, list, details).await
     }
 
     /// Answers an admitted request, whose body had this list of events or keys.
@@ -181,7 +181,8 @@ impl Handler {
         caller: &Caller,
         request: &Parts,
         mut admitted: Admitted,
-        (list, details): (Vec<u8>, Vec<Details>),
+        list: Vec<u8>,
+        details: Vec<Details>,
     ) -> Result<Response, Problem> {
         let (route, holder) = (admitted.route, admitted.holder);
         let request_timeout = timeout_of(&admitted.parameters.options);

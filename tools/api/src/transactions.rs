@@ -189,7 +189,8 @@ fn view(records: &mut [u8]) -> &mut [Transfer] {
 
 impl Exchange {
     pub(crate) async fn create_transaction(&self, body: &[u8]) -> Result<Value, Problem> {
-        let chain = self.prepare(parse(body)?).await?;
+        let (id, head, legs) = parse(body)?;
+        let chain = self.prepare(id, head, legs).await?;
         let conflict = match self.book_and_show(&chain).await {
             Err(problem) if *problem.kind == CONFLICT => problem,
             outcome => return outcome,
@@ -217,10 +218,10 @@ impl Exchange {
         if let Some(Some(stored)) = self.reader.transfer_details(&first).await?.pop() {
             head.attachment.name = Attachment::decode(&stored.attachment).name;
         }
-        self.prepare((id, head, legs)).await
+        self.prepare(id, head, legs).await
     }
 
-    async fn prepare(&self, (id, head, mut legs): (u128, Given, Parsed)) -> Result<Chain, Problem> {
+    async fn prepare(&self, id: u128, head: Given, mut legs: Parsed) -> Result<Chain, Problem> {
         let conditions = extras::details(&NEW_LEG, &mut legs).map_err(in_legs)?;
         self.complete(&mut legs.records).await?;
         let scales = self

@@ -106,7 +106,7 @@ impl<'ast> Visit<'ast> for Measure {
     }
 }
 
-fn type_name(ty: &syn::Type) -> String {
+pub(super) fn type_name(ty: &syn::Type) -> String {
     match ty {
         syn::Type::Path(path) => path
             .path

@@ -32,7 +32,7 @@ fn sums(sums: Posted) -> Value {
     json!({ "debit": sums.debits.to_string(), "credit": sums.credits.to_string() })
 }
 
-fn trial_line(((code, account), posted): ((u16, Option<u128>), Posted)) -> Value {
+fn trial_line(code: u16, account: Option<u128>, posted: Posted) -> Value {
     let mut line = sums(posted);
     line["code"] = code.into();
     if let Some(id) = account {
@@ -222,7 +222,10 @@ impl Exchange {
         let mut report = sums(total);
         (report["ledger"], report["timestamp"]) =
             (options.ledger.get().into(), time.to_string().into());
-        report["lines"] = lines.into_iter().map(trial_line).collect();
+        report["lines"] = lines
+            .into_iter()
+            .map(|((code, account), posted)| trial_line(code, account, posted))
+            .collect();
         Ok(report)
     }
 }

@@ -179,7 +179,7 @@ pub(super) fn of_attachment(one: Attachment) -> [Cell; 3] {
     .map(|text| text.map_or(Cell::Empty, Cell::Text))
 }
 
-pub(super) fn of_transfer((stored, attachment): (StoredDetails, Attachment)) -> [Cell; 6] {
+pub(super) fn of_transfer(stored: &StoredDetails, attachment: Attachment) -> [Cell; 6] {
     let [name, description, metadata] = of_attachment(attachment);
     let state = stored
         .hold

@@ -121,7 +121,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
                 ledger
                     .read(async |client| describe(client, page).await)?
                     .into_iter()
-                    .map(details::of_transfer),
+                    .map(|(stored, attachment)| details::of_transfer(&stored, attachment)),
             );
         }
         if statement.table.len() > ROWS_MAX {

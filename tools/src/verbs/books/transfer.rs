@@ -471,7 +471,9 @@ fn list(
         let described = ledger.read(async |client| api::books::describe(client, found).await)?;
         table.add_columns(
             details::OF_TRANSFER,
-            described.into_iter().map(details::of_transfer),
+            described
+                .into_iter()
+                .map(|(stored, attachment)| details::of_transfer(&stored, attachment)),
         );
     }
     showing.scaling.apply(ledger, &mut table, 0)?;
