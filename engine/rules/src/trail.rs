@@ -190,6 +190,12 @@ pub enum Subject {
     /// The post of a transfer that a rule has held for release.
     #[doc(hidden)]
     Release,
+    /// The replacement or the erasure of an account's attachment.
+    #[doc(hidden)]
+    Attachment,
+    /// The definition of a ledger's name, currency and scale.
+    #[doc(hidden)]
+    Definition,
 }
 
 /// The explanation of a refusal.

@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use engine::changes::Source;
 use engine::{CreateAccountStatus, CreateTransferStatus, GroupId};
 use ledger::instruction::operation::GET_REFUSALS;
-use ledger::status::AmendmentStatus;
+use ledger::status::{AmendmentStatus, PutStatus};
 use rules::facts::Facts;
 use rules::judge::Cause;
 use rules::policy::Rule;
@@ -163,6 +163,7 @@ fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
     let of_transfer =
         CreateTransferStatus::from_number(refusal.status).map(CreateTransferStatus::name);
     let of_change = AmendmentStatus::from_number(refusal.status).map(AmendmentStatus::name);
+    let of_details = PutStatus::from_number(refusal.status).map(PutStatus::name);
     match refusal.subject {
         Subject::Transfer => ("transfer", of_transfer),
         Subject::Resolution => ("post or void", of_transfer),
@@ -171,6 +172,8 @@ fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
             "account",
             CreateAccountStatus::from_number(refusal.status).map(CreateAccountStatus::name),
         ),
+        Subject::Attachment => ("attachment of account", of_details),
+        Subject::Definition => ("definition of ledger", of_details),
         Subject::CreditLimit => ("credit limit", of_change),
         Subject::Mark => ("mark", of_change),
         Subject::Unmark => ("removal of a mark", of_change),

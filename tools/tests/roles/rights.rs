@@ -1,6 +1,7 @@
 //! Sends every operation of the ledger's table with a certificate whose rights exclude two ledgers,
 //! through a core, through the gateway behind the proxy, and through the HTTP API.
 
+use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use engine::{Account, AccountFlags, Client, GroupId, Holder, Transfer, TransferFlags};
@@ -18,10 +19,12 @@ use ledger::pieces;
 use ledger::transaction::Reserve;
 use net::tls::name::Label;
 use rules::trail::Subject;
+use serde_json::json;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::caller::{Caller, batch};
+use crate::http::client::{Http, JSON};
 use crate::processes::results_of;
 use crate::rules::Office;
 
@@ -358,11 +361,7 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
         .0
         .replace("96", "25")
         .replace("text", &SECRET.to_string());
-    wide.request(
-        "POST /v1/transactions",
-        crate::http::client::JSON,
-        &transaction,
-    );
+    wide.request("POST /v1/transactions", JSON, &transaction);
     let description = wide.get("/openapi.json");
     for (path, methods) in description["paths"].as_object().expect("a table") {
         let filled = path
@@ -374,10 +373,7 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
             .replace("{group}", "0");
         for method in methods.as_object().expect("a table").keys() {
             let (body, has_rows) = body_of(method, path);
-            let (line, json) = (
-                format!("{} {filled}", method.to_uppercase()),
-                crate::http::client::JSON,
-            );
+            let (line, json) = (format!("{} {filled}", method.to_uppercase()), JSON);
             let (status, reply) = narrow.request(&line, json, body);
             assert!(
                 !reply.to_string().contains(&SECRET.to_string()) && status < 500,
@@ -402,6 +398,43 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
     assert!(wide.get("/v1/transactions/25")["reversed_by"].is_null());
     assert_eq!(wide.request("GET /v1/transfers/96", "", "").0, 404);
     assert_eq!(narrow.get("/v1/transfers/40")["amount"], "7");
+    for (id, event) in [
+        (96, "transfer"),
+        (2, "definition of ledger"),
+        (20, "attachment of account"),
+    ] {
+        assert_contains!(
+            bank.run_as("auditor-a", &format!("rules why {id} --output json")),
+            event
+        );
+    }
+    check_repetitions_without_the_right(&mut wide, &mut narrow);
+}
+
+/// Checks that such a repetition neither tells a right description from a wrong one, nor has an unknown outcome.
+fn check_repetitions_without_the_right<S: Read + Write>(wide: &mut Http<S>, narrow: &mut Http<S>) {
+    let transfer = json!({ "id": 95, "debit_account_id": 20, "credit_account_id": 21, "amount": 0, "ledger": 2, "code": 1 });
+    let account = json!({ "id": 95, "ledger": 2, "code": 1 });
+    for (path, event) in [("/v1/transfers", transfer), ("/v1/accounts", account)] {
+        let described = |text: &str| {
+            let mut event = event.clone();
+            event["description"] = text.into();
+            json!([event])
+        };
+        assert_eq!(wide.write(path, &described("right")), ["created"]);
+        assert_eq!(
+            wide.write(path, &described("wrong")),
+            ["exists_with_different_attachment"]
+        );
+        assert_eq!(narrow.write(path, &described("right")), ["exists"]);
+        assert_eq!(narrow.write(path, &described("wrong")), ["exists"]);
+    }
+    let legs =
+        json!([{ "debit_account_id": 20, "credit_account_id": 404, "amount": 1, "ledger": 2 }]);
+    let refused = json!({ "id": 94, "legs": legs });
+    assert_eq!(wide.post("/v1/transactions", &refused)["status"], "refused");
+    let (status, reply) = narrow.request("POST /v1/transactions", JSON, &refused.to_string());
+    assert_eq!(status, 403, "{reply}");
 }
 
 /// Acts as [`body`] for a route of the API.

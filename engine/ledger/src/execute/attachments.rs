@@ -1,15 +1,16 @@
 //! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers and writes notes.
 
+use rules::facts::Facts;
 use rules::rights::Right;
 use rules::trail;
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::IntoBytes;
 
 use crate::chapter::event_row::EventRow;
-use crate::execute::enforcement::account_facts;
+use crate::execute::enforcement::{account_facts, own_facts};
 use crate::records::details::LedgerDefinition;
 use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subject};
-use crate::records::status::{CreateAccountStatus, CreateResult, PutStatus as S};
+use crate::records::status::{CreateResult, CreateTransferStatus, PutStatus as S};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -39,7 +40,7 @@ impl Books {
                 owner.ledger.get(),
             ) {
                 (Some(Subject::Account), _) => self.replace(digest, owner, own, at),
-                (Some(Subject::Ledger), 0) => self.define(digest, own),
+                (Some(Subject::Ledger), 0) => self.define(digest, owner, own, at),
                 (Some(Subject::Note), 0) if !own.is_empty() => {
                     self.write_note(digest, owner, own, at)
                 }
@@ -54,25 +55,34 @@ impl Books {
         }
     }
 
+    /// Records in the audit trail that the caller lacks the right for an event.
+    fn forbid(
+        &mut self,
+        digest: &mut Digest,
+        subject: trail::Subject,
+        facts: &Facts,
+        at: u64,
+    ) -> S {
+        let (right, status) = match subject {
+            trail::Subject::Transfer => (
+                Right::Pay,
+                CreateTransferStatus::DebitAccountNotFound.number(),
+            ),
+            _ => (Right::Open, S::Forbidden.number()),
+        };
+        self.rules.deny(subject, facts, right, facts.ledger, status);
+        self.record_refusal(digest, at);
+        S::Forbidden
+    }
+
     fn replace(&mut self, digest: &mut Digest, owner: &Transfer, own: &[Transfer], at: u64) -> S {
         let (id, ledger) = (owner.id.get(), owner.ledger.get());
         let entry = self.account_details.of(id);
         let is_lost =
             entry.position != 0 && self.transfers.is_lost(entry.position.get() as usize - 1);
         if !self.rules.allows(Right::Open, ledger) {
-            let (facts, status) = (
-                account_facts(id, id, ledger, 0),
-                CreateAccountStatus::LedgerMustNotBeZero,
-            );
-            self.rules.deny(
-                trail::Subject::Account,
-                &facts,
-                Right::Open,
-                ledger,
-                status.number(),
-            );
-            self.record_refusal(digest, at);
-            S::Forbidden
+            let facts = account_facts(id, id, ledger, 0);
+            self.forbid(digest, trail::Subject::Attachment, &facts, at)
         } else if self
             .accounts
             .find(id)
@@ -112,12 +122,15 @@ impl Books {
             .push_pieces(digest, attachment.chunks(PIECE_BYTES).map(Content::new));
     }
 
-    fn define(&mut self, digest: &mut Digest, own: &[Transfer]) -> S {
+    fn define(&mut self, digest: &mut Digest, owner: &Transfer, own: &[Transfer], at: u64) -> S {
         let bytes = &mut &pieces::decode(own).1[..];
         own.iter().for_each(|piece| digest.attached(piece));
         match LedgerDefinition::take(bytes).filter(|_| bytes.is_empty()) {
             None => S::MalformedDetails,
-            Some(new) if !self.rules.allows(Right::Open, new.ledger) => S::Forbidden,
+            Some(new) if !self.rules.allows(Right::Open, new.ledger) => {
+                let facts = account_facts(owner.id.get(), 0, new.ledger, 0);
+                self.forbid(digest, trail::Subject::Definition, &facts, at)
+            }
             Some(new) => self.definitions.put(new),
         }
     }
@@ -133,7 +146,10 @@ impl Books {
         let fingerprint = xxh3_128(&pieces::decode(own).1);
         match self.transfers.event_of(id).map(|row| row.as_trail_key()) {
             Some(Some((known, _))) if known == fingerprint => S::Exists,
-            _ if !self.rules.allows(Right::Pay, ledger) => S::Forbidden,
+            _ if !self.rules.allows(Right::Pay, ledger) => {
+                let facts = own_facts(&pieces::noted_transfer(owner));
+                self.forbid(digest, trail::Subject::Transfer, &facts, at)
+            }
             Some(_) => S::ExistsWithDifferentAttachment,
             None if self.transfers.full() || self.transactions.has_promised(id) => S::Full,
             None => {

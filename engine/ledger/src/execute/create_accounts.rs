@@ -111,13 +111,15 @@ impl Creation for AccountCreation<'_> {
             Some(owner) if pieces::are_valid(own, owner) => zerocopy::transmute_ref!(owner),
             _ => return Some(S::ReservedFlag),
         };
-        let differs = matches!(judge(self.books, account, 0), Err((S::Exists, _)))
+        // A client without the right must not be able to test guesses of the attachment.
+        let differs = self.books.rules.allows(Right::Open, account.ledger.get())
+            && matches!(judge(self.books, account, 0), Err((S::Exists, _)))
             && !self
                 .books
                 .account_details
                 .has(account.id.get(), &pieces::decode(own).1);
         Some(if differs {
-            self.disclosed(account, S::ExistsWithDifferentUserData128)
+            S::ExistsWithDifferentUserData128
         } else {
             S::Created
         })

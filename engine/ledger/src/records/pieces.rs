@@ -324,14 +324,28 @@ impl Events {
         self.push(&owner, &Terms::default(), &definition.encode(), 0);
     }
 
-    /// Adds the event of `put_attachments` that writes a note, under the rights of this ledger.
-    pub fn note(&mut self, key: u128, ledger: u32, bytes: &[u8]) {
+    /// Adds the event of `put_attachments` that writes a note about a transfer. The note needs the same right as that
+    /// transfer, and if the caller lacks it, the audit trail records a refusal of that transfer.
+    pub fn note(&mut self, key: u128, about: &Transfer, bytes: &[u8]) {
         let owner = Transfer {
-            user_data_32: ledger.into(),
+            debit_account_id: about.debit_account_id,
+            credit_account_id: about.credit_account_id,
+            amount: about.amount,
+            pending_id: about.id,
+            user_data_64: u64::from(about.code.get()).into(),
+            user_data_32: about.ledger,
             ..Transfer::new(key, 0, Subject::Note as u16)
         };
         self.push(&owner, &Terms::default(), bytes, 0);
     }
+}
+
+/// Returns the transfer that was given to [`Events::note`], as far as the note's event has it.
+pub(crate) fn noted_transfer(note: &Transfer) -> Transfer {
+    let code = note.user_data_64.get() as u16;
+    Transfer::new(note.pending_id.get(), note.user_data_32.get(), code)
+        .between(note.debit_account_id.get(), note.credit_account_id.get())
+        .with_amount(note.amount.get())
 }
 
 /// Returns one result for each event of a write, from the results of the events and of their pieces.

@@ -82,7 +82,7 @@ pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
     let seed = match subject {
         Subject::Transfer | Subject::Resolution => return id,
         Subject::Outgoing => 1,
-        Subject::Account => 2,
+        Subject::Account | Subject::Attachment | Subject::Definition => 2,
         _ => 3,
     };
     // The lowest bits 01 keep the key apart from the ids of a transaction's rows, which end in four

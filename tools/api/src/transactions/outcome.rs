@@ -11,7 +11,7 @@ use super::{Chain, REFUSAL_NOTE, REQUEST_NOTE, Refusal, derived};
 use crate::clients::{caller_of, unavailable};
 use crate::extras;
 use crate::handler::{memory_for, outcome_unknown};
-use crate::problem::{CONFLICT, Problem};
+use crate::problem::{CONFLICT, FORBIDDEN, Problem};
 use crate::resources::{Exchange, stored};
 
 /// How often, and with what pause, a request looks for the reason that another copy of it is about to note.
@@ -75,9 +75,13 @@ impl Exchange {
                 None => Ok(None),
             }
         };
+        // Only the note of a refusal can be forbidden here, and then this request has booked nothing.
         outcome
             .await
-            .map_err(|problem| outcome_unknown(&problem.detail))
+            .map_err(|problem| match *problem.kind == FORBIDDEN {
+                true => problem,
+                false => outcome_unknown(&problem.detail),
+            })
     }
 
     /// Makes a refusal final, and returns the one that counts. Returns `None` if another copy of the request was booked first.
@@ -128,7 +132,7 @@ impl Exchange {
         let (mut events, ledger) = (Events::default(), chain.legs[0].ledger.get());
         events.note(
             derived(purpose, chain.id, 0),
-            ledger,
+            &chain.legs[0],
             &serde_json::to_vec(note).expect("it has no maps"),
         );
         stored(self.writer.submit_events(PUT_ATTACHMENTS, events)?, ledger).await

@@ -137,14 +137,17 @@ impl Exchange {
 
     pub(crate) async fn transaction(&self, id: u128) -> Result<Value, Problem> {
         let note = self.request_note(id).await?;
+        // The legs in other regions come from the note, which the first leg's ledger protects.
+        let is_local = |index: &usize| note.remote.iter().all(|leg| leg.0 != *index);
         let keys = Vec::from_iter(
-            note.ledgers
-                .iter()
-                .map(|ledger| DetailKey::new(Subject::Readable, 0, *ledger)),
+            (0..note.ledgers.len())
+                .filter(is_local)
+                .map(|index| DetailKey::new(Subject::Readable, 0, note.ledgers[index])),
         );
         let readable = self.reader.details(keys, Some).await?;
         if readable.contains(&None) {
-            return Err(FORBIDDEN.because("this needs the right to read the ledgers of all legs"));
+            return Err(FORBIDDEN
+                .because("this needs the right to read the ledgers of all legs in this region"));
         }
         let legs = self.legs(id, &note).await?;
         // Groups store the legs one after the other, so a transaction counts as booked only when all are there.

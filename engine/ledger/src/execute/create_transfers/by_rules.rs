@@ -160,7 +160,7 @@ impl TransferCreation<'_> {
     }
 
     /// Returns the transfer with this id, if the client may not pay in its ledger.
-    fn hidden(&self, id: u128) -> Option<Transfer> {
+    pub(super) fn hidden(&self, id: u128) -> Option<Transfer> {
         let books = &*self.books;
         books
             .rules

@@ -52,13 +52,16 @@ impl TransferCreation<'_> {
         owner: &Transfer,
         row: TransferRow,
     ) -> Result<(), S> {
+        // A client without the right must not be able to test guesses of the details.
+        if self.hidden(owner.id.get()).is_some() {
+            return Ok(());
+        }
         let (given, stored) = (pieces::decode(own), self.books.transfers.details_of(row));
-        let status = match self.compare(owner, row) {
-            S::Exists if given.1 != stored.1 => OTHER_ATTACHMENT,
-            S::Exists if given.0.value_date != stored.0.value_date => OTHER_VALUE_DATE,
-            _ => return Ok(()),
-        };
-        Err(self.disclosed(owner, status))
+        match self.compare(owner, row) {
+            S::Exists if given.1 != stored.1 => Err(OTHER_ATTACHMENT),
+            S::Exists if given.0.value_date != stored.0.value_date => Err(OTHER_VALUE_DATE),
+            _ => Ok(()),
+        }
     }
 
     fn check_versions(&self, owner: &Transfer, terms: &Terms) -> Result<(), S> {
