@@ -83,7 +83,7 @@ impl Server {
         self.front_ends.clone()
     }
 
-    /// Returns the clocks by which the ledgers go.
+    /// Returns the clocks from which the ledgers take their time.
     #[doc(hidden)]
     #[must_use]
     pub fn clock(&self) -> NodeClock {

@@ -440,7 +440,8 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     north.create_accounts(&[account(PAYER, 2)]);
     bank[THIRD].signal(0, Signal::STOP);
     bank[US].signal(0, Signal::CONT);
-    // The regions' periodic reports wait in that socket too, so its bytes alone may come too early.
+    // The regions' periodic reports also queue up in the paused cluster's socket, so unread bytes there do not prove
+    // that the request to decide has arrived. Wait for the payee's reservation first.
     until("the payee has reserved", || {
         bank.has_open_transactions(US) == Some(true)
     });

@@ -1,8 +1,9 @@
 //! The reads of the ledger. Each is a cursor that can be interrupted after every small step.
 //!
 //! - A read changes nothing, and never sees a partly executed command.
-//! - Its reply reflects the state at a single instant, however many time slices the read takes. The
-//!   exceptions are details and open holds, where that is true of each result.
+//! - Its reply reflects the state at a single instant, however many time slices the read takes. The exceptions are the
+//!   reads of details and of open holds. Each of their results reflects a single instant, but different results may
+//!   reflect different instants.
 //! - A step takes a time that does not grow with the tables.
 
 pub(crate) mod accounts;

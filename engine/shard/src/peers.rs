@@ -283,7 +283,8 @@ impl Peers {
         (self.peers.iter_mut().find(is_it)).filter(|peer| peer.connection.is_some())
     }
 
-    /// Iterates over the nodes on which the peer that runs a group is connected.
+    /// Iterates over the other nodes to which this core can send the group's messages. A node is included if this core
+    /// has a connection to the core that runs the group on that node.
     pub(crate) fn connected(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         let peers = self.running(group).filter(|peer| peer.connection.is_some());
         peers.map(|peer| peer.node)

@@ -44,7 +44,8 @@ impl shard::clock::Clock for SystemClock {
     }
 }
 
-/// The clocks by which a node's ledgers go. They are the system's, unless a [`crate::TestLedger`] has advanced the wall clock.
+/// The clocks from which a node's ledgers take their time. They are the system's clocks, unless a [`crate::TestLedger`]
+/// has advanced the wall clock.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct NodeClock {

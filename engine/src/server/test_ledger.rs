@@ -1,6 +1,6 @@
 //! The real server as a temporary ledger for an application's tests, which can reset it and advance its clock.
 //!
-//! It takes no folder and has no peers, so neither of those powers can reach real data.
+//! It cannot be given a data folder and has no peers, so neither a reset nor a step of the clock can affect real data.
 
 mod scratch;
 
@@ -24,11 +24,12 @@ use crate::config::{Io, Layout, SEGMENT_BYTES_MIN};
 use crate::runtime::driver::bind;
 use crate::server::Server;
 
-/// The number that TigerBeetle reserves for tests.
+/// The cluster number that TigerBeetle reserves for tests.
 const CLUSTER: u64 = 0;
 /// A core notices a step of its clock at its next heartbeat, which comes after an eighth of this time.
 const ELECTION_TIMEOUT_MS: u64 = 80;
-/// The clock stops this long after each expiry, so that holds which were made together need only one stop.
+/// The clock is advanced in steps, each of which ends this long after the next expiry. Holds that were created at about
+/// the same time therefore expire in one step.
 const OVERSHOOT_NS: u64 = 500_000_000;
 /// The start of the year 2200, which leaves 62 years before timestamps overflow.
 const TIME_MAX: Duration = Duration::from_secs(7_258_118_400);
@@ -87,8 +88,8 @@ impl TestLedger {
         &self.server
     }
 
-    /// Replaces the ledger by an empty one with the system's time. That one has other ports, so that no late request of
-    /// an earlier test reaches it. Get new clients afterwards.
+    /// Replaces the ledger by an empty one with the system's time. The new ledger has other ports, so that no late
+    /// request of an earlier test reaches it. Get new clients afterwards.
     ///
     /// # Errors
     /// Fails like [`Self::start`], and then changes nothing.

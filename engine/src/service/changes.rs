@@ -169,7 +169,8 @@ pub trait Source {
             let mut quick = filter;
             quick.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
             match self.records::<Change>(group, GET_CHANGES, quick.as_bytes())? {
-                // This is also the answer of an earlier release.
+                // A node of an earlier release does not know `WITHOUT_PLACEHOLDERS` and returns nothing, so an empty
+                // reply is checked by asking again without that option.
                 none if none.is_empty() => self.records(group, GET_CHANGES, filter.as_bytes()),
                 page => Ok(page),
             }
@@ -178,7 +179,8 @@ pub trait Source {
         let (mut next, mut unverified) = (after.map_or(0, |after| after.next() - 1), after);
         let mut changes = Vec::new();
         loop {
-            // The first change may be the cursor's own, or a placeholder.
+            // Ask for one more change than is wanted, because the first may be the one that the cursor points at, or a
+            // placeholder for an internal row.
             let limit = CHANGES_MAX.min(most + 1);
             let page = read(next, limit)?;
             let mut rest = &page[..];

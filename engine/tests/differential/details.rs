@@ -90,7 +90,8 @@ impl Run {
             )
         };
         let statuses = fold(self.cluster.call(operation, &[events]));
-        // Only a gateway's coordinator, which the cluster has if it is split, may get a request twice.
+        // Only a gateway's coordinator may be sent a request twice, and the test cluster uses one only in runs with
+        // group splits.
         if self.cluster.splitter.is_some() && self.random.below(4) == 0 {
             assert_eq!(
                 self.cluster.repeat(operation, &[events]).map(fold).as_ref(),

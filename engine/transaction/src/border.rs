@@ -171,7 +171,8 @@ impl Border<'_> {
             return Some(Reason::NotItsId(id));
         }
         if pieces::is_piece(event) {
-            // A condition would let the other region guess an account's balances, and hold up its payments.
+            // Refuse version conditions from another region. They would let that region test guesses of an account's
+            // balances, and block the account's payments while its transaction is open.
             let mut guarded = pieces::terms_of(event)
                 .into_iter()
                 .flat_map(|terms| terms.accounts);

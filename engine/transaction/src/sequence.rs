@@ -9,10 +9,10 @@
 //!    order of the request, and stops at the first one whose result depends on an open intent. The
 //!    chains before that one are decided together, and the others are then sent again.
 //!
-//! - All chains of a round are at the same step, and a group gets one request in a round. It
-//!   therefore stores its rows in the order of the request.
-//! - A chain that waits for another request makes the later chains release their intents, so
-//!   requests cannot deadlock.
+//! - The coordinator works in rounds. All chains of a round are at the same step of the commit protocol, and each group
+//!   gets one message per round. A group therefore stores its rows in the order of the client's request.
+//! - If a chain waits for an intent of another client request, the later chains of its own request release their
+//!   intents, so client requests cannot deadlock.
 //! - After such a wait, a request opens only few intents at a time. Many open intents would make the
 //!   results of all requests on those accounts uncertain.
 //! - Every choice follows from the groups' records, so several coordinators can run one request.
@@ -561,10 +561,10 @@ impl IntentCoordinator {
             .is_some_and(CommitAttempt::is_unrouted)
     }
 
-    /// Continues after the ledger directory was read again. Call it between two rounds of requests. A round that
-    /// only checks whether account ids are free may be left unfinished for it.
-    /// `groups` is the current number of groups, and
-    /// `is_settled` says that no further change of the directory is in progress.
+    /// Continues after the ledger directory was read again. Call it between two rounds of messages to the groups. It
+    /// may also be called during a round that only checks whether account ids are free, and that round is then
+    /// abandoned. `groups` is the current number of groups, and `is_settled` says that no further change of the
+    /// directory is in progress.
     #[doc(hidden)]
     pub fn reroute(&mut self, later_groups: Vec<Vec<u64>>, groups: u64, is_settled: bool) {
         self.request.later_groups = later_groups;

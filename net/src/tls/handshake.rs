@@ -51,7 +51,8 @@ impl Handshake {
         Arc::clone(&self.config)
     }
 
-    /// Returns the verifier for another configuration, in which a client may also come without a certificate.
+    /// Returns this handshake's verifier of client certificates, for use in a separate TLS configuration in which a
+    /// client certificate is optional.
     #[doc(hidden)]
     #[must_use]
     pub fn optional_verifier(&self) -> Arc<dyn ClientCertVerifier> {

@@ -1,7 +1,8 @@
 //! Computes statements and past balances, by the time of booking or by value date. The commands use it too.
 //!
-//! The history is in the order of booking. Each account knows by how much its value dates can differ from
-//! that order, so a result needs only the transfers that were booked within this *spread* of its period.
+//! The history is in the order of booking. The ledger records each account's *spread*, which is the furthest that its
+//! value dates lie from their booking times. A result by value date therefore needs only the transfers that were booked
+//! in its period, widened by that spread.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,7 +52,8 @@ pub fn wait_for<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Res
     runtime.map_err(LedgerClientError::Thread)?.block_on(timed)
 }
 
-/// Returns an account's attachment if it `is_needed`, and the condition for its replacement.
+/// Returns an account's attachment if it `is_needed`, and the time of its last change, or 1 if it has never had one.
+/// Pass that time to make a replacement conditional on there being no change in between.
 pub async fn attachment_of(
     client: &LedgerClient,
     account: &Account,
@@ -181,9 +183,10 @@ impl fmt::Display for Posted {
 /// The point at which a statement goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatementCursor {
-    /// The account's last change when the statement began. Later transfers are left out, so that the pages add up.
+    /// The timestamp of the account's latest change at the time when the statement's first page was read. Later
+    /// transfers are left out, so that the pages add up.
     until: u64,
-    /// The time by which the last line is sorted, and its timestamp.
+    /// The sort key of the last line: its value date or booking time, and then its transfer's timestamp.
     after: (u64, u64),
     /// The sums after the last line.
     pub posted: Posted,
@@ -225,12 +228,12 @@ pub struct History {
     client: LedgerClient,
     account: Account,
     until: u64,
-    /// The most by which a transfer counts earlier than it was booked, and later.
+    /// The most nanoseconds by which a transfer's value date lies before its booking, and after it.
     spread: [u64; 2],
 }
 
 impl History {
-    /// Fixes the end of an account's history at the present.
+    /// Opens an account's history as it is now. Transfers that are booked later are left out.
     pub async fn open(
         client: &LedgerClient,
         account: &Account,
@@ -271,7 +274,8 @@ impl History {
             .unwrap_or_else(BalanceAt::new_zeroed))
     }
 
-    /// Takes the next transfers that were booked in this period, each with the time at which it counts.
+    /// Reads the next transfers that were booked in this period, each with its effective time. That is its value date
+    /// if it has one and the history is ordered by value date, and otherwise its booking time.
     async fn read(
         &self,
         period: &mut RangeInclusive<u64>,
@@ -315,7 +319,7 @@ impl History {
             .collect())
     }
 
-    /// Returns the period in which the transfers that count from `first` to `last` were booked.
+    /// Returns the period in which the transfers with an effective time from `first` to `last` were booked.
     fn booked_around(&self, first: u64, last: u64, until: u64) -> RangeInclusive<u64> {
         first.saturating_sub(self.spread[1]).max(1)
             ..=last
@@ -324,7 +328,7 @@ impl History {
                 .min(self.until)
     }
 
-    /// Returns the cursor after everything that counts up to this time.
+    /// Returns the cursor after all transfers whose effective time is at most `time`.
     pub async fn at(&self, time: u64) -> Result<StatementCursor> {
         let mut cursor = StatementCursor {
             until: self.until,
@@ -360,7 +364,8 @@ impl History {
         Ok(cursor)
     }
 
-    /// Returns the next `limit` transfers that count up to the time `last`, each with the sums after it, and advances the cursor.
+    /// Returns the next `limit` transfers whose effective time is at most `last`, each with the sums after it, and
+    /// advances the cursor.
     pub async fn page(
         &self,
         cursor: &mut StatementCursor,

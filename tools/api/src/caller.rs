@@ -16,7 +16,8 @@ pub(crate) struct Connection {
     pub(crate) certificate: Option<Mutex<Peer>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) connections: Arc<Budget>,
-    /// The connection's share of that budget. It is taken only for a known sender, so that strangers keep nobody out.
+    /// The connection's place in `connections`, which limits the open connections. It is taken only once the sender is
+    /// authenticated, so that unauthenticated connections cannot crowd out real clients.
     pub(crate) share: OnceLock<Share>,
     pub(crate) admitted: Notify,
 }
@@ -34,7 +35,8 @@ impl Caller {
     pub(crate) fn new(connection: &Arc<Connection>, headers: &HeaderMap) -> Self {
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let authorization = match (values.next(), values.next()) {
-            // A proxy may have judged the other one.
+            // Treat several `Authorization` headers as an invalid token, because a proxy may have checked a different
+            // header than this node would use.
             (_, Some(_)) => Some(HeaderValue::from_static("")),
             (only, None) => only.cloned(),
         };

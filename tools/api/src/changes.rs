@@ -33,7 +33,7 @@ const HEARTBEAT_NS: u64 = 15_000_000_000;
 const AHEAD: usize = 2_000;
 /// Buffered events are handed to the connection once they reach this size.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The time for which one page or one chunk skips the events that the filter does not select.
+/// The longest time that one page, or one chunk of a stream, spends skipping events that the filter does not select.
 const SEARCH_NS: u64 = 2_000_000_000;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
 
@@ -87,7 +87,7 @@ pub(crate) async fn serve(
         let read = move |client: &mut Client| page(client, feed, limit, may_wait);
         return blocking(move || {
             let text = handler.clients.with_groups(holder, TIMEOUT, read);
-            // The credential may have ended during the wait.
+            // The token or certificate may have expired or been revoked during the wait.
             caller.holder()?;
             Ok(response::json(text?, share))
         })
@@ -96,7 +96,7 @@ pub(crate) async fn serve(
     let feed = feed(AHEAD)?;
     let (chunks, events) = mpsc::channel(1);
     if begins_now {
-        // An id without data is no event. It lets a reader that connects again go on from here.
+        // A server-sent id without data delivers no event, but tells a reconnecting reader where to resume.
         drop(chunks.try_send(format!("id: {}\n\n", feed.stream.position()).into()));
     }
     tokio::task::spawn_blocking(move || {

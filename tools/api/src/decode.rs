@@ -432,7 +432,8 @@ fn invalid<E: Error>(field: &Field, json: &str) -> E {
     ))
 }
 
-/// Parses a field of more than 32 bits. It also returns the text if that is a decimal, a date, or the name of the element itself.
+/// Parses a field of more than 32 bits. It also returns the field's text if that needs further processing: a decimal
+/// amount, a date, or an `@name` in the element's own `id` field.
 fn wide<E: Error>(field: &Field, json: &str) -> Result<(u128, Option<Json>), E> {
     let text = || serde_json::from_str::<String>(json).ok();
     let is_deferred = |text: &String| match field.kind {

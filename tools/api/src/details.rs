@@ -28,7 +28,7 @@ fn number(object: &Value, name: &str) -> u128 {
     text.or(object[name].as_u64().map(u128::from)).unwrap_or(0)
 }
 
-/// Returns a record with the numbers that its JSON has.
+/// Builds a binary record from the numeric fields of its JSON form.
 fn record_of<T: FromBytes + IntoBytes>(of: &Record, object: &Value) -> T {
     let mut record = T::new_zeroed();
     of.fields
@@ -199,7 +199,8 @@ pub(crate) async fn of_accounts(
     Ok(())
 }
 
-/// Gives balances and sums the ledger of their account, which is `account` for those that name none.
+/// Adds a member `ledger` to each row of balances or sums, with the ledger of the row's account. That account is
+/// `account` if it is given, and otherwise the row's `account_id`.
 pub(crate) async fn add_ledgers(
     client: &LedgerClient,
     rows: &mut [Value],

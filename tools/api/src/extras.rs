@@ -1,4 +1,5 @@
-//! Resolves the values of a request that its records cannot hold as they are: details, dates and decimals.
+//! Processes the values of a request that cannot be parsed directly into the ledger's fixed-size records: details,
+//! dates and decimal amounts. These values are called *extras*.
 
 use engine::{Details, LedgerClient, Transfer, TransferFlags};
 use ledger::pieces::Events;
@@ -131,7 +132,8 @@ pub(crate) async fn ledgers(
             .await
             .map_err(unsent)?,
     };
-    // Of several entries for one id the last counts, which is the one stored in the lowest group.
+    // If several pending transfers have the same id, the map keeps the last one inserted. The lists are reversed so
+    // that this is the one stored in the group with the lowest number.
     let named = transfers
         .iter()
         .rev()

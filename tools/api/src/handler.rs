@@ -301,7 +301,8 @@ impl Handler {
         Ok(response::json(text, share))
     }
 
-    /// Returns the budget for writes that wait for other regions or for more copies, or that for all others.
+    /// Returns the memory budget for a write. Slow writes, which wait for other regions or for more replicas, have a
+    /// separate budget from all other writes.
     pub(crate) const fn budget_of_writes(&self, is_slow: bool) -> &Arc<Budget> {
         if is_slow {
             &self.slow_writes
@@ -490,7 +491,7 @@ impl Admitted {
         timeout_at(self.deadline, reads).await.map_err(late)?
     }
 
-    /// Reads the body, and returns it with the shares of its memory.
+    /// Reads the body, and returns it with its reservations in the memory budget.
     async fn receive(
         &self,
         caller: &Caller,
@@ -528,7 +529,7 @@ impl Admitted {
         let seconds = ARRIVAL_TIME.as_secs();
         let late = |_| BODY_LATE.because(format!("send the body within {seconds} s"));
         timeout(ARRIVAL_TIME, read).await.map_err(late)??;
-        // The credential may have ended while the body arrived.
+        // The token or certificate may have expired or been revoked while the body arrived.
         caller.holder()?;
         if text.starts_with(&[0x1f, 0x8b]) {
             return Err(compressed("gzip"));

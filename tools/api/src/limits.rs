@@ -26,7 +26,7 @@ pub(crate) const WRITE_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 pub(crate) const REQUEST_BYTES: usize = 32 << 10;
 /// The memory charged for an event or a result, which covers both its record and its JSON.
 pub(crate) const ROW_BYTES: usize = 1 << 10;
-/// The number of rows as which a row with details is charged.
+/// In the memory budget, a row with details counts as this many plain rows.
 pub(crate) const DETAILED_ROW_WEIGHT: usize = 7;
 /// The most requests for changes, audits and limits that run at once. Each has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;

@@ -13,7 +13,8 @@ use crate::handler::unsent;
 use crate::problem::{IMPLAUSIBLE, Problem};
 use crate::records::Options;
 
-/// The value of an option that chooses the second of its two forms.
+/// The value that `amounts`, `times` or `id_form` has if the request chooses the form that is not the default:
+/// decimals, ISO 8601 or UUIDs.
 const CHOSEN: u32 = 2;
 
 /// The kinds of value that have two forms.

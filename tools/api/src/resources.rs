@@ -84,7 +84,7 @@ pub(crate) struct Exchange {
 struct NewLedger {
     name: String,
     currency: String,
-    /// JSON Schema counts `2.0` as an integer.
+    /// It is parsed as a float, because JSON Schema counts `2.0` as an integer.
     scale: f64,
 }
 
@@ -163,7 +163,8 @@ impl Exchange {
         ))
     }
 
-    /// Fails if the client has been told to repeat the request. A write that began now could undo what has happened since.
+    /// Fails if the request's deadline has passed, because the client has then been told to repeat the request. A write
+    /// that began after the deadline could overwrite a newer change.
     pub(crate) fn check_deadline(&self) -> Result<(), Problem> {
         match tokio::time::Instant::now() < self.admitted.deadline {
             true => Ok(()),

@@ -1,4 +1,4 @@
-//! Verifies bearer tokens, and follows the files and the keys on which that depends.
+//! Verifies bearer tokens, and keeps reloading the token file, the server certificate and the identity provider's keys.
 //!
 //! - Only a request whose token has an unknown key waits for the identity provider.
 //! - A file or a set of keys that cannot be used changes nothing, and is reported until it is mended.
@@ -30,7 +30,8 @@ use self::provider::KeySet;
 use crate::problem::{Problem, UNAUTHORIZED, UNAVAILABLE};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// The pause between two fetches of the provider's keys, normally and after a failure or a token with an unknown key.
+/// The pause between two fetches of the provider's keys. `FETCH_EARLY` replaces it after a failed fetch, and after a
+/// token that is signed with an unknown key.
 const FETCH_EVERY: Duration = Duration::from_secs(300);
 const FETCH_EARLY: Duration = Duration::from_secs(2);
 const VERIFIED_MAX: usize = 10_000;
@@ -40,7 +41,7 @@ pub(crate) const UNKNOWN_KEY: &str = "the token is not signed with a key of the 
 
 type Report = dyn Fn(&[String], bool) + Send + Sync;
 
-/// The bearer tokens that an [`Api`](crate::Api) accepts, and the protection of their way to it.
+/// The bearer tokens that an [`Api`](crate::Api) accepts, and how their transport from the client is protected.
 pub struct Tokens {
     path: PathBuf,
     transport: Transport,
@@ -51,7 +52,7 @@ pub struct Tokens {
 
 #[derive(Debug)]
 enum Transport {
-    /// The node's own TLS, or else the loopback.
+    /// TLS with the node's own certificate or, if the node has none, plain HTTP on the loopback only.
     OfNode,
     Certificate(PathBuf),
     Proxy,
@@ -105,7 +106,7 @@ impl State {
         (self.text, self.file) = (text, file);
     }
 
-    /// Returns what needs attention, and whether valid requests fail for it.
+    /// Returns the current problems, and whether they make valid requests fail.
     fn troubles(&self) -> (Vec<String>, bool) {
         let lacks_keys = self.keys.is_none() && self.failures.contains_key(&Input::Keys);
         let failures = self.failures.iter().map(|(input, error)| match input {
@@ -196,7 +197,7 @@ impl Tokens {
         }
     }
 
-    /// Tells `report` every second what needs attention, and whether valid requests fail for it.
+    /// Calls `report` every second with the current problems, and with whether they make valid requests fail.
     #[doc(hidden)]
     #[must_use]
     pub fn reporting(self, report: impl Fn(&[String], bool) + Send + Sync + 'static) -> Self {
@@ -306,7 +307,8 @@ impl Tokens {
         }
     }
 
-    /// Starts the tasks that follow the inputs. They are apart, so that a silent provider delays no revocation.
+    /// Starts one task that reloads the files, and one that fetches the provider's keys. They are separate, so that an
+    /// unresponsive provider cannot delay a revocation in the token file.
     pub(crate) fn follow(self: &Arc<Self>) {
         let tokens = Arc::clone(self);
         tokio::spawn(async move {

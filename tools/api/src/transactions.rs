@@ -6,9 +6,11 @@
 //!                            +-- refused --> use up the id of a leg --> note the reason
 //! ```
 //!
-//! - A note is written once, and group 0 has them all. The first note therefore exposes a changed repetition
-//!   whatever ledgers it names, and the second gives every repetition the same reason.
-//! - The id is used up first, so that no other copy of the request can be booked after one was refused.
+//! - A *note* is a write-once value under a key, and group 0 stores all notes. The first note has a hash of the
+//!   request, so a repetition with other content is detected whatever ledgers it names. The second note has the reason
+//!   for a refusal, so every repetition gets the same reason.
+//! - After a refusal, the first leg's id is made unusable before the reason is stored, so that no concurrent copy of
+//!   the request can still be booked.
 //! - Every step can be repeated at any node, and nothing is held between two steps.
 
 mod outcome;
@@ -60,7 +62,8 @@ fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
 /// The first note of a transaction.
 #[derive(Serialize, Deserialize)]
 struct RequestNote {
-    /// A hash of the legs and their details, without the conditions, which a client may renew.
+    /// A hash of the legs and their details, without the version conditions, which a client may update when it repeats
+    /// the request.
     hash: u128,
     /// The ledger of each leg.
     ledgers: Vec<u32>,
@@ -87,7 +90,8 @@ struct Chain {
 }
 
 impl Chain {
-    /// Gives each condition to the first leg that names its account, because later legs see what that one has changed.
+    /// Moves each version condition to the first leg that names its account. On a later leg the condition would fail,
+    /// because the earlier leg has already changed the account's version.
     fn add_conditions(&mut self, given: &[Given]) {
         let accounts = Vec::from_iter(
             self.legs
@@ -202,8 +206,10 @@ impl Exchange {
         }
     }
 
-    /// Takes two things that a true repetition may have otherwise from the stored transaction. Its id may be given as a name
-    /// or as a number, and a ledger that it leaves out is ambiguous once another group has a hold with the same id.
+    /// Prepares a repeated request again, with the name and the omitted ledgers taken from the stored transaction. A
+    /// genuine repetition can differ from the first request in both. It may give the id as a name where the first gave
+    /// a number, or the reverse. And the lookup of an omitted ledger may give another result once another group has a
+    /// hold with the same id.
     async fn prepare_as_first_time(&self, body: &[u8]) -> Result<Chain, Problem> {
         let (id, mut head, mut legs) = parse(body)?;
         let ledgers = self.request_note(id).await?.ledgers;
@@ -338,7 +344,8 @@ impl Exchange {
         }
         // The first leg's attachment also has the transaction's name, so it counts for the hash too.
         hashed.extend_from_slice(&details[0].attachment);
-        // A repetition is recognized by its first leg, and only a leg of this region says whose it is.
+        // A repetition is recognized by its first leg. That leg must be in this region, because only local legs get the
+        // attachment that names their transaction.
         if remote.first().is_some_and(|leg| leg.0 == 0) {
             return Err(
                 IMPLAUSIBLE.because("/legs/0 is in another region; put a leg of this region first")
@@ -386,8 +393,8 @@ impl Exchange {
             .map_err(|problem: Problem| outcome_unknown(&problem.detail))
     }
 
-    /// Books the opposite of a transaction. A refused reversal can be tried again under the next id of a fixed
-    /// sequence, and only then, so at most one is ever booked.
+    /// Books the opposite of a transaction. Attempts take their ids from a fixed sequence, and the next id is used only
+    /// after the previous attempt was refused. At most one reversal is therefore ever booked.
     pub(crate) async fn reverse_transaction(&self, id: u128) -> Result<Value, Problem> {
         let note = self.request_note(id).await?;
         let legs = self.legs(id, &note).await?;

@@ -78,7 +78,8 @@ impl<'a> DetailsFile<'a> {
         })
     }
 
-    /// Call it before the other file is finished, because that one records the export's progress.
+    /// Finishes the file of details. Call it before finishing the corresponding file of accounts or transfers, because
+    /// that file records the export's progress.
     pub(crate) fn finish(self, path: &Path) -> Result<(), ExportError> {
         match self.1 {
             Some(file) => file.finish(path, &[]),

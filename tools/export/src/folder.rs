@@ -52,7 +52,8 @@ impl Folder {
         &self,
         columns: &'static [Column<R>],
     ) -> Result<Writer<'_, R>, ExportError> {
-        // A table and its details are written at the same time, and differ in their first column.
+        // A table and its table of details are written at the same time. Their first columns have different names,
+        // which keeps the names of their temporary files apart.
         let path = self.path.join(format!("{UNFINISHED}-{}", columns[0].0));
         let schema = parse_message_type(&columns::schema(columns)).expect("the schema is valid");
         let mut properties = WriterProperties::builder().set_compression(Compression::SNAPPY);

@@ -1,6 +1,7 @@
 //! The content that the API and the commands give to an attachment: one JSON object.
 //!
-//! Metadata stays text. As a tree it could take a hundred times its size, and its numbers would be rounded.
+//! Metadata is kept as JSON text. Parsed into a tree of values, it could take a hundred times its size, and its numbers
+//! would be rounded.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +62,8 @@ fn canonical(json: &RawValue, depth: usize) -> Option<String> {
         b'{' | b'[' if depth == DEPTH_MAX => None,
         b'{' => {
             let members: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
-            // To serde_json, which Rust clients use too, such a name means that its value is parsed once more.
+            // Refuse member names that begin with `$serde_json::`. serde_json, which Rust clients use too, treats such
+            // a name as an instruction to parse the member's value again.
             let member = |(name, value): (String, _)| {
                 (!name.starts_with("$serde_json::")).then_some(format!(
                     "{}:{}",
@@ -109,7 +111,8 @@ impl Attachment {
     /// Returns the bytes to store.
     ///
     /// # Errors
-    /// Fails if they are too many, or if files and commands would read the name as another one.
+    /// Fails if the encoded attachment is too long, or if the name ends in white space, which files and commands would
+    /// strip, so that it would stand for another id.
     pub fn encode(mut self) -> Result<Vec<u8>, Fault> {
         self.description.take_if(|text| text.is_empty());
         if let Some(name) = self

@@ -99,7 +99,8 @@ impl<T: Event> Events<T> {
         batches
     }
 
-    /// Returns the most that these events count against the limit of a request.
+    /// Returns an upper bound on how much these events count against a request's limit on events. The pieces in which
+    /// their details are sent count as events too.
     fn size_of(&self, events: &Range<usize>) -> usize {
         let pieces = self
             .details

@@ -16,7 +16,8 @@ pub fn id_of_name(text: &str) -> Option<u128> {
     name_in(text).map(ledger::details::id_of_name)
 }
 
-/// Returns an id that depends on these bytes, and that no name and no other purpose leads to.
+/// Derives an id by hashing these bytes. The hash is specific to `purpose`, so the id collides neither with the id of a
+/// name nor with an id that is derived for another purpose.
 #[must_use]
 pub fn derived_id(purpose: &str, bytes: &[u8]) -> u128 {
     u128::from_be_bytes(

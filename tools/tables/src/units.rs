@@ -1,8 +1,9 @@
-//! Reads amounts in the unit of their ledger, and notices a unit that cannot be meant.
+//! Parses amounts into their ledger's smallest unit, and refuses an amount whose currency conflicts with its ledger.
 //!
-//! A ledger that is not defined is only a number. Many users choose the ISO 4217 number of its currency, so a ledger
-//! from 100 to 999 that is the number of a currency counts as that currency here. Lower ones are
-//! more often serial numbers.
+//! A ledger without a stored definition has a number but no currency. Many users number a ledger with the ISO 4217 code
+//! of its currency, such as 978 for the euro. If such a ledger's number is from 100 to 999 and is an ISO 4217 code,
+//! this module therefore assumes that currency. It assumes none for numbers below 100, which are more often serial
+//! numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

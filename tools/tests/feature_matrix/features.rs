@@ -450,7 +450,7 @@ fn read_changes(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let oldest = shell.text(&format!("changes --ledger {EUROS} --count 50"));
     assert_eq!(oldest.lines().count(), 50);
-    // The third release shows no placeholders.
+    // Leave out the placeholders (changes with the id 0), because the third release does not show them.
     let oldest = String::from_iter(
         oldest
             .lines()

@@ -80,7 +80,8 @@ pub(super) struct BarrierWriter<'a> {
     /// The time of the first draft that has every change up to the current barriers.
     whole_from: Option<u64>,
     pace: Pace,
-    /// The pause before the next draft, if the last one lacked a group's snapshot.
+    /// The pause before a restore point is drafted again, if the last draft could not be published because the object
+    /// store lacked a group's snapshot.
     retry_ns: u64,
     /// The list of all splits of groups. It is set once a further split has happened.
     new_splits: Option<Vec<Split>>,
@@ -127,8 +128,9 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    /// Waits until another node requests a restore point, as a node does when it shuts down, or until a
-    /// draft that lacked a group's snapshot is to be repeated. The pause before a repetition doubles.
+    /// Waits until another node requests a restore point, as a node does when it shuts down, or until it is time to
+    /// retry a restore point that could not be published because the object store lacked a group's snapshot. The pause
+    /// doubles with each retry.
     async fn listen(&mut self) {
         let since = self.shared.store.now();
         loop {
@@ -153,7 +155,8 @@ impl<'a> BarrierWriter<'a> {
         }
     }
 
-    /// Returns whether group 0 has a later barrier than this maker's.
+    /// Returns whether another node has requested a restore point. That is the case if the newest barrier in group 0's
+    /// log has a higher index than the barrier that this writer has recorded for that group.
     fn is_request(&self, barrier_status: Marks) -> bool {
         barrier_status.marked_at.get() > self.groups[0].barrier.index
     }

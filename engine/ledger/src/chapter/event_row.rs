@@ -19,8 +19,9 @@
 //!   bytes between the id and the flags are part of an audit record. Otherwise it is a *key row*, whose
 //!   id is the lookup key of the audit record that follows. A key row has a fingerprint on the credit
 //!   side and the time in `user_data_64`.
-//! - A piece of details is stored like a part of an audit record, with the flag `PIECE`. The pieces of a
-//!   transfer follow that transfer, and those of a note follow a key row that has this flag.
+//! - A *piece* holds up to 100 bytes of details, such as an attachment. It is stored like a part of an audit record,
+//!   with the flag `PIECE`. The pieces of a transfer follow that transfer. The pieces of a *note* (a write-once value
+//!   under a key) follow a key row that also has the flag `PIECE`.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -39,7 +40,7 @@ const TRAIL_START: usize = size_of::<u128>();
 pub(crate) const TRAIL_BYTES: usize = core::mem::offset_of!(Transfer, flags) - TRAIL_START;
 /// The flag that marks the first row of a record of the audit trail.
 const TRAIL_FIRST: TransferFlags = TransferFlags::LINKED;
-/// The flags that mark a piece, and the last piece of some details.
+/// `PIECE` marks a row that holds a piece of details, and `LAST_PIECE` marks the final piece of those details.
 const PIECE: TransferFlags = TransferFlags::BALANCING_DEBIT;
 const LAST_PIECE: TransferFlags = TransferFlags::BALANCING_CREDIT;
 
@@ -186,7 +187,7 @@ impl EventRow {
         ))
     }
 
-    /// Turns a key row into that of a note, to which the rights of this ledger apply.
+    /// Marks a key row as the first row of a note. Access to the note is governed by the client's rights in `ledger`.
     pub(crate) fn of_note_in(mut self, ledger: u32) -> Self {
         self.add_flags(PIECE);
         self.0.user_data_32.set(ledger);

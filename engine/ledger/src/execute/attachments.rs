@@ -1,4 +1,5 @@
-//! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers and writes notes.
+//! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers and writes *notes*, which
+//! are write-once values under a key. An event's data arrives in *pieces*, which are extra events directly before it.
 
 use rules::facts::Facts;
 use rules::rights::Right;
@@ -99,7 +100,7 @@ impl Books {
         }
     }
 
-    /// Gives an account the attachment in these pieces, and forgets the key of its former one.
+    /// Gives an account the attachment in these pieces, and discards the encryption key of its previous attachment.
     pub(super) fn attach_to_account(
         &mut self,
         digest: &mut Digest,

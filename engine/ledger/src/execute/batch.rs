@@ -217,8 +217,9 @@ pub(crate) fn run_until_failure<C: Creation>(
     None
 }
 
-/// Returns the outcome of an event that [`envelope`] has refused. A piece of details is recognized only here,
-/// by its invalid timestamp, so that other events pay nothing for it.
+/// Returns the outcome of an event that [`envelope`] has refused. A piece of details deliberately has an invalid
+/// timestamp, so it is among the refused events. Pieces are recognized only here, which keeps that check off the path
+/// of ordinary events.
 #[inline(always)]
 fn refusal_or_piece<C: Creation>(
     creation: &mut C,

@@ -23,7 +23,8 @@ pub(crate) struct AccountCreation<'a> {
     /// ledger. Later imported accounts then fail too. If they were stored, the refused account's
     /// timestamp would be too old for a retry.
     is_import_stopped: bool,
-    /// The events of the command, which have the size of transfers.
+    /// The command's events, viewed as transfers so that pieces of details can be read. Both records have the same
+    /// size.
     events: &'a [Transfer],
     /// The number of pieces of details directly before the current event.
     pieces: usize,

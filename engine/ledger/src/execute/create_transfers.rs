@@ -82,7 +82,8 @@ pub(crate) struct TransferCreation<'a> {
     releases_before_chain: usize,
     /// The number of pieces of details directly before the current event.
     pieces: usize,
-    /// True if the last of those pieces has found that the table lacks the id, which saves a second lookup.
+    /// True if the transfer's id was looked up when its last piece was validated, and was not found. The transfer then
+    /// needs no second lookup.
     is_id_new: bool,
     /// The rows and the value dates of the current chain's transfers that have one.
     dated: Vec<(TransferRow, u64)>,

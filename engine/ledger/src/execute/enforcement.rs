@@ -100,7 +100,8 @@ impl Books {
     /// import that the rules refused must be able to resume after the rules have been changed.
     pub(crate) fn keeps_id(&self, event: &Transfer, is_by_rules: bool) -> bool {
         let acting = self.rules.acting.as_ref();
-        // A piece fails for its condition only if the client may pay from that account.
+        // Pieces of details need no exception here. A piece fails because of its version condition only if the client
+        // may pay in that account's ledger, and such a client may use up the id.
         let Some(acting) = acting.filter(|_| self.features.strict_rules && !self.is_piece(event))
         else {
             return false;

@@ -85,7 +85,8 @@ impl Side {
         ])
     }
 
-    /// Returns the accounts that a piece of details demands to be unchanged. A single one is returned twice.
+    /// Returns the accounts that a piece of details demands to be unchanged. If there is only one such account, it is
+    /// returned twice.
     fn of_conditions(piece: &Transfer) -> Option<[Self; 2]> {
         let mut accounts = pieces::terms_of(piece)?
             .accounts

@@ -22,7 +22,7 @@ pub(crate) struct UndoStep {
 #[derive(Default)]
 pub(crate) struct UndoLog {
     open: bool,
-    /// One step for each of the newest transfers.
+    /// One step for each transfer that the current chain has added. These are the newest transfers in the table.
     steps: Vec<UndoStep>,
     /// The pending transfer of each post and void among those rows.
     resolved: Vec<Reservation>,

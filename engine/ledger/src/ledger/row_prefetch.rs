@@ -420,7 +420,8 @@ impl Search {
         let reservation = books.pendings.reservation(slot);
         let row = reservation.row.0 as usize;
         if row < self.end {
-            // A repetition is compared with the stored details, which the copy in memory lacks.
+            // If the write repeats this pending transfer, its details are compared with the stored ones. The copy in
+            // memory has no details, so the old history must be searched.
             if self.detailed_holds.binary_search(&id).is_ok() && !books.transfers.is_lost(row) {
                 return false;
             }

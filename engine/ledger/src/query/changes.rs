@@ -59,12 +59,14 @@ pub(crate) fn of_period(
     })
 }
 
-/// The length from which a run of placeholders is remembered, and the number of such runs.
+/// A run of consecutive placeholders (internal rows in the change stream) is cached once it has `LONG_RUN` rows. The
+/// cache is cleared when it holds more than `RUNS_MAX` runs.
 const LONG_RUN: usize = 256;
 const RUNS_MAX: usize = 1_024;
 
-/// Returns the row at which to go on after a placeholder of the run that begins at `first`. No cursor points into a run, so
-/// every poll would otherwise scan it again.
+/// Returns the row at which a scan continues after the placeholder at `row`, whose run begins at `first`. For a long
+/// run, it skips to the cached end. A reader's cursor never points into a run, so without the cache every poll would
+/// scan the whole run again.
 fn skip_placeholder(books: &Books, first: usize, row: usize) -> usize {
     if row - first < LONG_RUN {
         return row + 1;

@@ -27,7 +27,8 @@ pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
         let mut previous: Option<Found> = None;
         for key in keys.iter().skip(done) {
             let mut cost = SEARCH;
-            // The further parts of an attachment are asked for in a row, and it is decoded once for all of them.
+            // Consecutive keys ask for the remaining parts of one attachment. Reuse the previous key's result, so that
+            // the attachment is decoded only once.
             let same = previous.take().filter(|one| {
                 key.offset != 0
                     && DetailKey {
@@ -65,7 +66,8 @@ pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
     })
 }
 
-/// A result, and the search that it still needs.
+/// The result for one key. For a hold that has ended, `end` is the search for the row that ended it, which must finish
+/// before the result is sent.
 #[derive(Clone)]
 struct Found {
     part: DetailPart,
@@ -110,7 +112,8 @@ impl Found {
             }
             Subject::Account => found.read_account(books, id, shows)?,
             Subject::Ledger => definition(books.definitions.find(id.try_into().ok()?)?)?,
-            // A hidden definition is empty, so that it does not look like the end of the list.
+            // A definition that the client may not see is returned empty, because a missing result would look like the
+            // end of the list.
             Subject::NthLedger => definition(books.definitions.all.get(usize::try_from(id).ok()?)?)
                 .unwrap_or_default(),
             Subject::Note if is_first_group => {
@@ -146,7 +149,7 @@ impl Found {
         part
     }
 
-    /// Notes the times of a transfer, and returns its attachment.
+    /// Copies a transfer's timestamp and value date into the result, and returns its attachment.
     fn read_transfer(
         &mut self,
         books: &Books,
@@ -160,7 +163,7 @@ impl Found {
         Some(attachment)
     }
 
-    /// Notes the balances after a transfer, and its state if it is pending.
+    /// Copies the balances after a transfer into the result, and also its state if it is a pending transfer.
     fn read_effects(&mut self, books: &Books, row: TransferRow) {
         let (both, transfer) = (books.transfers.balances(row), books.transfers.row(row));
         self.part.balances = [Side::Debit, Side::Credit].map(|side| both.side(side).map(U128::new));
@@ -179,7 +182,8 @@ impl Found {
         }
     }
 
-    /// Notes the entry of an account, and returns its attachment.
+    /// Copies into the result when an account's attachment last changed, and how far the account's value dates lie from
+    /// their booking times. Returns the decrypted attachment.
     fn read_account(
         &mut self,
         books: &Books,

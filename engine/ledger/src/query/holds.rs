@@ -27,7 +27,8 @@ pub(crate) fn open(books: &Books, filter: AccountFilter) -> Box<dyn Cursor> {
     else {
         return known(Vec::new());
     };
-    // Holds that are made during the scan may take slots that it has passed. All of them are left to the next page.
+    // A hold that is created during the scan may take a slot that the scan has already passed. Exclude all such holds
+    // from this page, so that the next page finds every one of them.
     period.last = period.last.min(books.transfers.last_timestamp());
     let slots = Walk {
         rows: 0..books.pendings.slots(),
@@ -45,7 +46,7 @@ struct OpenHolds {
     filter: AccountFilter,
     period: Period,
     slots: Walk,
-    /// The best results so far, in the order of the reply.
+    /// The matching holds that sort first among those scanned so far, up to the limit and in the order of the reply.
     found: BTreeMap<u64, Transfer>,
 }
 

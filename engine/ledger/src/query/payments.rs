@@ -208,7 +208,8 @@ fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     }
     let transfer = match books.transactions.intents.get(number) {
         Some(intent) => {
-            // Count as in the stored rows, where each transfer comes before its pieces.
+            // `index` refers to the order of stored rows, where a transfer comes before its pieces of details. In the
+            // intent it comes after them, so each transfer is reversed together with its pieces.
             let event = pieces::runs(intent.transfers())
                 .flat_map(|run| run.iter().rev())
                 .nth(index)?;

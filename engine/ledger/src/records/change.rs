@@ -231,8 +231,8 @@ impl ChangesFilter {
     #[doc(hidden)]
     pub const WITH_INHERITED_ROWS: u8 = 2;
 
-    /// Set the first reserved byte to this value to skip all placeholders after the first change. An earlier release
-    /// then returns nothing.
+    /// Set the first reserved byte to this value to skip all placeholders after the first change. A node of an earlier
+    /// release answers such a filter with an empty reply.
     #[doc(hidden)]
     pub const WITHOUT_PLACEHOLDERS: u8 = 3;
 
@@ -262,7 +262,7 @@ pub struct Change {
     /// The sequence number of the change within its group. It is the same on every replica and
     /// never changes.
     pub number: U64,
-    /// The lowest bit is that of [`Self::has_details`], and the others are zero.
+    /// The lowest bit is the flag that [`Self::has_details`] returns, and the other bits are zero.
     pub reserved: U64,
     /// The change itself. For [`ChangeKind::Spent`] only `transfer_id` and `kind` are set, except
     /// that a change of a credit limit also sets the amount, ledger, timestamp and debit account

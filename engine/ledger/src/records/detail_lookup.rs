@@ -54,7 +54,8 @@ impl DetailKey {
         self.ledger.get()
     }
 
-    /// Asks only for what is in memory of an account, so that the read never needs the object store.
+    /// Leaves out the account's attachment and asks only for the details that are kept in memory, so that the read
+    /// never needs the object store.
     #[must_use]
     pub const fn without_attachment(self) -> Self {
         Self {
@@ -83,7 +84,8 @@ pub struct DetailPart {
     pub(crate) timestamp: U64,
     pub(crate) value_date: U64,
     pub(crate) ended_at: U64,
-    /// In seconds. The highest value stands for any spread.
+    /// Upper bounds on the seconds by which a value date on the account lies before its booking, and after it.
+    /// `u32::MAX` means that there is no bound.
     pub(crate) value_date_spread: [U32; 2],
     /// The length of the whole attachment.
     pub(crate) length: U16,

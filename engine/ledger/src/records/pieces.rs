@@ -1,8 +1,8 @@
 //! The encoding of [details](crate::details) in a write.
 //!
-//! Details travel as *pieces*: events that stand directly before their transfer or account, have its id
-//! and its ledger, and are linked to it. Routing, sessions and two-phase commit therefore treat them like
-//! any chain. A group below format level 6 refuses a piece for its timestamp, which fails the chain.
+//! Details travel as *pieces*: events that stand directly before their transfer or account, have its id and its ledger,
+//! and are linked to it. Routing, sessions and two-phase commit therefore treat them like any chain. A group below
+//! format level 6 refuses a piece because its timestamp is invalid, which fails the chain.
 //!
 //! ```text
 //! offset  bytes
@@ -17,8 +17,9 @@
 //!
 //! The first piece may hold [`Terms`], and the others hold the attachment.
 //!
-//! The released statuses cannot be extended. A failure that concerns details is therefore reported as an
-//! ordinary status *of a piece*, which [`fold`] translates into a [`DetailStatus`].
+//! The sets of statuses for transfers and accounts are part of earlier releases, and cannot be extended. A failure that
+//! concerns details is therefore reported as an ordinary status *of a piece*, which [`fold`] translates into a
+//! [`DetailStatus`].
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute};
@@ -40,7 +41,8 @@ const TAG: u64 = 0xDE7A_1150;
 
 pub(crate) const OTHER_ATTACHMENT: T = T::ExistsWithDifferentUserData128;
 pub(crate) const OTHER_VALUE_DATE: T = T::ExistsWithDifferentUserData64;
-/// The statuses for a changed debit account and a changed credit account. They use up the id.
+/// The statuses of a piece whose version condition fails on the debit account or on the credit account. After either,
+/// the transfer's id cannot be used again.
 pub(crate) const CHANGED: [T; 2] = [T::DebitAccountAlreadyClosed, T::CreditAccountAlreadyClosed];
 pub(crate) const MUST_NOT_LEAVE: T = T::PendingTransferHasDifferentLedger;
 
@@ -125,7 +127,8 @@ impl Content {
     }
 }
 
-/// Returns whether an event of a write is a piece. An account can be passed as a transfer.
+/// Returns whether an event of a write is a piece. An account has the same size as a transfer, so it can be cast to one
+/// for this check.
 #[inline]
 #[must_use]
 pub fn is_piece(event: &Transfer) -> bool {
@@ -173,7 +176,7 @@ pub(crate) fn are_valid(pieces: &[Transfer], owner: &Transfer) -> bool {
         && lengths.all(|length| (1..=PIECE_BYTES).contains(&length))
 }
 
-/// Splits events into runs, each of which is one event after its pieces.
+/// Splits events into runs. Each run consists of the pieces of one event, if it has any, followed by that event.
 pub fn runs(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
     events.split_inclusive(|event| !is_piece(event))
 }
@@ -195,7 +198,8 @@ pub enum Subject {
     NthLedger,
     /// The time at which an attachment of one of the group's accounts last changed. It is not found below format level 6.
     LastReplacement,
-    /// Nothing, which is found if the caller may read the key's ledger.
+    /// A check of permission. The lookup returns an empty result if the caller may read the key's ledger, and no result
+    /// otherwise.
     Readable,
 }
 
@@ -215,8 +219,8 @@ impl Subject {
     }
 }
 
-/// An event of `put_attachments`: a piece, or the event that the pieces before it belong to. That one has the
-/// [`Subject`] in `code`, and the ledger whose rights apply in `user_data_32`.
+/// An event of `put_attachments`: a piece, or the event that the pieces before it belong to. An event that is not a
+/// piece has the [`Subject`] in `code`, and the ledger whose rights apply in `user_data_32`.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct AttachmentEvent(pub Transfer);
@@ -293,8 +297,9 @@ impl Events {
         );
     }
 
-    /// Adds the event of `put_attachments` that replaces an account's attachment. `secret` must be random.
-    /// Unless `changed_at` is 0, the present attachment must be the one from that time, where 1 stands for never.
+    /// Adds the event of `put_attachments` that replaces an account's attachment. `secret` must be random. If
+    /// `changed_at` is not 0, the replacement is conditional: it succeeds only if the attachment last changed at that
+    /// time. The value 1 demands that the account has never had an attachment.
     pub fn replacement(
         &mut self,
         account: u128,

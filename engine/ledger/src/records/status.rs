@@ -328,8 +328,9 @@ statuses! {
         MustHaveTheSameLedgerAsAccount = 24, "must_have_the_same_ledger_as_account";
         /// No version of the rules names this mark, or no rule with a total has this name.
         NameNotFound = 1005, "name_not_found";
-        /// Some groups have the amendment of an owner, and another has refused it. No single group
-        /// gives this answer.
+        /// An amendment that sets or removes a mark (a label such as `frozen`) on an owner of accounts is sent to every
+        /// group in turn. Some groups have applied it, and then another has refused it. The client derives this status
+        /// from the groups' answers, and no group returns it.
         PartlyMade = 1009, "partly_made";
     }
 }
@@ -354,7 +355,8 @@ statuses! {
 }
 
 statuses! {
-    /// The further answers to an account or a transfer that has [details](crate::details).
+    /// The additional statuses that can result from creating an account or a transfer that has
+    /// [details](crate::details).
     #[non_exhaustive]
     DetailStatus {
         /// The cluster, or the region of the transfer, is below format level 6.

@@ -20,7 +20,7 @@ pub(crate) struct AccountEntry {
     pub(crate) key: [u8; 16],
     /// The row of the attachment's first piece plus 1, or 0 if there is no attachment.
     pub(crate) position: U64,
-    /// A keyed hash of the attachment, with which a write compares it without reading old rows.
+    /// A keyed hash of the attachment. It lets a write compare a new attachment with this one without reading old rows.
     pub(crate) fingerprint: [u8; 8],
     pub(crate) changed_at: U64,
     /// Upper bounds on the seconds by which a value date on the account lies before its booking, and after it.

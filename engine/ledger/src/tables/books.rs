@@ -46,7 +46,8 @@ pub(crate) struct Books {
     pub(crate) pendings: Pendings,
     pub(crate) credit_limits: CreditLimits,
     pub(crate) account_details: AccountDetails,
-    /// A cache of long runs of placeholders in the stream of changes: for one row of each, the end that readers have reached.
+    /// A cache that lets readers of the change stream skip long runs of placeholders (internal rows). It maps the row
+    /// at which a scan entered a run to the furthest row that any scan of that run has reached.
     pub(crate) placeholders: RefCell<BTreeMap<usize, usize>>,
     pub(crate) definitions: Definitions,
     /// Hashes ids for the indexes of all tables.

@@ -41,7 +41,8 @@ impl TransferTable {
         let (old, mut has_ended) = (self.rows().old(), false);
         let (terms, attachment) =
             Content::join((first..self.len()).take(PIECES_MAX).map_while(|row| {
-                // Replicas differ in the old chapters that they have mapped, so applying an entry must not read those.
+                // Replicas differ in which old chapters (files of history) they have mapped into memory. To stay
+                // deterministic, applying a log entry must not read those files, and uses the prefetched rows.
                 let event = match row < old.rows() && old.reading().is_none() {
                     _ if has_ended || self.is_lost(row) => return None,
                     true => old.row(row),
@@ -51,7 +52,8 @@ impl TransferTable {
                 (content, has_ended) = event.as_piece()?;
                 Some(content)
             }));
-        // An attachment whose end is lost is left out, because its start could be taken for the whole.
+        // If an attachment's last piece is lost, return no attachment, because the remaining pieces could be mistaken
+        // for all of it.
         (terms, if has_ended { attachment } else { Vec::new() })
     }
 

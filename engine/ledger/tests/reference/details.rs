@@ -11,8 +11,8 @@ use ledger::transfer::Transfer;
 
 use super::{CREATED, Ended, Event, Model, Rule, State, resolves};
 
-/// The details that an id had when it was last created. An entry counts only while the state has that id, so a
-/// failed chain need not undo it.
+/// The details that an id had when it was last created. An entry is valid only while the model's state contains that
+/// id, so a failed chain need not remove its entries.
 type Stored = RefCell<BTreeMap<u128, Expected>>;
 
 /// What a lookup of a transfer's details must return.

@@ -23,7 +23,8 @@ const LISTED_MIN: usize = 8;
 /// `SAMPLES_MIN`.
 const SAMPLES: usize = 256;
 const SAMPLES_MIN: usize = 4;
-/// The most rows from a linked transfer to the next, between which lie its details.
+/// The most rows that are searched after a linked transfer for the next transfer of its chain. The rows between the two
+/// hold the first transfer's details.
 const LINK_ROWS_MAX: usize = 64;
 
 /// The load of one core during its last complete interval.

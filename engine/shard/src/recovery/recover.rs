@@ -342,7 +342,8 @@ mod tests {
             metadata: false,
             turns: true,
         };
-        // If a lost entry's header can be read, it can have overwritten only the entries from its index on.
+        // If a lost entry's header can be read, its index is known, and the entry can have overwritten only the entries
+        // from its index on.
         let named = Lost::Entry { group: 0, index: 5 };
         let old = [(3, 2), (4, 2), (5, 2), (6, 2)].map(Ok);
         let new = [(6, 3), (7, 3), (8, 3), (9, 3)].map(Ok);

@@ -229,8 +229,8 @@ impl Members {
         }
     }
 
-    /// Accepts the refused nodes that a group may still need. This core may hear of a group that was split
-    /// off only after all its other groups have removed the node that leads the new group.
+    /// Makes the transport accept refused nodes again if a group may still need them. This happens after a split: this
+    /// core may learn of the new group only after all its other groups have removed the node that leads the new group.
     fn readmit<M>(&mut self, replicas: &[Replica<M>], transport: &mut dyn Transport, now: Time) {
         self.refused.retain(|node, confirmed_at| {
             if is_removed(replicas, *node) {

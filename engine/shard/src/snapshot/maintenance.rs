@@ -100,7 +100,8 @@ impl Maintenance {
         }
     }
 
-    /// Queues a group that may have a chapter to write.
+    /// Queues a group, unless it is already queued, for a check of whether it has a new chapter to write. A *chapter*
+    /// is an immutable file with a finished part of the group's state.
     pub(crate) fn want_chapter<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
         if !replica.files.wants_chapter {
             replica.files.wants_chapter = true;

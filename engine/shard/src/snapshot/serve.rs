@@ -335,7 +335,7 @@ impl Snapshots {
                     self.serves.pin(request.node, slot, index, now);
                 }
                 (request.head.number, request.total) = (index, bytes.len() as u64);
-                // A peer asks for a whole piece. Charging that for a short manifest would stall many groups.
+                // The rate limit was charged for a full-sized read. Refund the rest, or many groups would stall.
                 self.serves
                     .bucket
                     .give_back(wanted.saturating_sub(request.total));

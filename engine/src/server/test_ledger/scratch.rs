@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 const PREFIX: &str = "quorate-test-";
-/// The data folder within, which is created only after the outer folder is locked.
+/// The name of the data folder inside the temporary folder. It is created only after the outer folder is locked.
 const DATA: &str = "disposable";
 /// A file system in memory, where a write need not wait for a disk. Containers often have a very small one.
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -35,7 +35,7 @@ impl Scratch {
 
     fn within(parent: &Path) -> io::Result<Self> {
         for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-            // After an error, the folder is in use or has just been removed.
+            // Errors are ignored, because they mean that the folder is in use or has just been removed.
             drop(remove_if_abandoned(&entry));
         }
         let folder = tempfile::Builder::new()

@@ -48,7 +48,8 @@ fn end_of(
         .records::<Account>(group, QUERY_ACCOUNTS, newest.as_bytes())?
         .pop();
     let time = transfer.map_or(0, |one| one.timestamp.get());
-    // The query leaves out the ledgers that the group has given away, whose changes are still in its stream.
+    // The query above omits the ledgers that splits have moved to other groups, but their earlier changes are still in
+    // this group's stream. The stream may therefore extend to the time of the last split.
     let splits = directory.splits().filter(|split| split.parent == group.0);
     let until = splits.map(|split| split.time).fold(time, u64::max);
     Ok(InGroup {

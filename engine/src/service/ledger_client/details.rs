@@ -18,7 +18,8 @@ use ring::hmac;
 
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, Pending};
 
-/// Returns bytes that nobody can guess. They are the same when this process repeats a call, so that the repetition is recognized.
+/// Returns the secret from which the encryption key of an account's attachment is derived. Nobody can guess it, but it
+/// is the same when this process repeats a call, so that the repetition is recognized.
 fn secret(account: u128, attachment: &[u8]) -> [u8; 16] {
     static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
         hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new())
@@ -79,7 +80,8 @@ impl LedgerClient {
         self.replace_attachment_from(account, ledger, attachment, 0)
     }
 
-    /// Acts as [`Self::replace_attachment`], but only if the present attachment has this timestamp, unless that is 0.
+    /// Acts as [`Self::replace_attachment`], but only if the attachment last changed at the given time. The time 0
+    /// makes the replacement unconditional.
     #[doc(hidden)]
     pub fn replace_attachment_from(
         &self,

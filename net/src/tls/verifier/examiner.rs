@@ -21,8 +21,8 @@ use crate::tls::verifier::Verifier;
 pub(in crate::tls) struct Examiner {
     verifier: Arc<Verifier>,
     verdict: Mutex<Option<Result<Chain, Diagnosis>>>,
-    /// The names of the clients' authorities, if a client may come without a certificate. They keep it from
-    /// offering one that it has for another purpose.
+    /// The names of the certificate authorities for clients, which are set only if a client certificate is optional.
+    /// They are sent in the handshake, so that a client does not offer an unrelated certificate.
     hints: OnceLock<Vec<DistinguishedName>>,
 }
 

@@ -1,4 +1,5 @@
-//! The steps of a request that has details, or that chooses other forms for its values. A plain request takes none of them.
+//! The extra steps for a request that has details, or that asks for decimal amounts, ISO times or UUIDs. Any other
+//! request skips them.
 
 use std::sync::Arc;
 
@@ -145,7 +146,8 @@ impl Handler {
                 .filter(|_| !of.extras().is_empty());
             let ledgers = Vec::from_iter(of.column("ledger", &parsed.records));
             for (index, mut one) in given {
-                // A name alone must not make a payment to another region need the rules' permission.
+                // Do not store the name of a transfer for another region. The name would be an attachment, and an
+                // attachment may leave the region only if the rules permit it.
                 one.attachment.name.take_if(|_| {
                     self.clients
                         .destinations([ledgers[index] as u32].into_iter(), || false)
@@ -307,7 +309,8 @@ impl Handler {
             })
             .await;
         }
-        // A write goes on for a while after its client has stopped waiting, so that a refused transaction keeps its reason.
+        // A write goes on for a while after its client has stopped waiting, so that the reason for a transaction's
+        // refusal is still stored.
         let detached = tokio::spawn(timeout_at(
             deadline + std::time::Duration::from_secs(2),
             work,

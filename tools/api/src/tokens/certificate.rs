@@ -26,7 +26,7 @@ const NAMES: [[&str; 2]; 3] = [
     ["cert.pem", "key.pem"],
 ];
 
-/// The longest time before a certificate's end for which that is reported.
+/// The warning that a certificate will expire begins at most this many seconds before the expiry.
 const WARNING_SECONDS_MAX: u64 = 30 * 86_400;
 
 pub(super) struct Certificate {
@@ -44,7 +44,8 @@ impl Certificate {
         (self.period[0]..=self.period[1]).contains(&now())
     }
 
-    /// Returns a warning unless more than a quarter of the certificate's life is left, as for the node's own.
+    /// Returns a warning if the certificate is not valid now, or expires soon. Soon means within a quarter of its
+    /// lifetime, as for the node's own certificate, and within `WARNING_SECONDS_MAX`.
     pub(super) fn trouble(&self) -> Option<String> {
         let [from, until] = self.period;
         let margin = WARNING_SECONDS_MAX.min(until.saturating_sub(from) / 4);

@@ -172,7 +172,7 @@ impl TokenFile {
 /// Adds a new token to the text of a file, and returns the token and its id.
 ///
 /// # Errors
-/// Fails if the text is not valid then.
+/// Fails if the resulting text is not a valid token file.
 pub fn add(
     text: &mut String,
     holder: Holder,
@@ -183,7 +183,7 @@ pub fn add(
     let hash = to_hex(digest(&token));
     *text += &format!("\n[[token]]\nholder = \"{holder}\"\n");
     text.extend(until.map(|until| format!("expires = {}Z\n", &to_iso(until)[..19])));
-    // The hash comes last, so that an incomplete copy of the file has no token without its end.
+    // The hash is written last, so that a truncated copy of the file cannot contain a valid token without its expiry.
     *text += &format!("sha256 = \"{hash}\"\n");
     if text.len() as u64 > BYTES_MAX {
         return Err(
@@ -193,10 +193,11 @@ pub fn add(
     TokenFile::parse(text).map(|_| (token, hash[..ID_DIGITS].to_owned()))
 }
 
-/// Revokes this token, or those with this holder or this id, in the text of a file, and returns their number.
+/// Revokes tokens in the text of a token file, and returns how many. `holder_or_id` is a token, a token's id, or a
+/// holder whose tokens are all revoked.
 ///
 /// # Errors
-/// Fails if there is none, or if the text is not valid then, so that nodes would not take it.
+/// Fails if no token matches, or if the resulting text is not a valid token file, which the nodes would not load.
 pub fn revoke(text: &mut String, holder_or_id: &str) -> Result<usize, String> {
     let hash = holder_or_id
         .trim()

@@ -244,7 +244,8 @@ impl Provider {
 }
 
 impl KeySet {
-    /// Returns these keys under other settings, or under the old ones until the keys from a new source have come.
+    /// Returns a copy of these keys with the provider settings `new`. If `new` names a different source of keys, the
+    /// copy keeps the old settings, which stay in force until the keys from that source have been loaded.
     pub(super) fn under(&self, new: &Provider) -> Self {
         let provider = if new.keys == self.provider.keys {
             new

@@ -1,4 +1,5 @@
-//! Lets `jsonwebtoken` check signatures with `ring`. Its own choices would add a second library for cryptography.
+//! Lets `jsonwebtoken` check signatures with `ring`. The backends that `jsonwebtoken` offers would add a second
+//! cryptography library.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
@@ -12,7 +13,8 @@ static RING: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Does nothing if the program that embeds the API has chosen a provider for the process.
+/// Installs `ring` as the backend of `jsonwebtoken`, unless the program that embeds the API has already installed a
+/// backend for the process.
 pub(super) fn install() {
     if CryptoProvider::try_get_default().is_none() {
         _ = RING.install_default();

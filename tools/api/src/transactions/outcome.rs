@@ -1,4 +1,4 @@
-//! Gives a transaction its one outcome.
+//! Books or refuses a transaction, so that every repetition of its request gets the same outcome.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::handler::{memory_for, outcome_unknown};
 use crate::problem::{CONFLICT, FORBIDDEN, Problem};
 use crate::resources::{Exchange, stored};
 
-/// How often, and with what pause, a request looks for the reason that another copy of it is about to note.
+/// How many times, and at what interval, a request polls for the reason of a refusal that a concurrent copy of the same
+/// request is about to store.
 const LOOKS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -84,14 +85,16 @@ impl Exchange {
             })
     }
 
-    /// Makes a refusal final, and returns the one that counts. Returns `None` if another copy of the request was booked first.
+    /// Makes a refusal final, and returns the refusal that was stored first, which may be that of another copy of the
+    /// request. Returns `None` if another copy of the request was booked first.
     async fn refuse(
         &self,
         client: &LedgerClient,
         chain: &Chain,
         refusal: Refusal,
     ) -> Result<Option<Refusal>, Problem> {
-        // A post of a pending transfer that does not exist fails in a way that uses up its id.
+        // Make the first leg's id unusable: send a transfer with that id which posts a nonexistent pending transfer.
+        // The ledger remembers the id of a transfer that fails in this way.
         let doomed = Transfer::new(chain.legs[0].id.get(), chain.legs[0].ledger.get(), 0)
             .posting(derived(REFUSAL_NOTE, chain.id, 1));
         match self.writer.create_transfers(&[doomed])?.await?[0].transfer_status() {

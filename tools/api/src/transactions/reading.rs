@@ -83,7 +83,8 @@ impl Exchange {
         Ok(self.notes(REFUSAL_NOTE, &[id]).await?.remove(0))
     }
 
-    /// Returns the id of the first attempt to reverse a transaction that was not refused. It may not have been made.
+    /// Returns the first id in a transaction's sequence of reversal ids for which no refusal is stored. The reversal
+    /// with that id may be booked, unfinished or not attempted yet.
     pub(super) async fn last_reversal(&self, id: u128) -> Result<u128, Problem> {
         let mut attempts = 0..2;
         loop {

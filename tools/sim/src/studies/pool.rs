@@ -16,7 +16,7 @@ use crate::verdict::Broken;
 use crate::world::World;
 
 const START_NS: u64 = 4 * SECOND;
-/// The longest time in which no group may complete its move.
+/// The run fails if this much time passes without any group completing its move to other nodes.
 const STALL_NS_MAX: u64 = 15 * SECOND;
 const QUIET_NS: u64 = 5 * SECOND;
 const FOUNDERS: usize = 3;

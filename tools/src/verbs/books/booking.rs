@@ -315,7 +315,8 @@ pub(super) fn send<T: Booked>(
     Ok(outcomes)
 }
 
-/// Returns whether the user has given no details. A name is only the spelling of the id.
+/// Returns whether the user has given no details. A name does not count as a detail here, because it is only another
+/// way to write the id.
 fn has_only_a_name(details: &Details) -> bool {
     let Attachment {
         description,

@@ -129,7 +129,8 @@ pub(super) fn definitions(ledger: &Ledger) -> Result<BTreeMap<u32, LedgerDefinit
     Ok(read?.into_iter().map(|one| (one.ledger, one)).collect())
 }
 
-/// Fails unless the cluster stores details. It would otherwise book only some of a file's rows.
+/// Fails unless the cluster stores details. Without this check, a cluster below format level 6 would book a file's rows
+/// that have no details, and refuse the others.
 pub(super) fn check_level(ledger: &Ledger, file: &str) -> Result<(), Failure> {
     let key = DetailKey::new(Subject::LastReplacement, 0, 0);
     match ledger.read(async |client| client.details([key], Some).await)?[0] {

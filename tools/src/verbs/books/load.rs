@@ -142,7 +142,8 @@ fn read_and_check<T: Booked>(
     options.is_exact = arguments.exact;
     options.ignored.clone_from(&arguments.ignore);
     let (bytes, name) = (bytes_of(&arguments.file)?, name_of(&arguments.file));
-    // The ledgers of posts are not known yet. The second reading gives their amounts the right scale.
+    // A transfer that posts a hold may omit its ledger, so the scale of its amount is not known yet. This first pass
+    // accepts the largest scale, and the file is parsed again once those ledgers have been looked up.
     let mut lenient = options.clone();
     if arguments
         .amounts

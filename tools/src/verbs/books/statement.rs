@@ -155,7 +155,7 @@ fn by_value_date<'a>(
     let history = ledger.read(async |client| History::open(client, account, true).await)?;
     let mut cursor = ledger.read(async |_| history.at(first.saturating_sub(1)).await)?;
     let opening = (cursor.posted.debits, cursor.posted.credits);
-    // Each page may have to read the whole period again, so there is only one.
+    // Read all lines as a single page, because each further page might have to scan the whole period again.
     let mut lines = ledger.read(async |_| history.page(&mut cursor, last, ROWS_MAX).await)?;
     Ok((
         opening,

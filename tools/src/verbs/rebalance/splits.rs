@@ -88,7 +88,10 @@ impl MeasuredLedgers {
         }
     }
 
-    /// Divides a group's ledgers as equally as their chains allow. Returns the part that leaves, and its share.
+    /// Divides a group's ledgers into two parts whose transfer rates are as equal as possible. Ledgers that often occur
+    /// in the same chain of linked transfers stay in the same part. Returns the ledgers that move to the new group, and
+    /// their fraction of the group's transfers. Returns `None` unless each part has more than `PART_MIN` of the
+    /// transfers in every measured period.
     fn leaving_half(&self, group: u64, staying: &BTreeSet<u32>) -> Option<(Vec<u32>, f64)> {
         let mut sets = self.chained_sets(self.rates.get(&group)?);
         sets.sort_by(|one, other| mean(other.1).total_cmp(&mean(one.1)));

@@ -1,5 +1,6 @@
-//! Validates and stores the details of transfers. They are judged at their last piece, and are stored once
-//! their transfer has succeeded.
+//! Validates and stores the details of transfers. Details arrive in *pieces*, which are extra events directly before
+//! their transfer. They are validated when their last piece is executed, and are stored once their transfer has
+//! succeeded.
 
 use rules::rights::Right;
 
@@ -13,8 +14,8 @@ use crate::records::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags};
 use crate::tables::transfer_table::Known;
 
 impl TransferCreation<'_> {
-    /// Accepts a piece, unless it is the last one of details that must be refused. Whatever is wrong with
-    /// the transfer itself is left to that event.
+    /// Validates a piece. The details are checked as a whole at their last piece, which fails if they must be refused.
+    /// Errors in the transfer itself are reported later, when the transfer's own event is executed.
     #[inline(never)]
     pub(super) fn judge_piece(&mut self, index: usize) -> Result<(), S> {
         self.prefetch_for(index + AHEAD);
@@ -77,7 +78,8 @@ impl TransferCreation<'_> {
                     && terms.versions[*side] != account.to_wire().version()
             })
         };
-        // A failed condition uses up the id. If that is impossible, the transfer itself fails.
+        // A failed version condition makes the transfer's id unusable for good. If the id cannot be recorded as used,
+        // the piece passes, and the transfer's own event fails instead.
         let may_spend = ![0, u128::MAX].contains(&id)
             && !books.transfers.full()
             && !books.transactions.has_promised(id);

@@ -246,7 +246,8 @@ impl ClientRequest {
         self.follow(plan)
     }
 
-    /// Returns whether the request has details for another region. A group below format level 6 would let them leave unchecked.
+    /// Returns whether the request has a transfer with details for another region. A group below format level 6 would
+    /// send those details there without checking the rules on data residency.
     fn sends_details_away(&self, routing: &Routing) -> bool {
         let events = <[Transfer]>::ref_from_bytes(&self.body).unwrap_or_default();
         let remote = routing

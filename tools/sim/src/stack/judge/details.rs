@@ -1,4 +1,5 @@
-//! Gives payments details, and checks that each stored transfer has its own and has met its condition.
+//! Adds details to the simulated payments. Checks that each stored transfer has the details that were sent with it, and
+//! that its version condition held.
 
 use ledger::detail_lookup::{DetailKey, DetailLookup};
 use ledger::details::Details;

@@ -44,8 +44,8 @@ struct Request {
     /// The status of each transfer. The list is empty until the request is answered.
     statuses: Vec<Option<CreateTransferStatus>>,
     is_undisturbed: bool,
-    /// The group in which the client may lack the right to pay, and its version of the rules when the request was sent. The
-    /// answer removes it if the client has had that right throughout.
+    /// The group in which the client may lack the right to pay, and the version of that group's rules when the request
+    /// was sent. The field is cleared when the answer arrives, if the client has had that right the whole time.
     restricted: Option<(Scope, u64)>,
 }
 
@@ -168,7 +168,8 @@ impl Payments {
             if let Some(id) = journal.foreign.iter().find(|id| !is_booked(**id)) {
                 return Err(broken(scope, *id, "it is a change that nobody asked for"));
             }
-            // A split does not wait for a refused transaction, whose record then goes to the former group.
+            // A group split does not wait for a refused transaction, so the audit record of the refusal may be in the
+            // group that had the ledger before the split.
             let mut denied = BTreeSet::new();
             for ancestor in world.plan.lineage(scope) {
                 denied.extend(world.denied(ancestor)?);
