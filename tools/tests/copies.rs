@@ -219,6 +219,24 @@ fn a_sole_founder_with_a_new_disk_does_not_found_its_former_groups_again() {
 }
 
 #[test]
+fn a_sole_founder_that_is_formatted_again_does_not_serve_its_lost_group_empty() {
+    let mut cluster = Cluster::of(1).groups(2).flags("--awake-us=0").started();
+    cluster.add().expect("free ports");
+    operator(&cluster).await_health();
+    let new = join(&mut cluster, 1, "");
+    change(&cluster, &format!("--copies 1 --add {new}"));
+    cluster.kill(0);
+    cluster.wipe(0).expect("the folder is ours");
+    cluster.local().text(&format!(
+        "format --cluster {CLUSTER} --node 1 --nodes 1={} --groups 2 --segment 4MiB --data-dir node-1",
+        cluster.address(0)
+    ));
+    cluster.start(0, "");
+    let has_halted = |_, status: &Value| status["troubles"].to_string().contains("quorum_lost");
+    operator(&cluster).until("status", has_halted);
+}
+
+#[test]
 fn a_node_with_the_only_copy_of_a_group_on_its_second_core_is_removed() {
     let cluster = Cluster::of(3)
         .groups(3)

@@ -117,6 +117,45 @@ impl Site {
 }
 
 #[test]
+fn a_sole_founder_that_is_formatted_again_does_not_bring_its_own_ledger_into_the_cluster() {
+    let mut site = Site::found(1);
+    site.start(1, "");
+    site.pay(1, 1);
+    for node in [2, 3] {
+        done(site.join(node, &format!("--node {node}")));
+        site.start(node, "");
+    }
+    done(site.command(&format!(
+        "members --add {},{}",
+        site.named(2),
+        site.named(3)
+    )));
+    site.0.kill_all();
+    fs::remove_dir_all(site.0.path("node-1")).expect("it is ours");
+    let founder = site.named(1);
+    done(site.run(&format!(
+        "format --cluster {CLUSTER} --node 1 --nodes {founder} --cores 2 --groups 3 --segment 4MiB --data-dir node-1"
+    )));
+    let mut log = site.start(1, "");
+    site.pay(1, 1);
+    for node in [2, 3] {
+        site.start(node, "");
+    }
+    log.says("was formatted as a new cluster of one node");
+    until("the node stays out of all groups", || {
+        let status = site.0.remote().document("status").to_string();
+        status.contains("replica_diverged") && status.contains("--join")
+    });
+    site.pay(2, 2);
+
+    site.kill(1);
+    fs::remove_dir_all(site.0.path("node-1")).expect("it is ours");
+    done(site.join(1, "--node 1"));
+    site.start(1, "--lost-disk");
+    site.pay(1, 3);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     let mut site = Site::found(1);

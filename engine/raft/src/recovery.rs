@@ -70,6 +70,26 @@ impl Raft {
         self.alarms = Alarms::REST;
     }
 
+    /// Returns whether this replica is the only member that its group has ever had, as far as it knows, and has
+    /// written entries beyond the first as its leader. No other node can then be a rightful leader of its log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_led_alone(&self) -> bool {
+        let (membership, last) = (self.membership(), self.log.last_id());
+        membership.generation() == 1
+            && matches!(membership.members(), [only] if only.node == self.config.id)
+            && last.term == self.term
+            && last.index > Index(1)
+    }
+
+    /// Gives up the leadership, and neither campaigns nor votes afterwards.
+    #[doc(hidden)]
+    pub fn withdraw(&mut self, now: Time) {
+        self.now = self.now.max(now);
+        self.follow(self.term, None);
+        self.suspect_memory();
+    }
+
     /// Ends the doubt that `suspect_memory` raised: the replica has lost nothing beyond the damage
     /// that is already known.
     pub fn confirm_memory(&mut self, now: Time) {

@@ -207,7 +207,7 @@ fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
             gateway.withhold(incident == Incident::Withheld);
             (Severity::Info, "admission")
         }
-        Incident::Diverged { .. } => (Severity::Error, "diverged"),
+        Incident::Diverged { .. } | Incident::Refounded { .. } => (Severity::Error, "diverged"),
         Incident::NotEncrypted { .. } | Incident::KeysDiffer { .. } => (Severity::Warning, "keys"),
         _ => (Severity::Warning, "loss accepted"),
     };

@@ -27,6 +27,12 @@ pub enum Incident {
         /// The last entry that the replica knows to be committed.
         commit: Index,
     },
+    /// The replica has founded its group alone, although the group already existed on other nodes.
+    #[doc(hidden)]
+    Refounded {
+        /// The group.
+        group: GroupId,
+    },
     /// The node's data folder may be a copy that does not belong to the running cluster, so the
     /// node must not forward client requests.
     Withheld,
@@ -61,6 +67,11 @@ impl fmt::Display for Incident {
                 f,
                 "group {group}: this replica has entries up to {commit}, but the group discarded some of them in an \
                  accepted loss; the replica stays out of the group and keeps its files"
+            ),
+            Self::Refounded { group } => write!(
+                f,
+                "group {group}: this node was formatted as a new cluster of one node, but it is a member of a cluster \
+                 that exists; the replica stays out of the group, which lacks whatever this node has acknowledged since"
             ),
             Self::Withheld => f.write_str(
                 "the data folder may be a copy, so this node serves no clients until the cluster has admitted it",

@@ -139,7 +139,7 @@ impl Notice {
                 group,
                 lost,
                 lacks,
-                is_only_copy: matches!(replica.raft.membership().members(), [only] if only.node == replica.raft.id()),
+                is_only_copy: matches!(replica.known_membership().members(), [only] if only.node == replica.raft.id()),
             },
         }
     }

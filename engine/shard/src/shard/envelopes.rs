@@ -90,6 +90,10 @@ fn step(
     message: &Message,
     now: Time,
 ) {
+    if shared.groups[slot].raft.has_led_alone() && !shared.groups[slot].is_outside() {
+        comparisons.refuse_other_leader(shared, slot, message, now);
+        return decide::carry(&mut shared.groups[slot], slot, &mut shared.turn, now);
+    }
     let last_term = shared.groups[slot].raft.last_id().term;
     let must_compare = era::is_later(message.term, last_term)
         && !comparisons.may_follow(shared, wal, from, slot, message);

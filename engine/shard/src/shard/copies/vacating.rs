@@ -19,6 +19,7 @@ use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
 use raft::effects::Role;
 use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use wal::archive::FileKind;
 
@@ -210,6 +211,7 @@ fn follow_announcement<I: Interfaces>(
         && raft
             .membership()
             .is_election_quorum(|node| node == raft.id());
+    let was_founder = leads_as_sole_founder(raft);
     if is_member {
         replica.rejoin();
     } else if (is_outdated || raft.role() == Role::Leader) && !is_refounded {
@@ -232,9 +234,29 @@ fn follow_announcement<I: Interfaces>(
         }
     }
     decide::carry(replica, slot, context.turn, now);
+    if !is_member && was_founder {
+        halt_refounded_groups(context, now);
+    }
     if !is_member && !has_data(context, slot) {
         background.snapshots.cancel_fetch(context, slot, now);
         record_vacancy(context, slot, now);
+    }
+}
+
+/// Returns whether a replica leads a group in which, as far as it knows, it has always been the only member.
+fn leads_as_sole_founder(raft: &Raft) -> bool {
+    let membership = raft.membership();
+    raft.role() == Role::Leader && membership.generation() == 1 && membership.members().len() == 1
+}
+
+/// Treats the core's other groups as lost too, once one group has proved that this node has founded the cluster a
+/// second time. A group whose only copy was on the former disk has no leader that could object to an empty replica.
+fn halt_refounded_groups<I: Interfaces>(context: &mut Context<'_, I>, now: Time) {
+    for (slot, replica) in (0..).zip(&mut context.groups.replicas) {
+        if leads_as_sole_founder(&replica.raft) {
+            replica.raft.lose_votes(now);
+            decide::carry(replica, slot, context.turn, now);
+        }
     }
 }
 

@@ -32,6 +32,7 @@ const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is m
     `quorate status` names the node to start with --accept-loss";
 const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, move its folder aside, and replace its disk. To keep this replica's timeline, \
     do that with the other nodes, and start this one with --accept-loss";
+const JOIN_AGAIN: &str = "stop this node, move its folder aside, format a new one with --join and --address, and start it with --lost-disk";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
@@ -240,12 +241,15 @@ fn of_progress<M: StateMachine>(
     let (group, commit) = (replica.group, replica.raft.commit());
     let slot = *shard.groups.slots.get(&group)?;
     if let Some(at) = shard.disk_loss.comparisons.diverged_at(slot) {
-        let text = Incident::Diverged { group, commit }.to_string();
+        let (incident, fix) = match shard.disk_loss.comparisons.is_refounded(slot) {
+            true => (Incident::Refounded { group }, JOIN_AGAIN),
+            false => (Incident::Diverged { group, commit }, CHOOSE_TIMELINE),
+        };
         return Some(failure(
             kinds::REPLICA_DIVERGED,
-            text,
+            incident.to_string(),
             since(at),
-            CHOOSE_TIMELINE,
+            fix,
         ));
     }
     let mut peers = shard.cluster.peers.iter();
