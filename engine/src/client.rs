@@ -30,6 +30,7 @@ use net::client::{ClientConnection, ClientError as ConnectionError, ClientOption
 use net::frame::Kind;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
+use net::tls::fault::Fault;
 use raft::caller::Caller;
 use raft::ids::{GroupId, NodeId, Time};
 
@@ -236,6 +237,8 @@ impl Client {
             }
             thread::park_timeout(pause);
         }
+        // A restore may have undone the split that made the group.
+        self.is_outdated |= self.is_later_group(group.0);
         Err(last)
     }
 
@@ -425,9 +428,16 @@ pub(crate) fn connect(
         clock: || SystemClock.now().0,
         ..ClientOptions::new(cluster)
     };
-    match tls {
-        None => ClientConnection::connect_with(address, options),
-        Some(tls) => ClientConnection::connect_secured(address, options, tls.credentials()),
+    let Some(tls) = tls else {
+        return ClientConnection::connect_with(address, options);
+    };
+    match ClientConnection::connect_secured(address, options.clone(), tls.credentials()) {
+        Err(ConnectionError::Io(error))
+            if tls.takes_plain && Fault::of(&error) == Some(Fault::NotTls) =>
+        {
+            ClientConnection::connect_with(address, options)
+        }
+        secured => secured,
     }
 }
 

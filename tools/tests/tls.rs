@@ -168,6 +168,27 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
 }
 
 #[test]
+fn the_api_of_the_first_node_with_tls_reaches_a_leader_without_it() {
+    let mut cluster = Cluster::of(3).with_http().started();
+    create_accounts(&mut cluster.client(1));
+    certificates(cluster.folder());
+    // Node 3 has the lowest rank, so it does not lead when it has restarted.
+    cluster.signal(2, Signal::TERM);
+    cluster.wait(2).expect("it is ours");
+    cluster.start(2, "--tls tls/node-# --plain-too");
+    let mut http = crate::http::roles::connect(
+        cluster.ports[2].http,
+        &cluster.path("tls"),
+        Some("client-payments"),
+    );
+    assert_eq!(
+        http.pay(&[crate::http::transfer(1, 1, 2, 5, 1)]),
+        ["created"]
+    );
+    assert_contains!(http.get("/v1/changes").to_string(), "single_phase");
+}
+
+#[test]
 fn a_stolen_certificate_is_revoked_while_the_nodes_run() {
     let (cluster, ref base) = start(Cluster::of(3));
     create_accounts(&mut secured(&cluster, 1));

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use net::tls::certificate::Certificate;
 use net::tls::credentials::{Credentials, CredentialsError, Files};
+use net::tls::stream::Reception;
 
 use crate::config::clock::SystemClock;
 use crate::network::tls::folder::Folder;
@@ -69,6 +70,9 @@ pub enum TlsError {
 #[derive(Clone, Debug)]
 pub struct Tls {
     watched: Arc<Watched>,
+    /// True while the node that owns these certificates also speaks without TLS. Its own clients then do so too,
+    /// because they must reach the nodes that have no certificates yet.
+    pub(crate) takes_plain: bool,
 }
 
 #[derive(Debug)]
@@ -107,7 +111,18 @@ impl Tls {
         let thread = thread::Builder::new().name("quorate-tls".to_owned());
         let watch = move || watch(&weak, &end, folder, files);
         thread.spawn(watch).map_err(TlsError::Thread)?;
-        Ok(Self { watched })
+        Ok(Self {
+            watched,
+            takes_plain: false,
+        })
+    }
+
+    /// Returns the TLS configuration of connections to and from the cluster's cores.
+    pub(crate) fn reception(&self) -> Reception {
+        Reception {
+            credentials: Arc::clone(self.credentials()),
+            takes_plain: self.takes_plain,
+        }
     }
 
     /// The certificate that connections show, and the authorities that they trust.

@@ -52,7 +52,8 @@ pub struct Security {
 impl Security {
     /// Every connection is secured by these certificates.
     #[must_use]
-    pub fn with_tls(mut self, tls: Tls) -> Self {
+    pub fn with_tls(mut self, mut tls: Tls) -> Self {
+        tls.takes_plain = self.takes_plain;
         self.tls = Some(tls);
         self
     }
@@ -62,6 +63,9 @@ impl Security {
     #[must_use]
     pub fn taking_plain(mut self, takes_plain: bool) -> Self {
         self.takes_plain = takes_plain;
+        if let Some(tls) = &mut self.tls {
+            tls.takes_plain = takes_plain;
+        }
         self
     }
 
@@ -135,11 +139,7 @@ impl Security {
 
     /// Returns the TLS configuration of the cores, or `None` for plain TCP.
     pub(crate) fn reception(&self) -> Option<Reception> {
-        let tls = self.tls.as_ref()?;
-        Some(Reception {
-            credentials: Arc::clone(tls.credentials()),
-            takes_plain: self.takes_plain,
-        })
+        self.tls.as_ref().map(Tls::reception)
     }
 
     /// Returns the rules by which the gateway admits clients. The gateway also accepts plain TCP from

@@ -1,12 +1,10 @@
 //! Connects a [`Runner`] to the cores of its cluster and to the peering ports of other regions.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token};
-use net::tls::stream::Reception;
 use raft::ids::Time;
 
 use super::Runner;
@@ -36,10 +34,7 @@ impl Links {
     pub(crate) fn new(layout: &Layout, tls: Option<Tls>) -> io::Result<Self> {
         let mut upstreams = Upstreams::new(layout, 0);
         if let Some(tls) = &tls {
-            upstreams.secure(Reception {
-                credentials: Arc::clone(tls.credentials()),
-                takes_plain: false,
-            });
+            upstreams.secure(tls.reception());
         }
         Ok(Self {
             poll: Poll::new()?,

@@ -17,7 +17,6 @@ use net::request::ReplyHead;
 use net::session::SessionError;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message};
-use net::tls::stream::Reception;
 use raft::ids::Time;
 use shard::shard::reads::{CANCEL, PROBE};
 
@@ -238,10 +237,7 @@ impl Work {
         let layout = discovery.layout.clone();
         let mut upstreams = Upstreams::new(&layout, 0);
         if let Some(tls) = &discovery.tls {
-            upstreams.secure(Reception {
-                credentials: Arc::clone(tls.credentials()),
-                takes_plain: false,
-            });
+            upstreams.secure(tls.reception());
         }
         Self {
             upstreams,
