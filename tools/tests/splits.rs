@@ -142,9 +142,12 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
             &["E4043", cause],
         );
     }
+    for line in ["assign --ledgers 11 --group 2", "split --ledgers 7,9"] {
+        shell.text(&format!("cluster {line}"));
+    }
     assert_eq!(
         shell.json("cluster assign")["reassigned"],
-        json!([{ "group": 1, "ledgers": [4] }, { "group": 2, "ledgers": [7, 9] }])
+        json!([{ "group": 1, "ledgers": [4] }, { "group": 2, "ledgers": [7, 9, 11] }])
     );
     [(2, 2), (3, 4), (4, 9)]
         .into_iter()

@@ -67,6 +67,7 @@ entries! {
             unauthenticated client few details, but writes the full reason to its own log." }
     NO_ACCOUNT { code: "E4012", title: "there is no such account", exit: Failed,
         fix: ["check the id; in hexadecimal it begins with 0x",
+            "if you gave a name with @, the id above is its hash; check its spelling, also its upper and lower case",
             "quorate changes  lists the transfers with the ids of their accounts"],
         explanation: "An account is identified by the id with which it was created, written in decimal or in hexadecimal \
             with 0x. No group of the cluster has an account with this id. Nothing was changed. An account that was created \
@@ -117,7 +118,7 @@ entries! {
             raises its level. Until then a downgrade is possible. Raising the level requires that every node answers and \
             runs a version that supports the new level. Membership changes require level 2. Nothing was changed." }
     ORDER_UNFINISHED { code: "E4042", title: "the change is not complete yet", exit: Failed,
-        fix: ["start the nodes that the cause names, and run the same command again",
+        fix: ["start the nodes that the cause names, if any, and run the same command again",
             "or cancel the addition of a node:  quorate cluster members --remove NODE"],
         explanation: "The time given with --timeout has passed. Groups that have already received the change continue with \
             it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
@@ -151,6 +152,7 @@ entries! {
             the balances would prove nothing, so it does not report success. Nothing was changed in either cluster." }
     NO_TRANSFER { code: "E4100", title: "there is no such transfer", exit: Failed,
         fix: ["check the id; in hexadecimal it begins with 0x",
+            "if you gave a name with @, the id above is its hash; check its spelling, also its upper and lower case",
             "quorate account statement ACCOUNT  lists the transfers of an account with their ids"],
         explanation: "No group of the cluster has a transfer with this id. A transfer that the ledger has refused is not \
             stored, although its id may be spent. If the command that made it had no answer, repeat that command with the same id." }

@@ -76,6 +76,7 @@ entries! {
     READER_AHEAD { code: "E3014", title: "the reader of changes is ahead of the ledger", exit: Failed,
         fix: ["if the ledger was restored from a backup: read it again with --first 0, and compare it with what you have processed",
             "if the rules have taken a ledger from this client's right `read`: go on from an earlier change in a ledger that it has kept",
+            "if `quorate cluster assign` has given the ledger to another group: begin with --first 0, because that group has all its changes",
               "otherwise check --first, --after, --ledger and --cluster: each group has its own numbers"],
         explanation: "A ledger that is restored from a backup loses its latest changes, and reuses their numbers for new \
             ones. A reader that simply continued would keep changes that no longer exist and would skip the new ones. All \

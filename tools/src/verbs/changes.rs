@@ -254,9 +254,12 @@ impl Feed<'_> {
     fn request(&mut self, mut filter: ChangesFilter) -> Result<Vec<u8>, ClientError> {
         let (ledger, group, known) = (self.arguments.ledger, &mut self.group, &mut self.version);
         self.client.with_directory(|client, directory| {
-            let before = std::mem::replace(group, GroupId(directory.group_of(ledger.unwrap_or(0))));
-            self.was_assigned |=
-                known.is_some_and(|version| directory.ancestor_at(group.0, version) != before.0);
+            *group = GroupId(directory.group_of(ledger.unwrap_or(0)));
+            let unseen =
+                known.and_then(|version| directory.reassignments().get(version as usize..));
+            self.was_assigned |= (unseen.unwrap_or_default().iter()).any(|one| {
+                !one.is_split && ledger.is_some_and(|own| one.ledgers.binary_search(&own).is_ok())
+            });
             let (groups, version) = (directory.groups(), directory.version_of(group.0));
             let is_new = known
                 .replace(version)

@@ -12,7 +12,7 @@ use clap::Args;
 use engine::clock::SystemClock;
 use engine::region::bank::Bank;
 use engine::{Client, ClientError, GroupId};
-use ledger::directory::{Directory, LEDGERS_MAX, Listing, Step, StepStatus};
+use ledger::directory::{Directory, LEDGERS_MAX, Listing, Reassignment, Step, StepStatus};
 use ledger::instruction::operation::{GET_PARTNER_PAYMENTS, PROPOSE_REASSIGNMENT};
 use raft::levels::Features;
 use serde::Serialize;
@@ -173,14 +173,19 @@ fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
 
 /// Returns whether one of the cluster's original groups has posted a payment with another region.
 /// Groups that were split off cannot receive one.
-fn has_paid_with_regions(nodes: &Nodes) -> Result<bool, Failure> {
-    let mut client = nodes.client(TIMEOUT)?;
+fn has_paid_with_regions(nodes: &Nodes, timeout: Duration) -> Result<bool, Failure> {
+    let mut client = nodes.client(timeout)?;
     for group in 0..client.layout().groups {
         match client.request(GroupId(group), GET_PARTNER_PAYMENTS, Vec::new()) {
             Ok(payments) if !payments.is_empty() => return Ok(true),
             // The cluster's format level may be too low for this read.
             Ok(_) | Err(ClientError::Refused(_)) => {}
-            Err(error) => return Err(unanswered(&error, nodes.addresses_text())),
+            Err(error) => {
+                return Err(unanswered(
+                    &error,
+                    format!("group {group} at {}", nodes.addresses_text()),
+                ));
+            }
         }
     }
     Ok(false)
@@ -190,11 +195,12 @@ fn has_paid_with_regions(nodes: &Nodes) -> Result<bool, Failure> {
 pub(super) fn settlement_ledgers(
     nodes: &Nodes,
     survey: &Survey<'_>,
+    timeout: Duration,
 ) -> Result<BTreeSet<u32>, Failure> {
     let mut ledgers = BTreeSet::new();
     let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
     if !survey.is_region {
-        return match has_paid_with_regions(nodes)? {
+        return match has_paid_with_regions(nodes, timeout)? {
             true => Err(refused(
                 "the cluster has payments with other regions, and only the map says which ledgers must stay for them; start the nodes with --map",
             )),
@@ -237,11 +243,12 @@ fn next_version(
     directory: &Directory,
     ledgers: &[u32],
     to: Option<u64>,
+    timeout: Duration,
 ) -> Result<Directory, Failure> {
     let refused = |cause: String| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
     if let (1.., [open, ..]) = (survey.target().number, &survey.open(&survey.target())[..]) {
         return Err(refused(format!(
-            "a change of the members is under way, or a group has no leader ({open}); wait for it"
+            "a change of the members is under way, or a group has no leader ({open}); wait for it, or run its command again if that was interrupted"
         )));
     }
     let elsewhere = Vec::from_iter(
@@ -250,7 +257,7 @@ fn next_version(
             .copied()
             .filter(|one| Some(directory.group_of(*one)) != to),
     );
-    let staying = settlement_ledgers(nodes, survey)?;
+    let staying = settlement_ledgers(nodes, survey, timeout)?;
     if let Some(ledger) = elsewhere.iter().find(|one| staying.contains(one)) {
         return Err(refused(format!(
             "the map names an account of ledger {ledger}, which other regions could not find in another group; split the group's other ledgers off instead"
@@ -293,7 +300,7 @@ pub(super) fn reassign(
                     "one of the ledgers has accounts, and only `quorate cluster split` moves those",
                 ));
             }
-            let next = next_version(nodes, &survey, directory, ledgers, to)?;
+            let next = next_version(nodes, &survey, directory, ledgers, to, timeout)?;
             let reply = client.request(
                 GroupId(0),
                 PROPOSE_REASSIGNMENT,
@@ -325,7 +332,14 @@ fn is_done(directory: &Directory, ledgers: &[u32], to: Option<u64>) -> bool {
     let group = directory.group_of(ledgers[0]);
     match to {
         Some(to) => ledgers.iter().all(|one| directory.group_of(*one) == to),
-        None => group >= directory.founding_groups() && directory.reassigned_to(group) == ledgers,
+        // Further ledgers may have been assigned to the new group, or split off it, since it was made.
+        None => {
+            let is_it =
+                |one: &Reassignment| one.is_split && one.to == group && one.ledgers == ledgers;
+            let are_together = ledgers.iter().all(|one| directory.group_of(*one) == group);
+            are_together && directory.reassignments().iter().any(is_it)
+                || group >= directory.founding_groups() && directory.reassigned_to(group) == ledgers
+        }
     }
 }
 

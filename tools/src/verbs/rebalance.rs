@@ -128,8 +128,9 @@ fn staying_ledgers(
     survey: &Survey<'_>,
     measured: &MeasuredLedgers,
 ) -> Result<BTreeSet<u32>, Failure> {
+    let timeout = Duration::from_secs(30);
     let policies = rules_if_readable(
-        rulebook::stored::current(&mut nodes.client(Duration::from_secs(30))?),
+        rulebook::stored::current(&mut nodes.client(timeout)?),
         nodes,
     )?;
     let shares_total = |ledger: &u32| {
@@ -139,7 +140,7 @@ fn staying_ledgers(
                 .is_some()
         })
     };
-    let mut staying = reassign::settlement_ledgers(nodes, survey)?;
+    let mut staying = reassign::settlement_ledgers(nodes, survey, timeout)?;
     staying.extend(measured.numbers().filter(shares_total));
     Ok(staying)
 }

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use ledger::account::{Account, AccountFlags};
-use ledger::change::{Change, ChangeEvent};
+use ledger::change::{Change, ChangeEvent, ChangeKind};
 use ledger::detail_lookup::DetailKey;
 use ledger::details::StoredDetails;
 use ledger::directory::Directory;
@@ -92,31 +92,45 @@ struct Page {
 }
 
 impl Page {
-    /// Reads the attachments that the page's accounts have now, from the groups that have those accounts now.
+    /// Reads the details that the page's events do not have in their own rows: the attachments that its accounts have
+    /// now, and those of its expired holds. They come from the groups that have those ledgers now.
     fn read_attachments(
         &mut self,
         source: &mut impl Source,
         directory: &Directory,
     ) -> Result<(), ClientError> {
-        let mut by_group: BTreeMap<u64, Vec<u128>> = BTreeMap::new();
-        for account in self.events.iter().filter_map(Event::account) {
+        let mut by_group: BTreeMap<u64, Vec<(&Event, DetailKey)>> = BTreeMap::new();
+        for event in &self.events {
+            let (subject, id, ledger) = match &event.0 {
+                Happened::Account(account) => (Subject::Account, account.id, account.ledger),
+                Happened::Change(Change { event, .. }, _)
+                    if event.kind() == Some(ChangeKind::Expired) =>
+                {
+                    (Subject::Transfer, event.transfer_id, event.ledger)
+                }
+                Happened::Change(..) => continue,
+            };
             by_group
-                .entry(directory.group_of(account.ledger.get()))
+                .entry(directory.group_of(ledger.get()))
                 .or_default()
-                .push(account.id.get());
+                .push((event, DetailKey::new(subject, id.get(), 0)));
         }
-        for (group, ids) in by_group {
-            let found = source.details(
-                GroupId(group),
-                ids.iter()
-                    .map(|id| DetailKey::new(Subject::Account, *id, 0))
-                    .collect(),
-            )?;
-            self.account_details.extend(
-                ids.into_iter()
-                    .zip(found)
-                    .filter_map(|(id, one)| Some((id, one?))),
-            );
+        for (group, wanted) in by_group {
+            let (events, keys): (Vec<&Event>, Vec<_>) = wanted.into_iter().unzip();
+            for (event, found) in events
+                .into_iter()
+                .zip(source.details(GroupId(group), keys)?)
+            {
+                let Some(found) = found else { continue };
+                match &event.0 {
+                    Happened::Account(account) => {
+                        self.account_details.insert(account.id.get(), found)
+                    }
+                    Happened::Change(change, _) => {
+                        self.change_details.insert(change.number.get(), found)
+                    }
+                };
+            }
         }
         Ok(())
     }
@@ -235,12 +249,12 @@ impl Stream {
     /// Returns whether the directory has changed. All pages are then dropped, so that no event of a new group
     /// comes before the earlier ones of its parent.
     fn follow_directory(&mut self, source: &mut impl Source) -> Result<bool, ClientError> {
-        let newer = source
-            .reassignments(GroupId(0))?
-            .filter(|it| it.version() != self.directory.version());
-        let Some(directory) = newer else {
+        // A restore can take the directory back, even to before the first split.
+        let first = || Directory::new(self.directory.founding_groups());
+        let directory = source.reassignments(GroupId(0))?.unwrap_or_else(first);
+        if directory.version() == self.directory.version() {
             return Ok(false);
-        };
+        }
         *self = Self {
             reads_details: self.reads_details,
             ..Self::under(directory, std::mem::take(&mut self.position), self.ahead)
