@@ -310,7 +310,11 @@ impl<'a> BarrierWriter<'a> {
             && self.shared.store.now() - known.snapshot_requested_at < SNAPSHOT_TIMEOUT_NS;
         let age = (summary.newest).map(|state| self.last_time.saturating_sub(state.time));
         let is_old = age.is_none_or(|age| age > self.shared.settings.state_every);
-        let is_stale = is_old && known.has_changed_by(u64::MAX);
+        // A group that has fallen quiet needs a last snapshot too. Otherwise the log of its last changes, which may
+        // have an erased attachment, would never expire.
+        let changed_at = known.barrier_status.changed_at.get();
+        let lacks_changes = summary.newest.is_some_and(|state| state.index < changed_at);
+        let is_stale = is_old && (lacks_changes || known.has_changed_by(u64::MAX));
         let is_broken = summary.lacks_base || self.shared.are_broken[group].get();
         !is_coming && (is_broken || summary.is_far_behind || is_stale)
     }
