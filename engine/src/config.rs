@@ -73,8 +73,6 @@ const FETCH_RATE_DEFAULT: u64 = 128 << 20;
 const AWAKE_US_DEFAULT: u64 = 200;
 /// Longest time that a core busy-polls after the last event.
 pub const AWAKE_US_MAX: u64 = 1_000_000;
-/// The minimum size of a log in segments. A smaller log could not recycle any segment.
-const LOG_SEGMENTS_MIN: u64 = 3;
 const ACCOUNTS_MAX_DEFAULT: u64 = 1 << 20;
 const TRANSFERS_MAX_DEFAULT: u64 = 1 << 24;
 const CONNECTIONS_MAX_DEFAULT: u32 = 4096;
@@ -560,7 +558,10 @@ impl Options {
             ELECTION_TIMEOUT_MS_MAX,
         )?;
         within("awake_us", self.awake_us, 0, AWAKE_US_MAX)?;
-        let (least, most) = (LOG_SEGMENTS_MIN * layout.segment_bytes, u64::from(u32::MAX));
+        let (least, most) = (
+            u64::from(wal::limits::SEGMENTS_MIN) * layout.segment_bytes,
+            u64::from(u32::MAX),
+        );
         within(
             "log_max",
             self.log_bytes_max.0,
