@@ -97,14 +97,18 @@ fn check_shape(row: &StringRecord, raw: &str, header: &StringRecord) -> Result<(
 /// Returns the index of the first of these lines that looks like a row, and not like a title or a note.
 fn find_row<T: Event>(lines: &str, separator: u8, columns: &[Option<usize>]) -> Option<usize> {
     let is_number = |cell: &str| numbers::plain(numbers::bare(cell)).is_some();
+    let is_numeric = |field: &&usize| !T::FIELDS[**field].is_detail();
+    let numbers_min = columns.iter().flatten().filter(is_numeric).count().min(3);
     lines.lines().position(|line| {
-        let cells = Vec::from_iter(line.split(char::from(separator)));
+        let cells = reader(line, separator).into_records().next();
+        let cells = cells.and_then(Result::ok).unwrap_or_default();
+        let cells = Vec::from_iter(&cells);
         let mut named = (columns.iter().zip(&cells)).filter(|(field, _)| field.is_some());
         match T::IS_LIST {
             true => cells.iter().any(|cell| is_number(cell)),
             false => {
                 cells.len() == columns.len()
-                    && named.clone().filter(|(_, cell)| is_number(cell)).count() >= 3
+                    && named.clone().filter(|(_, cell)| is_number(cell)).count() >= numbers_min
                     && named.any(|(field, cell)| *field == Some(0) && is_number(cell))
             }
         }

@@ -124,6 +124,8 @@ pub(crate) struct Builder<'a, T> {
     options: &'a Options,
     /// True if the file is not Unicode, so that its code page is only a guess.
     pub(crate) is_encoding_guessed: bool,
+    /// The fault of the first description or metadata that depends on that guess.
+    encoding_doubt: Option<Fault>,
     events: Events<T>,
     faults: Vec<Fault>,
     /// The evidence for each field.
@@ -138,6 +140,7 @@ impl<'a, T: Event> Builder<'a, T> {
         Self {
             options,
             is_encoding_guessed: false,
+            encoding_doubt: None,
             events: Events {
                 all: Vec::new(),
                 lines: Vec::new(),
@@ -235,19 +238,14 @@ impl<'a, T: Event> Builder<'a, T> {
 
     /// Adds the event of a row, whose cells come with the indexes of their fields.
     pub(crate) fn row<'c>(&mut self, line: usize, cells: impl Iterator<Item = (usize, &'c str)>) {
-        let (mut texts, mut doubtful) = (Vec::new(), None);
-        let (is_guessed, is_exact) = (self.is_encoding_guessed, self.options.is_exact);
+        let (mut texts, mut doubtful_name, mut doubtful_text) = (Vec::new(), None, None);
+        let is_guessed = self.is_encoding_guessed;
         let own = cells.filter(|(at, cell)| {
             let field = &T::FIELDS[*at];
-            if is_guessed
-                && !cell.is_ascii()
-                && if field.is_detail() {
-                    !is_exact
-                } else {
-                    cell.contains('@')
-                }
-            {
-                doubtful = Some(*cell);
+            match is_guessed && !cell.is_ascii() {
+                true if field.is_detail() => doubtful_text = Some(*cell),
+                true if cell.contains('@') => doubtful_name = Some(*cell),
+                _ => {}
             }
             texts.extend(
                 (field.is_detail() || *at == 0 && cell.contains('@'))
@@ -256,11 +254,18 @@ impl<'a, T: Event> Builder<'a, T> {
             !field.is_detail()
         });
         let event = self.event(line, own);
-        if let Some(cell) = doubtful {
+        let doubt = |cell, fix| {
             let cause = "may be misread for ever, because the file is not in UTF-8";
-            let fix =
-                "save it as CSV UTF-8, or give  --exact  if this is a description, and is right";
-            return self.refuse(Fault::of_value(cell, cause, fix).at(line));
+            Fault::of_value(cell, cause, fix).at(line)
+        };
+        if let Some(cell) = doubtful_name {
+            return self.refuse(doubt(cell, "save it as CSV UTF-8"));
+        }
+        if let Some(cell) =
+            doubtful_text.filter(|_| self.encoding_doubt.is_none() && !self.options.is_exact)
+        {
+            let fix = "save it as CSV UTF-8, or give  --exact  if the file is in Windows-1252";
+            self.encoding_doubt = Some(doubt(cell, fix));
         }
         match event.and_then(|event| Ok((event, details(&texts)?))) {
             Ok((event, details)) => {
@@ -394,8 +399,15 @@ impl<'a, T: Event> Builder<'a, T> {
             ));
         }
         self.faults.extend(last);
-        // The remaining checks need all rows.
-        if self.faults.is_empty() {
+        self.faults.extend(self.encoding_doubt);
+        // The check for rounding needs all rows. It is reported without them if another fault advises `--exact`, so that
+        // nobody turns it off without having seen it.
+        if self.faults.is_empty()
+            || self
+                .faults
+                .iter()
+                .any(|fault| fault.fix.contains("--exact"))
+        {
             self.faults.extend(
                 self.roundings
                     .into_iter()

@@ -263,7 +263,8 @@ impl Notation {
                 match one.scaled(0) {
                     // pandas writes a whole number as `5.0` if its column has an empty cell.
                     Some(_) => {
-                        "give  --decimals 0  if it counts such units already, or for example  --decimals 2  if each has 100 cents"
+                        "give  --decimals ledger  if the ledger is defined with a scale, or for example  --decimals 2  if a unit has 100 cents; \
+                         give  --decimals 0  only if 12.00 means 12 cents"
                     }
                     None => {
                         "say how many decimal places that unit has, such as  --decimals 2  for cents"
