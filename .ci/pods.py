@@ -186,6 +186,9 @@ def check() -> None:
     shell("quorate backup verify --cold file://$PWD/store --keys file:keys")
     shutil.rmtree("bank-0")
     assert Pod(0, founded).process.wait(120) != 0 and not Path("bank-0/data/node/quorate.toml").exists()
+    assert not Path("bank-0/data/flags").exists()
+    Path("bank-1/data/flags").write_text("--accept-los 0")
+    assert Pod(1, founded).process.wait(120) != 0 and Path("bank-1/data/flags.refused").exists()
     print("the pods pay, replace a lost volume, keep a backup, and found no second ledger")
 
 

@@ -1,7 +1,7 @@
 {{/* The nodes' settings file. The driver is `threads`, because the default seccomp profile bars io_uring. */}}
 {{- define "quorate.settings" }}
 {{- $secrets := .Values.secrets }}
-{{- $all := dict "cluster" (int64 .Values.cluster) "data_dir" "/var/lib/quorate/node" "listen" "[::]:4000" "cores" .Values.cores "admin" "0.0.0.0:9640" "admin_token_file" "/run/quorate/admin/token" }}
+{{- $all := dict "cluster" (include "quorate.cluster" .) "data_dir" "/var/lib/quorate/node" "listen" "[::]:4000" "cores" .Values.cores "admin" "0.0.0.0:9640" "admin_token_file" "/run/quorate/admin/token" }}
 {{- if and $secrets.httpTls .Values.http.behindProxy }}
   {{- fail "give either secrets.httpTls or http.behindProxy" }}
 {{- else if and (or $secrets.httpTls .Values.http.behindProxy) (not $secrets.tokens) }}

@@ -36,9 +36,12 @@ data:
         {{- if .Values.founding }}
         { rm $flags && format --nodes {{ join "," $founders }} --groups {{ int .Values.groups }} --cores {{ .Values.cores }}; } ||
         {{- end }}
-        exit
+        # A restore may fill this volume next, and its node must not start with that flag.
+        { [ -e $data/quorate.toml ] || rm -f $flags; exit 1; }
     fi
     [ -e $flags ] || exec quorate start
+    # A pod that cannot start offers no way to correct the file.
+    quorate start $(cat $flags) --help >/dev/null || { mv $flags $flags.refused; grep -o -e --lost-disk $flags.refused >$flags || rm $flags; exit 1; }
     is_ready() (exec 3<>/dev/tcp/0.0.0.0/9640 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3 && grep -q '200 OK' <&3)
     while sleep 1 && kill -0 $$; do if is_ready; then exec rm $flags; fi; done 2>/dev/null &
     exec quorate start $(cat $flags)
