@@ -6,15 +6,23 @@ from typing import Any
 from ._transport import FIRST_WAIT, OutcomeUnknown, Route, Transport
 
 
+def has_open_refusal(route: Route, value: Any) -> bool:
+    """Returns whether an event was refused without using up its id, so that an earlier attempt may still succeed."""
+    statuses = [result["status"] for result in value] if isinstance(value, list) else []
+    if route.path.endswith(("/credit-limits", "/amendments")):
+        return not all(status.startswith(("created", "exists")) for status in statuses)
+    return any(status.endswith("_full") for status in statuses)
+
+
 class Calls(Transport):
     def _call(self, route: Route, variable: Any, query: Mapping[str, Any], body: Any = None) -> object:
-        # These writes use up no id, so the last attempt does not make the earlier ones harmless. A node
-        # should therefore give up before the client does.
-        if route.path.endswith(("/attachment", "/reversal")):
-            query = {"timeout_ms": int(900 * FIRST_WAIT), **query}
+        # These writes have neither an id nor a version, so a later attempt does not make the earlier
+        # ones harmless. A node should therefore give up before the client does.
+        is_unconditional = route.method in ("PUT", "DELETE") and not query.get("attachment_version")
+        if is_unconditional:
+            query = {**query, "timeout_ms": query.get("timeout_ms") or int(900 * FIRST_WAIT)}
         reply = self._send(route, variable, query, body)
-        is_open = route.path.endswith("/reversal") and reply.value["status"] != "booked"
-        if reply.is_repetition and (is_open or route.path.endswith("/attachment")):
+        if reply.is_repetition and (is_unconditional or has_open_refusal(route, reply.value)):
             raise OutcomeUnknown(
                 "an earlier attempt has no answer and may still arrive; check the result later"
             )

@@ -139,7 +139,10 @@ class Transport:
     def _headers(self) -> dict[str, str]:
         headers = {"content-type": "application/json"}
         if self._token is not None:
-            token = (self._token if isinstance(self._token, str) else self._token()).strip()
+            try:
+                token = (self._token if isinstance(self._token, str) else self._token()).strip()
+            except Exception as error:
+                raise Unavailable(f"the function for the token has failed: {error!r}") from error
             if not re.fullmatch("[!-~]+", token):
                 raise ValueError("the token is empty, or has a space or a character that no token has")
             headers["authorization"] = f"Bearer {token}"
@@ -159,8 +162,8 @@ class Transport:
         if variable in ("", ".", ".."):
             raise ValueError(f"{variable!r} is no id; a name begins with @")
         path = route.path.format(quote(str(encode(variable, "the id")), safe=""))
-        given = (self._presentation if route.presents else {}) | encode(query, "the query")
-        params = {name: value for name, value in given.items() if value is not None}
+        given = (self._presentation if route.presents else {}, encode(query, "the query"))
+        params = {name: value for some in given for name, value in some.items() if value is not None}
         content = (
             None
             if body is None
@@ -169,7 +172,7 @@ class Transport:
 
         count, long_poll = len(self._nodes), int(params.get("wait_ms", 0)) / 1000
         deadline, wait = time.monotonic() + self._timeout + long_poll, min(FIRST_WAIT, self._timeout / count)
-        node, attempts, bad_handshakes, is_unknown = self._current, 0, 0, False
+        node, attempts, bad_handshakes, is_unknown, renewed = self._current, 0, 0, False, False
         try:
             while True:
                 headers, failure = self._headers(), Exception()
@@ -191,7 +194,10 @@ class Transport:
                     failure = error
                 is_unknown |= route.writes and may_have_effect(failure)
                 if isinstance(failure, Refused) and failure.status < 500 and failure.status not in (408, 429):
-                    raise failure
+                    # The application may have replaced its token while the request was waiting.
+                    if failure.status != 401 or renewed or self._headers() == headers:
+                        raise failure
+                    renewed = True
                 cause, attempts = f"{self._nodes[node]}: {failure}", attempts + 1
                 self._current = node = (node + 1) % count
                 if isinstance(failure, httpx.TimeoutException):

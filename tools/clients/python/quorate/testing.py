@@ -40,6 +40,8 @@ class TestLedger:
             self._stack.callback(lambda: self.client.close())
             # A real node refuses this, so that no test writes to one.
             self._control("GET", "")
+            if os.environ.get("QUORATE_TEST_URL"):
+                self.reset()
             self._stack = self._stack.pop_all()
 
     def _start(self) -> str:

@@ -79,6 +79,30 @@ def test_a_refusal_does_not_hide_an_unknown_outcome():
 def test_a_write_without_an_id_reports_its_unanswered_attempt(client, quorate_ledger):
     with proxy(502) as lossy, pytest.raises(OutcomeUnknown):
         Client([lossy, quorate_ledger.url]).replace_attachment(1, {"description": "Till"})
+    version = client.get_account(1, details=True)["attachment_version"]
+    with proxy(502) as lossy:
+        assert Client([lossy, quorate_ledger.url]).erase_attachment(1, attachment_version=version) == {}
+
+
+def test_a_refusal_that_spends_no_id_reports_an_unanswered_attempt(quorate_ledger):
+    limit = {"id": 1, "account_id": 404, "ledger": 1, "amount": 5}
+    with proxy(502) as lossy, pytest.raises(OutcomeUnknown):
+        Client([lossy, quorate_ledger.url]).set_credit_limits([limit])
+
+
+def test_a_replaced_token_is_tried_and_a_failing_one_is_an_outage(client, quorate_ledger):
+    tokens = iter(["old", "new", "new"])
+    with proxy(401) as refusing:
+        renewing = Client([refusing, quorate_ledger.url], token=lambda: next(tokens))
+        assert len(renewing.lookup_accounts([1])) == 1
+    with pytest.raises(Unavailable):
+        renewing.lookup_accounts([1])
+
+
+def test_a_parameter_of_none_keeps_the_clients_default(client, quorate_ledger):
+    client.define_ledger(1, {"name": "Euro", "currency": "EUR", "scale": 2})
+    Client(quorate_ledger.url, amounts="decimal").create_transfers([transfer("12")], amounts=None)
+    assert client.get_account(2)["credits_posted"] == "1200"
 
 
 def test_a_forked_process_gets_its_own_replies(client):

@@ -45,6 +45,8 @@ export interface Options {
   fetch?: typeof fetch;
 }
 
+const OPTIONS = ["token", "amounts", "times", "timeoutMs", "fetch"];
+
 export interface Route {
   method: string;
   path: string;
@@ -116,6 +118,8 @@ export class Transport {
     if (!this.#nodes.length || !this.#nodes.every((node) => /^https?:\/\//.test(node) && URL.canParse(node))) {
       throw new TypeError(`the nodes are ${JSON.stringify(nodes)}; give addresses such as http://127.0.0.1:8400`);
     }
+    const unknown = Object.keys(options).find((name) => !OPTIONS.includes(name));
+    if (unknown) throw new TypeError(`the option ${unknown} is unknown; use ${OPTIONS.join(", ")}`);
     this.#options = { ...options, timeoutMs: Number(options.timeoutMs ?? 60_000) };
     if (!(this.#options.timeoutMs > 0 && this.#options.timeoutMs <= 86_400_000)) {
       throw new RangeError(`timeoutMs is ${options.timeoutMs}; give a time above 0, and at most a day`);
@@ -125,7 +129,12 @@ export class Transport {
   async #headers(): Promise<Record<string, string>> {
     const [given, headers] = [this.#options.token, { "content-type": "application/json" }];
     if (given === undefined || given === null) return headers;
-    const token = (typeof given === "string" ? given : await given()).trim();
+    let token: string;
+    try {
+      token = (typeof given === "string" ? given : await given()).trim();
+    } catch (cause) {
+      throw new Unavailable(`the function for the token has failed: ${String(cause)}`, { cause });
+    }
     if (!/^[!-~]+$/.test(token))
       throw new TypeError("the token is empty, or has a space or a character that no token has");
     return { ...headers, authorization: `Bearer ${token}` };
@@ -133,7 +142,8 @@ export class Transport {
 
   #params(route: Route, query: object): URLSearchParams {
     const [{ amounts, times }, params] = [this.#options, new URLSearchParams()];
-    for (const [name, value] of Object.entries({ ...(route.presents && { amounts, times }), ...query })) {
+    const defaults = route.presents ? { amounts, times } : {};
+    for (const [name, value] of [...Object.entries(defaults), ...Object.entries(query)]) {
       if (value !== undefined && value !== null) params.set(name, String(encode(value, name)));
     }
     return params;
@@ -183,7 +193,7 @@ export class Transport {
     const deadline = performance.now() + timeoutMs + longPoll;
     let [node, wait, isUnknown] = [this.#current, Math.min(FIRST_WAIT_MS, timeoutMs / count), false];
     try {
-      for (let attempts = 1, badHandshakes = 0; ; attempts++) {
+      for (let attempts = 1, badHandshakes = 0, isRenewed = false; ; attempts++) {
         const [headers, attempt] = [await before(deadline, this.#headers()), new AbortController()];
         stop?.throwIfAborted();
         const abort = () => attempt.abort(new Error("it is silent"));
@@ -212,7 +222,12 @@ export class Transport {
           stop?.removeEventListener("abort", abort);
         }
         isUnknown ||= route.writes && mayHaveEffect(failure);
-        if (failure instanceof Refused && failure.status < 500 && ![408, 429].includes(failure.status)) throw failure;
+        if (failure instanceof Refused && failure.status < 500 && ![408, 429].includes(failure.status)) {
+          // The application may have replaced its token while the request was waiting.
+          if (failure.status !== 401 || isRenewed) throw failure;
+          if ((await before(deadline, this.#headers())).authorization === headers.authorization) throw failure;
+          isRenewed = true;
+        }
         const cause = `${this.#nodes[node]}: ${(failure.cause as Error | undefined)?.message || failure.message}`;
         this.#current = node = (node + 1) % count;
         if (attempt.signal.aborted) wait *= 2 ** (1 / count);

@@ -67,6 +67,27 @@ test("a write without an id reports its unanswered attempt", async (context) => 
   await assert.rejects(new Client(nodes).eraseAttachment(1n), OutcomeUnknown);
 });
 
+test("a refusal that spends no id reports an unanswered attempt", async (context) => {
+  const nodes = [await proxy(context, 502), (await setUp(context)).url];
+  const limit = { id: 1n, account_id: 404n, ledger: 1, amount: 5n };
+  await assert.rejects(new Client(nodes).setCreditLimits([limit]), OutcomeUnknown);
+});
+
+test("a replaced token is tried, and a failing one is an outage", async (context) => {
+  const [nodes, tokens] = [[await proxy(context, 401), (await setUp(context)).url], ["old", "new", "new"]];
+  const client = new Client(nodes, { token: () => tokens.shift() ?? Promise.reject(new Error("down")) });
+  assert.equal((await client.lookupAccounts([1n])).length, 1);
+  await assert.rejects(client.lookupAccounts([1n]), Unavailable);
+});
+
+test("neither an undefined parameter nor a mistyped option changes the unit of amounts", async (context) => {
+  const { client, url } = await setUp(context);
+  await client.defineLedger(1, { name: "Euro", currency: "EUR", scale: 2 });
+  await new Client(url, { amounts: "decimal" }).createTransfers([transfer({ amount: "12" })], { amounts: undefined });
+  assert.equal((await client.getAccount(2n)).credits_posted, "1200");
+  assert.throws(() => new Client(url, { amount: "decimal" }), TypeError);
+});
+
 test("amounts are exact and floats are refused", async (context) => {
   const { client } = await setUp(context);
   await client.createTransfers([transfer({ amount: 2n ** 100n + 1n, metadata: { amount: 1.5 } })]);
