@@ -9,6 +9,7 @@ const { chromium } = require("playwright-core");
 
 const [binary, shots] = process.argv.slice(2);
 const HOSTILE = '<img src=x onerror="alert(1)"> & #/?%';
+const DIGITS = "[12345678901234567891,1.10]";
 const quorate = (line) => execFileSync(binary, line.split(" ")).toString();
 
 // Starts the demo, and returns the link to its books and the flag with its addresses.
@@ -34,10 +35,10 @@ function permitOnlyDollars(addresses) {
 async function main() {
   const [link, addresses] = await startDemo();
   const post = async (path, body) => {
-    const reply = await fetch(new URL(`v1/${path}`, link), { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
+    const reply = await fetch(new URL(`v1/${path}`, link), { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body).replace('"DIGITS"', DIGITS) });
     assert.equal(reply.status, 200, await reply.text());
   };
-  await post("accounts", [{ id: `@${HOSTILE}`, ledger: 840, code: 2, description: HOSTILE, metadata: { [HOSTILE]: HOSTILE } }]);
+  await post("accounts", [{ id: `@${HOSTILE}`, ledger: 840, code: 2, description: HOSTILE, metadata: { [HOSTILE]: HOSTILE, order: "DIGITS" } }]);
   const leg = (payer, payee, amount) => ({ debit_account_id: `@${payer}`, credit_account_id: `@${payee}`, amount });
   await post("transactions", { id: "@gift", description: HOSTILE, legs: [leg("bakery", "bank", 1), leg("bank/usd", HOSTILE, "12345678901234567891")] });
 
@@ -70,7 +71,7 @@ async function main() {
   await page.getByRole("link", { name: HOSTILE }).click();
   await shows("Transaction gift", "booked", "123456789012345678.91 USD");
   await search(HOSTILE);
-  await shows(`Account ${HOSTILE}`, JSON.stringify(HOSTILE));
+  await shows(`Account ${HOSTILE}`, JSON.stringify(HOSTILE), DIGITS);
 
   permitOnlyDollars(addresses);
   await search("bakery");

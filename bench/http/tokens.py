@@ -139,6 +139,9 @@ def check_the_tokens() -> None:
             until_every_node(cluster, 401, bearer(FOREIGN, sub="thief"))
             provider.shutdown()
             assert pay(headers=bearer(FOREIGN, jti="new")).status_code == 200
+            # A node cannot tell a foreign key from a new one while the provider is down.
+            unknown = cluster.http.get("/v1/accounts", headers=bearer(KEYS["ES256"], "ES256"))
+            assert (unknown.status_code, unknown.headers["connection"]) == (503, "close"), unknown.text
     print(
         "behind nginx, only the provider's valid tokens pay, with their holders' rights and across a change of keys"
     )

@@ -233,7 +233,15 @@ impl Watch {
     pub(crate) fn unready(&self) -> Option<String> {
         let stalled = self.reading.groups.stalled;
         let stalls = || format!("writes do not succeed in {}", count(stalled, "group"));
-        self.absent().or_else(|| (stalled > 0).then(stalls))
+        let refuses_clients = self
+            .api_trouble
+            .as_ref()
+            .is_some_and(|trouble| trouble.is_failure);
+        let refuses =
+            || "the HTTP API lacks the identity provider's keys or a valid certificate".to_owned();
+        self.absent()
+            .or_else(|| (stalled > 0).then(stalls))
+            .or_else(|| refuses_clients.then(refuses))
     }
 
     /// Returns why the node does not take part in the cluster, whatever the state of its groups.

@@ -72,8 +72,13 @@ pub async fn attachment_of(
         .unwrap_or_default();
     Ok((
         Attachment::decode(&found.attachment),
-        found.timestamp.max(1),
+        attachment_version(&found),
     ))
+}
+
+/// Returns the time at which an account's attachment last changed, or 1 if it never has. A replacement can demand it.
+pub(crate) fn attachment_version(stored: &StoredDetails) -> u64 {
+    stored.timestamp.max(1)
 }
 
 /// Returns all definitions of ledgers that the client may see, in the order of their numbers.

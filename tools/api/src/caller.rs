@@ -8,7 +8,7 @@ use net::tls::name::Holder;
 use tokio::sync::Notify;
 
 use crate::budget::{Budget, Share};
-use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED};
+use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED, UNAVAILABLE};
 use crate::tokens::{Tokens, UNKNOWN_KEY};
 
 /// What the requests of one connection share.
@@ -88,8 +88,12 @@ impl Caller {
     pub(crate) async fn holder_with_new_keys(&self) -> Result<Option<Holder>, Problem> {
         match (self.holder(), &self.connection.tokens) {
             (Err(problem), Some(tokens)) if problem.detail == UNKNOWN_KEY => {
-                tokens.await_keys().await;
-                self.holder()
+                let has_present_keys = tokens.await_keys().await;
+                self.holder().map_err(|problem| match problem.detail == UNKNOWN_KEY && !has_present_keys {
+                    // The token may be valid, and another node may have its key.
+                    true => UNAVAILABLE.because("this node does not know the token's key, and cannot fetch the identity provider's keys; its log says why"),
+                    false => problem,
+                })
             }
             (holder, _) => holder,
         }

@@ -88,9 +88,12 @@ pub(crate) fn parameters(
         } else {
             let value = match field.is_time() && notation::looks_like_date(&text) {
                 true => extras::time(&text, field.name != "timestamp_min", field.name)?.into(),
-                false => of_text(field, &text).ok_or_else(|| MALFORMED.because(refuse()))?,
+                false => {
+                    let value = of_text(field, &text).ok_or_else(|| MALFORMED.because(refuse()))?;
+                    plausible::check_parameter(field.name, value)?;
+                    value
+                }
             };
-            plausible::check_parameter(field.name, value)?;
             if (field.name, value) == ("account_id", 0) {
                 return Err(crate::problem::IMPLAUSIBLE.because(
                     "account_id: no account can have this id; use one from 1 to 2^128 - 2",
@@ -433,7 +436,7 @@ fn invalid<E: Error>(field: &Field, json: &str) -> E {
 }
 
 /// Parses a field of more than 32 bits. It also returns the field's text if that needs further processing: a decimal
-/// amount, a date, or an `@name` in the element's own `id` field.
+/// amount, an amount such as `12.00` without quotes, a date, or an `@name` in the element's own `id` field.
 fn wide<E: Error>(field: &Field, json: &str) -> Result<(u128, Option<Json>), E> {
     let text = || serde_json::from_str::<String>(json).ok();
     let is_deferred = |text: &String| match field.kind {
@@ -443,6 +446,9 @@ fn wide<E: Error>(field: &Field, json: &str) -> Result<(u128, Option<Json>), E> 
     match of_json(field, json) {
         Some(id) if matches!(json.as_bytes(), [b'"', b'@' | b'\\', ..]) && field.name == "id" => {
             Ok((id, text().map(Json::String)))
+        }
+        Some(number) if matches!(field.kind, FieldKind::Amount) && json.contains('.') => {
+            Ok((number, json.parse().ok().map(Json::Number)))
         }
         Some(number) => Ok((number, None)),
         None if json == "null" && field.default.is_some() => Ok((0, None)),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tables::attachment::Attachment;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::books::Posted;
+use crate::books::{self, Posted};
 use crate::encode;
 use crate::records::{ACCOUNT, BALANCE, Record, TRANSFER};
 
@@ -188,13 +188,18 @@ pub(crate) async fn of_accounts(
     client: &LedgerClient,
     rows: &mut [Value],
 ) -> Result<(), LedgerClientError> {
-    let ids = Vec::from_iter(rows.iter().map(|row| number(row, "id")));
-    let found = client.account_attachments(&ids).await?;
-    for (row, bytes) in rows.iter_mut().zip(found) {
+    let keys = Vec::from_iter(
+        rows.iter()
+            .map(|row| DetailKey::new(Subject::Account, number(row, "id"), 0)),
+    );
+    let found = client.details(keys, Some).await?;
+    for (row, stored) in rows.iter_mut().zip(found) {
+        let stored = stored.unwrap_or_default();
         let account: Account = record_of(&ACCOUNT, row);
         row["balance"] = Posted::of(&account).to_string().into();
         row["version"] = account.version().to_string().into();
-        add_attachment(row, &Attachment::decode(&bytes.unwrap_or_default()));
+        row["attachment_version"] = books::attachment_version(&stored).to_string().into();
+        add_attachment(row, &Attachment::decode(&stored.attachment));
     }
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! Processes the values of a request that cannot be parsed directly into the ledger's fixed-size records: details,
 //! dates and decimal amounts. These values are called *extras*.
 
-use engine::{Details, LedgerClient, Transfer, TransferFlags};
+use engine::{Details, LedgerClient, LedgerClientError, Transfer, TransferFlags};
 use ledger::pieces::Events;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tables::attachment::Attachment;
 use tables::notation;
 use zerocopy::FromBytes;
@@ -67,6 +67,10 @@ pub(crate) fn details(of: &Record, parsed: &mut Parsed) -> Result<Vec<Given>, Pr
             )?,
             other => other.as_u64().unwrap_or(0),
         };
+        // A date cannot be in the wrong unit, so only numbers are checked for that.
+        if field.name == "value_date" && value.is_number() {
+            plausible::check_parameter(field.name, number.into())?;
+        }
         match (field.name, value) {
             ("id", Value::String(text)) => {
                 attachment.name = notation::name_in(&text).map(str::to_owned)
@@ -80,10 +84,7 @@ pub(crate) fn details(of: &Record, parsed: &mut Parsed) -> Result<Vec<Given>, Pr
                 let cause = "no account has the version 0; give the one that you have read";
                 return Err(IMPLAUSIBLE.because(format!("/{index}/{name}: {cause}")));
             }
-            ("value_date", _) => {
-                plausible::check_parameter(field.name, number.into())?;
-                details.value_date = number;
-            }
+            ("value_date", _) => details.value_date = number,
             ("debit_account_version", _) => details.debit_version = number,
             ("credit_account_version", _) => details.credit_version = number,
             _ => field.replace(&mut parsed.records[index * of.bytes..], number.into()),
@@ -150,6 +151,42 @@ pub(crate) async fn ledgers(
     Ok(transfers.iter().map(ledger_of).collect())
 }
 
+/// Returns the index and the text of the first amount that is a number such as `12.00` in a ledger with decimal places.
+/// JSON Schema counts it as the integer 12, but its sender may mean 1,200 cents.
+async fn first_float_with_scale(
+    client: &LedgerClient,
+    of: &Record,
+    parsed: &Parsed,
+) -> Result<Option<(usize, String)>, Problem> {
+    if parsed.extras.is_empty() {
+        return Ok(None);
+    }
+    let ledgers = ledgers(client, of, &parsed.records).await?;
+    let floats = parsed
+        .extras
+        .iter()
+        .map(|(index, _, float)| (*index, float));
+    let distinct = Vec::from_iter(BTreeSet::from_iter(
+        floats.clone().map(|(index, _)| ledgers[index]),
+    ));
+    let defined = match client.ledger_definitions(&distinct).await {
+        // A node of an earlier release has no definitions.
+        Err(LedgerClientError::Refused(_)) => Vec::new(),
+        found => found?,
+    };
+    let scaled = BTreeSet::from_iter(
+        defined
+            .iter()
+            .flatten()
+            .filter(|one| one.scale > 0)
+            .map(|one| one.ledger),
+    );
+    let first = floats
+        .clone()
+        .find(|(index, _)| scaled.contains(&ledgers[*index]));
+    Ok(first.map(|(index, float)| (index, float.to_string())))
+}
+
 /// Converts the amounts into the smallest unit if `scales` is given, and otherwise refuses decimals.
 pub(crate) async fn amounts(
     client: &LedgerClient,
@@ -168,9 +205,13 @@ pub(crate) async fn amounts(
     );
     let Some((scales, field)) = scales.zip(of.field("amount")) else {
         let cause = "has a decimal point, but amounts count the ledger's smallest unit; add  amounts=decimal  to the query";
-        return decimals
-            .first_key_value()
-            .map_or(Ok(()), |(index, text)| Err(refuse(*index, text, cause)));
+        return match decimals.first_key_value() {
+            Some((index, text)) => Err(refuse(*index, text, cause)),
+            None => match first_float_with_scale(client, of, parsed).await? {
+                Some((index, float)) => Err(refuse(index, &float, cause)),
+                None => Ok(()),
+            },
+        };
     };
     let ledgers = ledgers(client, of, &parsed.records).await?;
     scales.learn(client, ledgers.clone()).await?;

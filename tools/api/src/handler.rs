@@ -56,6 +56,8 @@ pub(crate) struct Handler {
     slow_writes: Arc<Budget>,
     resource_writes: Arc<Budget>,
     group_reads: Arc<Budget>,
+    /// Readers of changes wait for a long time, so they must not use up the budget of other requests.
+    change_readers: Arc<Budget>,
 }
 
 /// A request whose route and parameters are valid, and which its sender may make.
@@ -92,7 +94,11 @@ impl Handler {
             writes: memory("too many writes are waiting"),
             slow_writes: memory("too many writes are waiting for other regions or for more copies"),
             resource_writes: memory("too many transactions are waiting"),
-            group_reads: Budget::new(GROUP_READS_MAX, "too many streams and audits are running"),
+            group_reads: Budget::new(
+                GROUP_READS_MAX,
+                "too many audits, amendments and reads of the rules are running",
+            ),
+            change_readers: Budget::new(GROUP_READS_MAX, "too many readers of changes are waiting"),
         }
     }
 
@@ -115,7 +121,10 @@ impl Handler {
             Err(problem) => refuse(problem, &request, &mut body).await,
         };
         // An open connection would go on counting against the limit of a holder whose token is revoked.
-        if stop.has_begun() || response.status() == UNAUTHORIZED.status {
+        let is_revoked = response.status() == UNAUTHORIZED.status;
+        // A load balancer chooses a node for each connection, so only a new one can reach a node that works.
+        let may_be_balanced = caller.needs_credential() && response.status().is_server_error();
+        if stop.has_begun() || is_revoked || may_be_balanced {
             (response.headers_mut()).insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -222,7 +231,7 @@ impl Handler {
             }
             Form::Resource(resource) => self.serve_resource(admitted, *resource, list).await,
             Form::Changes => {
-                let share = self.group_reads.take(holder, 1)?;
+                let share = self.change_readers.take(holder, 1)?;
                 changes::serve(self, caller.clone(), request, admitted.parameters, share).await
             }
         }

@@ -28,7 +28,8 @@ pub(crate) const REQUEST_BYTES: usize = 32 << 10;
 pub(crate) const ROW_BYTES: usize = 1 << 10;
 /// In the memory budget, a row with details counts as this many plain rows.
 pub(crate) const DETAILED_ROW_WEIGHT: usize = 7;
-/// The most requests for changes, audits and limits that run at once. Each has a thread.
+/// The most requests for changes that run at once, and also the most for audits, limits, amendments and the rules. Each
+/// has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;
 
 /// The time in which a handshake or a body must arrive.

@@ -11,6 +11,7 @@ use crate::paging::NEXT_CURSOR;
 use crate::presentation::Quantity;
 use crate::problem::{self, KINDS, TYPE_PREFIX};
 use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, FieldKind, Record, TRANSFER};
+use crate::resources::Resource;
 use crate::response::{EVENTS, JSON};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 
@@ -391,7 +392,9 @@ impl Schemas {
                     | Form::Changes
                     | Form::Resource(_)
             ),
-            problem::CONFLICT => route.writes() && matches!(route.form, Form::Resource(_)),
+            problem::CONFLICT => {
+                matches!(route.form, Form::Resource(resource) if route.writes() || resource == Resource::Transaction)
+            }
             problem::IMPOSSIBLE | problem::OUTCOME_UNKNOWN => route.writes(),
             _ => true,
         };

@@ -477,6 +477,8 @@ pub(crate) struct Options {
     pub(crate) amounts: U32,
     pub(crate) times: U32,
     pub(crate) id_form: U32,
+    pub(crate) attempt: U32,
+    pub(crate) attachment_version: U64,
 }
 
 record!(PRESENTATION "Presentation" Options {
@@ -491,6 +493,14 @@ record!(BY_VALUE_DATE "ByValueDate" Options {
 });
 
 record!(OF_ID "OfId" Options { id "The id, or `@` and the name." .required(); });
+
+record!(ATTACHMENT_OPTIONS "AttachmentOptions" Options {
+    attachment_version "Change nothing unless the account still has this `attachment_version`.";
+});
+
+record!(REVERSAL_OPTIONS "ReversalOptions" Options {
+    attempt "The number of the attempt, from 0. To try again after a refusal, give the transaction's `refused_reversals`.";
+});
 
 record!(OF_LEDGER "OfLedger" Options { ledger "The ledger's number." .being(FieldKind::Between(1, u32::MAX)) .required(); });
 

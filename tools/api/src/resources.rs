@@ -15,8 +15,8 @@ use crate::problem::{
     CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
 };
 use crate::records::{
-    BY_VALUE_DATE, NEW_ATTACHMENT, OF_ID, OF_LEDGER, PRESENTATION, Record, STATEMENT_OPTIONS,
-    TRIAL_BALANCE_OPTIONS,
+    ATTACHMENT_OPTIONS, BY_VALUE_DATE, NEW_ATTACHMENT, OF_ID, OF_LEDGER, PRESENTATION,
+    REVERSAL_OPTIONS, Record, STATEMENT_OPTIONS, TRIAL_BALANCE_OPTIONS,
 };
 use crate::{books, decode, extras};
 
@@ -59,7 +59,11 @@ impl Resource {
             Self::TrialBalance => &[OF_LEDGER, TRIAL_BALANCE_OPTIONS, PRESENTATION],
             Self::Ledger | Self::DefineLedger => &[OF_LEDGER, PRESENTATION],
             Self::Ledgers | Self::CreateTransaction => &[PRESENTATION],
-            _ => &[OF_ID, PRESENTATION],
+            Self::ReplaceAttachment | Self::EraseAttachment => {
+                &[OF_ID, ATTACHMENT_OPTIONS, PRESENTATION]
+            }
+            Self::ReverseTransaction => &[OF_ID, REVERSAL_OPTIONS, PRESENTATION],
+            Self::Available | Self::Transaction => &[OF_ID, PRESENTATION],
         }
     }
 }
@@ -165,7 +169,7 @@ impl Exchange {
 
     /// Fails if the request's deadline has passed, because the client has then been told to repeat the request. A write
     /// that began after the deadline could overwrite a newer change.
-    pub(crate) fn check_deadline(&self) -> Result<(), Problem> {
+    fn check_deadline(&self) -> Result<(), Problem> {
         match tokio::time::Instant::now() < self.admitted.deadline {
             true => Ok(()),
             false => Err(UNAVAILABLE.because("the cluster has not answered in time")),
@@ -186,6 +190,8 @@ impl Exchange {
         let mut given = extras::details(&NEW_ATTACHMENT, &mut parsed)?.remove(0);
         let account = self.account().await?;
         let (id, ledger) = (account.id.get(), account.ledger.get());
+        let demanded = Some(self.admitted.parameters.options.attachment_version.get())
+            .filter(|version| *version != 0);
         // The write is conditional, so that it cannot bring back a name that was erased meanwhile.
         loop {
             let (present, changed_at) = books::attachment_of(
@@ -204,8 +210,12 @@ impl Exchange {
                 .filter(|_| body.is_some());
             let bytes = given.clone().encode("the body")?.attachment;
             if stored(
-                self.writer
-                    .replace_attachment_from(id, ledger, &bytes, changed_at)?,
+                self.writer.replace_attachment_from(
+                    id,
+                    ledger,
+                    &bytes,
+                    demanded.unwrap_or(changed_at),
+                )?,
                 ledger,
             )
             .await?
@@ -214,6 +224,11 @@ impl Exchange {
                 let mut reply = json!({});
                 crate::details::add_attachment(&mut reply, &Attachment::decode(&bytes));
                 return Ok(reply);
+            }
+            if let Some(version) = demanded {
+                return Err(CONFLICT.because(format!(
+                    "attachment_version is {version}, but the attachment has changed since; read the account again"
+                )));
             }
         }
     }

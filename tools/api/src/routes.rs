@@ -145,7 +145,7 @@ pub(crate) const ROUTES: &[Route] = routes! {
     get_transaction "/v1/transactions/{id}" LOOKUP_TRANSFERS Form::Resource(Resource::Transaction),
         "Returns a transaction with its outcome and its legs.";
     reverse_transaction "/v1/transactions/{id}/reversal" CREATE_TRANSFERS Form::Resource(Resource::ReverseTransaction),
-        "Books the opposite of a transaction, at most once.";
+        "Books the opposite of a transaction, at most once. A repetition gets the same outcome.";
     list_changes "/v1/changes" GET_CHANGES Form::Changes,
         "Returns the changes of all groups after a cursor, as a page or as an endless stream of events.";
     explain_refusals "/v1/refusals/{id}" GET_REFUSALS Form::Refusals(&ID),

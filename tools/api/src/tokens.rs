@@ -36,7 +36,7 @@ const FETCH_EVERY: Duration = Duration::from_secs(300);
 const FETCH_EARLY: Duration = Duration::from_secs(2);
 const VERIFIED_MAX: usize = 10_000;
 /// The longest time for which a request waits for new keys.
-const KEYS_WAIT_MAX: Duration = Duration::from_secs(3);
+const KEYS_WAIT_MAX: Duration = Duration::from_secs(4);
 pub(crate) const UNKNOWN_KEY: &str = "the token is not signed with a key of the identity provider, or its algorithm is not supported";
 
 type Report = dyn Fn(&[String], bool) + Send + Sync;
@@ -74,6 +74,8 @@ struct State {
     certificate: Option<Certificate>,
     keys: Option<Arc<KeySet>>,
     wants_keys: bool,
+    /// The time at which the last successful fetch of the keys began.
+    keys_as_of: Option<Instant>,
     /// The provider's tokens whose signatures the present keys have verified.
     verified: BTreeMap<Digest, Grant>,
     failures: BTreeMap<Input, String>,
@@ -294,17 +296,26 @@ impl Tokens {
         Ok(grant)
     }
 
-    /// Waits a little for the next fetch of the provider's keys, unless they are in a file.
-    pub(crate) async fn await_keys(&self) {
-        if self
-            .state()
-            .file
-            .provider
-            .as_ref()
-            .is_some_and(|provider| provider.is_remote())
-        {
-            _ = timeout(KEYS_WAIT_MAX, self.fetched.notified()).await;
-        }
+    /// Waits a little until the node has the keys that the provider has now, and returns whether it does.
+    pub(crate) async fn await_keys(&self) -> bool {
+        let now = Instant::now();
+        let has_them = || {
+            let state = self.state();
+            let is_remote =
+                (state.file.provider.as_ref()).is_some_and(|provider| provider.is_remote());
+            !is_remote || state.keys_as_of >= Some(now)
+        };
+        let fetched = async {
+            loop {
+                let next = self.fetched.notified();
+                if has_them() {
+                    return;
+                }
+                self.state().wants_keys = true;
+                next.await;
+            }
+        };
+        timeout(KEYS_WAIT_MAX, fetched).await.is_ok()
     }
 
     /// Starts one task that reloads the files, and one that fetches the provider's keys. They are separate, so that an
@@ -373,6 +384,7 @@ impl Tokens {
             let mut pause = FETCH_EARLY;
             if let Some(remote) = provider.as_ref().filter(|provider| provider.is_remote()) {
                 self.state().wants_keys = false;
+                let began = Instant::now();
                 let fetched = remote.fetch_keys().await;
                 if self.state().file.provider != provider {
                     continue;
@@ -380,6 +392,7 @@ impl Tokens {
                 self.take(Input::Keys, fetched, |state, keys| {
                     if state.file.provider == provider {
                         state.set_keys(Some(keys));
+                        state.keys_as_of = Some(began);
                         pause = FETCH_EVERY;
                     }
                 });

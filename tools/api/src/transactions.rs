@@ -16,13 +16,12 @@
 mod outcome;
 mod reading;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::{Details, Transfer, TransferFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use tables::attachment::Attachment;
 use tables::notation::derived_id;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -67,11 +66,30 @@ struct RequestNote {
     hash: u128,
     /// The ledger of each leg.
     ledgers: Vec<u32>,
+    /// The name with which the transaction was first sent. A repetition may give the numeric id in its place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reverses: Option<u128>,
     /// The position, the accounts, the amount and the code of each leg in another region, which cannot be looked up here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     remote: Vec<(usize, u128, u128, u128, u16)>,
+}
+
+impl RequestNote {
+    /// Returns the ledgers of the legs in this region.
+    fn local_ledgers(&self) -> BTreeSet<u32> {
+        let is_local = |index: &usize| self.remote.iter().all(|leg| leg.0 != *index);
+        (0..self.ledgers.len())
+            .filter(is_local)
+            .map(|index| self.ledgers[index])
+            .collect()
+    }
+
+    /// Returns whether these are all of the transaction's legs in this region.
+    fn is_complete<T>(&self, legs: &[T]) -> bool {
+        legs.len() + self.remote.len() >= self.ledgers.len()
+    }
 }
 
 /// The second note of a transaction, which only a refused one has.
@@ -212,17 +230,14 @@ impl Exchange {
     /// hold with the same id.
     async fn prepare_as_first_time(&self, body: &[u8]) -> Result<Chain, Problem> {
         let (id, mut head, mut legs) = parse(body)?;
-        let ledgers = self.request_note(id).await?.ledgers;
+        let RequestNote { ledgers, name, .. } = self.request_note(id).await?;
+        head.attachment.name = name;
         for (leg, ledger) in view(&mut legs.records)
             .iter_mut()
             .zip(&ledgers)
             .filter(|(leg, _)| leg.ledger == 0)
         {
             leg.ledger.set(*ledger);
-        }
-        let first = Vec::from_iter(ledgers.first().map(|ledger| Transfer::new(id, *ledger, 0)));
-        if let Some(Some(stored)) = self.reader.transfer_details(&first).await?.pop() {
-            head.attachment.name = Attachment::decode(&stored.attachment).name;
         }
         self.prepare(id, head, legs).await
     }
@@ -317,7 +332,7 @@ impl Exchange {
     ) -> Result<Chain, Problem> {
         head.attachment.transaction_id = Some(id.to_string());
         let first = head.clone().encode("the body")?;
-        head.attachment.name = None;
+        let name = head.attachment.name.take();
         let (mut details, mut remote) = (vec![head.encode("the body")?; legs.len()], Vec::new());
         let home = legs[0].ledger.get();
         let mut hashed = [&first.value_date.to_le_bytes()[..], &details[0].attachment].concat();
@@ -355,6 +370,7 @@ impl Exchange {
         let note = RequestNote {
             hash: derived_id(REQUEST_NOTE, &hashed),
             ledgers,
+            name,
             reverses,
             remote,
         };
@@ -393,8 +409,8 @@ impl Exchange {
             .map_err(|problem: Problem| outcome_unknown(&problem.detail))
     }
 
-    /// Books the opposite of a transaction. Attempts take their ids from a fixed sequence, and the next id is used only
-    /// after the previous attempt was refused. At most one reversal is therefore ever booked.
+    /// Books the opposite of a transaction. Each attempt is a transaction of its own, whose id is derived from the
+    /// attempt's number. An attempt is possible only after all earlier ones were refused, so at most one is ever booked.
     pub(crate) async fn reverse_transaction(&self, id: u128) -> Result<Value, Problem> {
         let note = self.request_note(id).await?;
         let legs = self.legs(id, &note).await?;
@@ -431,8 +447,14 @@ impl Exchange {
             ..leg.between(leg.credit_account_id.get(), leg.debit_account_id.get())
         };
         let legs = legs.iter().rev().map(opposite).collect();
-        let chain = self.chain(self.last_reversal(id).await?, head, legs, Some(id))?;
-        self.check_deadline()?;
+        let attempt = self.admitted.parameters.options.attempt.get() as usize;
+        let refused = self.refused_reversals(id).await?;
+        if attempt > refused {
+            return Err(CONFLICT.because(format!(
+                "attempt is {attempt}, but attempt {refused} has not been refused; give  attempt={refused}"
+            )));
+        }
+        let chain = self.chain(derived(REVERSAL, id, attempt), head, legs, Some(id))?;
         self.book_and_show(&chain).await
     }
 }

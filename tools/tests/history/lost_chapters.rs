@@ -152,6 +152,8 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
         .start(0, "")
         .says("chapter 0 of group 0 was not rebuilt");
     let mut http = Http::of(&cluster, 0);
+    let open_hold = http.post("/v1/lookup/transfers", &json!([1_u64 << 40]));
+    assert_eq!(open_hold[0]["amount"], "5");
     let leg = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1 });
     assert_eq!(
         http.post("/v1/transactions", &json!({ "id": "@new", "legs": [leg] }))["status"],

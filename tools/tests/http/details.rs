@@ -78,6 +78,9 @@ fn a_transaction_has_one_outcome_and_is_reversed_once() {
     );
     book(&mut http, "@second", &[leg("bank", "shop", "50.01")]);
     assert_eq!(book(&mut http, "@early", &exchange), refused);
+    let numeric_id = refused["id"].as_str().expect("an id");
+    assert_eq!(book(&mut http, numeric_id, &exchange), refused);
+    assert_eq!(refused["name"], "early");
     let booked = book(&mut http, "@late", &exchange);
     assert_eq!(
         booked["legs"][1]["debit_balance"]["balance"], "0.01",
@@ -102,6 +105,93 @@ fn a_transaction_has_one_outcome_and_is_reversed_once() {
     );
     let trial = http.get("/v1/ledgers/1/trial-balance?amounts=decimal");
     assert_eq!([&trial["debit"], &trial["credit"]], ["150.01"; 2]);
+}
+
+#[test]
+fn a_transaction_whose_later_leg_has_outlived_its_first_is_not_called_refused() {
+    let legs = [leg("bank", "shop", "1"), leg("bank-yen", "shop-yen", "2")];
+    let (_original, mut http) = books();
+    let id = book(&mut http, "@halved", &legs)["legs"][1]["id"].take();
+    // The second cluster stands for a restore that has kept only the second leg.
+    let (_restored, mut http) = books();
+    let survivor = json!({ "id": id, "debit_account_id": "@bank-yen", "credit_account_id": "@shop-yen", "amount": 2, "ledger": 2, "code": 1 });
+    assert_eq!(http.pay(&[survivor]), ["created"]);
+    for _ in 0..2 {
+        let reply = book(&mut http, "@halved", &legs);
+        assert_eq!(reply["status"], 409, "{reply}");
+        assert_contains!(reply.to_string(), "leg 1 was booked earlier");
+    }
+    assert_eq!(http.get("/v1/accounts/@shop/available")["balance"], "10000");
+}
+
+#[test]
+fn a_late_copy_of_a_refused_reversal_books_nothing() {
+    let (_cluster, mut http) = books();
+    let reverse = |http: &mut Http, query: &str| {
+        http.request(
+            &format!("POST /v1/transactions/@first/reversal{query}"),
+            "",
+            "",
+        )
+        .1
+    };
+    book(&mut http, "@spent", &[leg("shop", "bank", "1")]);
+    let refused = reverse(&mut http, "");
+    assert_eq!(refused["reason"], "exceeds_credits");
+    book(&mut http, "@salary", &[leg("bank", "shop", "500")]);
+    assert_eq!(reverse(&mut http, ""), refused);
+    assert_eq!(http.get("/v1/transactions/@first")["refused_reversals"], 1);
+    assert_eq!(reverse(&mut http, "?attempt=2")["status"], 409);
+    let booked = reverse(&mut http, "?attempt=1");
+    assert_eq!(booked["status"], "booked");
+    assert_eq!(reverse(&mut http, "?attempt=2")["status"], 409);
+    assert_eq!(
+        http.get("/v1/transactions/@first")["reversed_by"],
+        booked["id"]
+    );
+    assert_eq!(http.get("/v1/accounts/@shop/available")["balance"], "49900");
+}
+
+#[test]
+fn a_late_copy_of_a_change_with_a_version_does_not_undo_an_erasure() {
+    let (_cluster, mut http) = books();
+    let read = |http: &mut Http| http.get("/v1/accounts/@shop?details=true");
+    let version = read(&mut http)["attachment_version"].take();
+    let path = "/v1/accounts/@shop/attachment";
+    let put = format!(
+        "PUT {path}?attachment_version={}",
+        version.as_str().expect("a number")
+    );
+    let describe = |http: &mut Http| http.request(&put, JSON, r#"{"description":"Alice"}"#).0;
+    assert_eq!([describe(&mut http), describe(&mut http)], [200; 2]);
+    assert_eq!(http.request(&format!("DELETE {path}"), JSON, "").0, 200);
+    assert_eq!(describe(&mut http), 409);
+    assert!(read(&mut http)["description"].is_null());
+}
+
+#[test]
+fn a_number_with_a_point_is_no_count_of_cents_and_a_date_needs_no_unit() {
+    let (_cluster, mut http) = books();
+    let mut post = |query: &str, transfer: Value| {
+        http.request(
+            &format!("POST /v1/transfers{query}"),
+            JSON,
+            &json!([transfer]).to_string(),
+        )
+    };
+    let (status, reply) = post("", deposit(1, json!({ "amount": 12.0 })));
+    assert_eq!(status, 422, "{reply}");
+    assert_contains!(reply.to_string(), "amounts=decimal");
+    let yen = json!({ "amount": 12.0, "ledger": 2, "debit_account_id": "@bank-yen", "credit_account_id": "@shop-yen" });
+    assert_eq!(post("", deposit(2, yen)).1[0]["status"], "created");
+    let old = json!({ "amount": 12.0, "value_date": "1970-01-02" });
+    assert_eq!(
+        post("?amounts=decimal", deposit(3, old)).1[0]["status"],
+        "created"
+    );
+    let statement =
+        http.get("/v1/accounts/@shop/statement?by_value_date=true&timestamp_max=1971-01-01");
+    assert_eq!(statement["closing_balance"], "1200");
 }
 
 #[test]
@@ -207,10 +297,12 @@ fn the_attachment_of_an_account_is_replaced_and_erased() {
 #[test]
 fn a_hold_shows_its_state_and_what_has_ended_it() {
     let (cluster, mut http) = books();
-    let holds = [0, 0, 0, 1]
-        .into_iter()
-        .zip(1..)
-        .map(|(timeout, id)| flagged(deposit(id, json!({ "timeout": timeout })), "pending"));
+    let holds = [0, 0, 0, 1].into_iter().zip(1..).map(|(timeout, id)| {
+        flagged(
+            deposit(id, json!({ "timeout": timeout, "description": "Hotel" })),
+            "pending",
+        )
+    });
     let ends = [(2, "post_pending_transfer"), (3, "void_pending_transfer")]
         .map(|(hold, flag)| flagged(deposit(hold + 10, json!({ "pending_id": hold })), flag));
     assert_eq!(http.pay(&Vec::from_iter(holds.chain(ends))), ["created"; 6]);
@@ -223,6 +315,13 @@ fn a_hold_shows_its_state_and_what_has_ended_it() {
         ["open", "posted", "voided", "expired"]
     );
     assert_eq!([&all[1]["ended_by"], &all[2]["ended_by"]], ["12", "13"]);
+    let page = http.get("/v1/changes?details=true");
+    let expiry = page["changes"].as_array().and_then(|all| all.last());
+    let expiry = expiry.expect("there are changes");
+    assert_eq!(
+        [&expiry["type"], &expiry["transfer"]["description"]],
+        ["two_phase_expired", "Hotel"]
+    );
     assert_eq!(column(&http.get("/v1/accounts/@shop/holds"), "id"), ["1"]);
     assert_eq!(
         http.get("/v1/accounts/@bank/available")["available"],
@@ -387,6 +486,14 @@ fn commands_neither_guess_nor_drop_details() {
         "transfer load old.csv --ledger 1 --code 1",
         &["not in UTF-8"],
     );
+    let files: [(&[u8], &[&str]); 2] = [
+        (b"id;debit;credit;amount;description\n1234567890123450000;@bank;@shop;1;Caf\xe9\n", &["not in UTF-8", "probably rounded"]),
+        (b"@r1;@bank;@shop;1;\"rent; June\"\nid;debit;credit;amount;description\n@r2;@bank;@shop;1;a\n", &["above the header"]),
+    ];
+    for (content, parts) in files {
+        std::fs::write(cluster.path("odd.csv"), content).expect("it is writable");
+        shell.refused("transfer load odd.csv --ledger 1 --code 1", parts);
+    }
     for (amount, part) in [
         ("1.5 --decimals 3", "is defined with 2"),
         ("1.5USD --decimals ledger", "is defined in EUR"),

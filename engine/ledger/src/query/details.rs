@@ -127,6 +127,14 @@ impl Found {
                 found.part.timestamp.set(books.account_details.changed_at);
                 Vec::new()
             }
+            Subject::LastLoss => {
+                let losses = books.transfers.rows().old().losses.all();
+                found
+                    .part
+                    .timestamp
+                    .set(losses.map(|lost| lost.timestamp_last.get()).max()?);
+                Vec::new()
+            }
             Subject::Readable => permit
                 .allows(Right::Read, key.ledger.get())
                 .then(Vec::new)?,

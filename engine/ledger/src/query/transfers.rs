@@ -43,6 +43,16 @@ pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
+/// Returns an open pending transfer whose row is in the old history, from its copy in memory. A post that leaves out its
+/// ledger is routed by a lookup, and must not depend on the object store.
+fn old_open_pending(books: &Books, id: u128) -> Option<(TransferRow, Transfer)> {
+    let old_rows = Some(books.transfers.rows().old().rows()).filter(|rows| *rows > 0)?;
+    let held = books
+        .pendings
+        .reservation(books.pendings.find(id, books.hasher.hash(id))?);
+    ((held.row.0 as usize) < old_rows).then_some((held.row, held.transfer))
+}
+
 /// Begins `lookup_transfers`, which skips unknown ids.
 pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let (end, mut done) = (books.transfers.len(), 0);
@@ -56,7 +66,9 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
             let behind = last.filter(|(before, _)| *before < id);
             let behind = behind.map(|(_, row)| row.0 as usize + 1);
             let behind = behind.filter(|row| *row < end).map(TransferRow::new);
-            let found = behind.and_then(|row| {
+            let held = old_open_pending(slice.books, id);
+            let found = held.or_else(|| {
+                let row = behind?;
                 let event = transfers.event(row);
                 let is_it = event.kind() == RowKind::Transfer && event.fields().id.get() == id;
                 is_it.then(|| (row, event.transfer()))
@@ -67,7 +79,7 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
             });
             if let Some((row, transfer)) = found.filter(|(_, one)| permit.shows(one.ledger.get())) {
                 slice.reply.extend_from_slice(transfer.as_bytes());
-                last = Some((id, row));
+                last = held.is_none().then_some((id, row));
             }
             done += 1;
             if !(slice.spend)(ROW) {

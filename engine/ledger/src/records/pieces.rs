@@ -201,6 +201,8 @@ pub enum Subject {
     /// A check of permission. The lookup returns an empty result if the caller may read the key's ledger, and no result
     /// otherwise.
     Readable,
+    /// The timestamp of the newest row of the group whose loss an operator has accepted.
+    LastLoss,
 }
 
 impl Subject {
@@ -214,6 +216,7 @@ impl Subject {
             Self::NthLedger,
             Self::LastReplacement,
             Self::Readable,
+            Self::LastLoss,
         ];
         all.into_iter().find(|one| *one as u16 == number)
     }

@@ -47,7 +47,7 @@ pub(super) fn send(
     };
     sent.map(Pending::into_bytes).map_err(|error| match error {
         LedgerClientError::TooMuch => TOO_LARGE.because(format!(
-            "a request may have {ROWS_MAX} events, and every 100 bytes of names, descriptions and metadata count as one; send several requests"
+            "a request may have {ROWS_MAX} events, and every 100 bytes of names, descriptions and metadata count as one, plus one for each account that has any; send several requests"
         )),
         error => error.into(),
     })

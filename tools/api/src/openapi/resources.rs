@@ -13,7 +13,7 @@ const OF_TRANSFER: &str = "value_date state ended_by ended_at";
 const BALANCES: &str = "debit_balance credit_balance";
 
 /// The members that are numbers of more than 32 bits, with their descriptions.
-const NUMBERS: [(&str, &str); 19] = [
+const NUMBERS: [(&str, &str); 20] = [
     ("id", "The id."),
     ("account_id", "The account."),
     ("counterparty_id", "The transfer's other account."),
@@ -39,6 +39,10 @@ const NUMBERS: [(&str, &str); 19] = [
     (
         "version",
         "A hash of the account's balances, which a transfer can demand to be unchanged.",
+    ),
+    (
+        "attachment_version",
+        "A number that changes with the account's name, description or metadata. A change can demand it.",
     ),
     ("amount", "The transfer's amount."),
     ("balance", "The posted credits minus the posted debits."),
@@ -85,6 +89,9 @@ impl Schemas {
                 "The value of `after` for the next page. The last page has none.",
             ),
             "refused_leg" => typed("integer", "The position of that leg, from 0."),
+            "refused_reversals" => {
+                typed("integer", "The number of refused attempts to reverse it.")
+            }
             "refused_leg_id" => quantity(name, "The id of that leg."),
             "ledger" => typed("integer", "The ledger's number."),
             "code" => typed("integer", "The code."),
@@ -142,7 +149,7 @@ impl Schemas {
     /// Adds the optional members that `details=true` gives to the schema with this name.
     pub(super) fn add_details(&mut self, schema: &str, properties: &mut Value) {
         let names = match schema {
-            "Account" => format!("{ATTACHMENT} balance version"),
+            "Account" => format!("{ATTACHMENT} balance version attachment_version"),
             "Transfer" => format!(
                 "{ATTACHMENT} {OF_TRANSFER} {BALANCES} debit_account_name credit_account_name"
             ),
@@ -194,7 +201,7 @@ impl Schemas {
                 ("Ledger", "ledger name currency scale", "", None)
             }
             Resource::CreateTransaction | Resource::Transaction | Resource::ReverseTransaction => {
-                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by";
+                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by refused_reversals";
                 ("Transaction", "id status legs", optional, None)
             }
         };

@@ -9,12 +9,15 @@ let newestView = 0;
 // The token stays in memory, and never enters the address or the browser's storage.
 let token = "";
 
+/** Keeps the text of a number that JavaScript would round or reformat. Only metadata has such numbers. */
+const keepDigits = (_, value, context) => (typeof value === "number" && context && context.source !== String(value) ? JSON.rawJSON(context.source) : value);
+
 /** Returns the reply to a GET, or null if nothing is at that path. */
 async function get(path, query = {}) {
   const given = Object.entries(query).filter(([, value]) => value);
   const headers = token ? { authorization: `Bearer ${token}` } : {};
   const response = await fetch(`v1/${path}?${new URLSearchParams(given)}`, { headers });
-  const reply = await response.json();
+  const reply = JSON.parse(await response.text(), keepDigits);
   if (response.status === 404) return null;
   if (!response.ok) throw Object.assign(new Error(reply.detail), { status: response.status });
   if (Array.isArray(reply)) reply.cursor = response.headers.get("next-cursor");

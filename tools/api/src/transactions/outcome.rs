@@ -7,6 +7,7 @@ use ledger::instruction::operation::{CREATE_TRANSFERS, PUT_ATTACHMENTS};
 use ledger::pieces::Events;
 use ledger::status::{DetailStatus, PutStatus};
 
+use super::reading::lost;
 use super::{Chain, REFUSAL_NOTE, REQUEST_NOTE, Refusal, derived};
 use crate::clients::{caller_of, unavailable};
 use crate::extras;
@@ -19,8 +20,36 @@ use crate::resources::{Exchange, stored};
 const LOOKS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
+const CHANGED: &str = "this id belongs to a transaction with other legs or another description; read it before you book yours under a new id";
+
+impl Refusal {
+    /// Returns whether the leg has failed because a transfer with its id is stored.
+    fn is_of_stored_leg(&self) -> bool {
+        self.reason.starts_with(S::Exists.name())
+    }
+}
+
 /// Sends the legs. Returns `None` if they are booked, now or earlier.
+///
+/// If a later leg is stored and the first is not, this region has lost its part of a booked transaction. That is no
+/// refusal, because money has moved. A race with another copy of the request can look the same once, so it is sent twice.
 async fn send(client: &LedgerClient, chain: &Chain) -> Result<Option<Refusal>, Problem> {
+    let is_partial = |refusal: &Refusal| refusal.leg > 0 && refusal.is_of_stored_leg();
+    let mut refusal = send_once(client, chain).await?;
+    if refusal.as_ref().is_some_and(is_partial) {
+        refusal = send_once(client, chain).await?;
+    }
+    match refusal {
+        Some(refusal) if is_partial(&refusal) => Err(CONFLICT.because(format!(
+            "leg {} was booked earlier, but a restore or a loss of rows has removed the first leg; do not book the \
+             transaction under a new id, but let an operator reconcile it",
+            refusal.leg
+        ))),
+        refusal => Ok(refusal),
+    }
+}
+
+async fn send_once(client: &LedgerClient, chain: &Chain) -> Result<Option<Refusal>, Problem> {
     let events = extras::events(&chain.legs, &chain.details);
     let results: Vec<CreateResult> = client.submit_events(CREATE_TRANSFERS, events)?.await?;
     let leg = results
@@ -62,27 +91,35 @@ impl Exchange {
         };
         let noted = self.write_note(REQUEST_NOTE, chain, &chain.note).await?;
         if noted == PutStatus::ExistsWithDifferentAttachment {
-            let cause = "this id belongs to a transaction with other legs or another description; read it before you book yours under a new id";
-            return Err(CONFLICT.because(cause));
+            return Err(CONFLICT.because(CHANGED));
         }
         let outcome = async {
-            if noted == PutStatus::Exists
-                && let Some(refusal) = self.refusal(chain.id).await?
-            {
-                return Ok(Some(refusal));
+            if noted == PutStatus::Exists {
+                if let Some(refusal) = self.refusal(chain.id).await? {
+                    return Ok(Some(refusal));
+                }
+                // The ledger has forgotten the id of a lost leg, and would book that leg again.
+                if self.may_have_lost_legs(chain.id, &chain.note).await? {
+                    let legs = self.legs(chain.id, &chain.note).await?;
+                    return chain
+                        .note
+                        .is_complete(&legs)
+                        .then_some(None)
+                        .ok_or_else(lost);
+                }
             }
             match send(&client, chain).await? {
                 Some(refusal) => self.refuse(&client, chain, refusal).await,
                 None => Ok(None),
             }
         };
-        // Only the note of a refusal can be forbidden here, and then this request has booked nothing.
-        outcome
-            .await
-            .map_err(|problem| match *problem.kind == FORBIDDEN {
+        // These two errors arise only when this request is known to have booked nothing.
+        outcome.await.map_err(
+            |problem| match [CONFLICT, FORBIDDEN].contains(problem.kind) {
                 true => problem,
                 false => outcome_unknown(&problem.detail),
-            })
+            },
+        )
     }
 
     /// Makes a refusal final, and returns the refusal that was stored first, which may be that of another copy of the
@@ -100,10 +137,15 @@ impl Exchange {
         match self.writer.create_transfers(&[doomed])?.await?[0].transfer_status() {
             Some(S::PendingTransferNotFound | S::IdAlreadyFailed) => {}
             Some(status) if status.name().starts_with("exists_") => {
-                if send(client, chain).await?.is_none()
-                    || !self.legs(chain.id, &chain.note).await?.is_empty()
-                {
+                let Some(again) = send(client, chain).await? else {
                     return Ok(None);
+                };
+                if !self.legs(chain.id, &chain.note).await?.is_empty() {
+                    // The stored legs can differ only if the note of their request was lost.
+                    return match again.is_of_stored_leg() {
+                        true => Err(CONFLICT.because(CHANGED)),
+                        false => Ok(None),
+                    };
                 }
             }
             status => {

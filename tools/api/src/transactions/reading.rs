@@ -9,9 +9,20 @@ use zerocopy::IntoBytes;
 
 use super::{REFUSAL_NOTE, REQUEST_NOTE, REVERSAL, Refusal, RequestNote, derived, leg_id};
 use crate::details;
-use crate::problem::{FORBIDDEN, Problem};
+use crate::problem::{CONFLICT, FORBIDDEN, Problem};
 use crate::records::TRANSFER;
 use crate::resources::Exchange;
+
+/// The allowance for the difference between the clocks of two groups' leaders.
+const CLOCK_SKEW_NS: u64 = 1_000_000_000;
+
+/// Returns the error for a transaction whose outcome is unknown because rows were lost.
+pub(super) fn lost() -> Problem {
+    CONFLICT.because(
+        "legs of this transaction may be among the rows that the cluster has lost, so its outcome is unknown; \
+         do not book it under a new id before you have compared the balances with your own records",
+    )
+}
 
 /// Returns a transaction that is booked or refused as JSON.
 pub(super) fn to_value(
@@ -27,6 +38,9 @@ pub(super) fn to_value(
         None => json!({ "status": "booked" }),
     };
     shown["id"] = id.to_string().into();
+    if let Some(name) = &note.name {
+        shown["name"] = name.as_str().into();
+    }
     note.reverses
         .iter()
         .for_each(|id| shown["reverses"] = id.to_string().into());
@@ -83,9 +97,8 @@ impl Exchange {
         Ok(self.notes(REFUSAL_NOTE, &[id]).await?.remove(0))
     }
 
-    /// Returns the first id in a transaction's sequence of reversal ids for which no refusal is stored. The reversal
-    /// with that id may be booked, unfinished or not attempted yet.
-    pub(super) async fn last_reversal(&self, id: u128) -> Result<u128, Problem> {
+    /// Returns how many attempts to reverse a transaction were refused, which is also the number of the next attempt.
+    pub(super) async fn refused_reversals(&self, id: u128) -> Result<usize, Problem> {
         let mut attempts = 0..2;
         loop {
             let ids = Vec::from_iter(
@@ -99,7 +112,7 @@ impl Exchange {
                 .iter()
                 .position(Option::is_none)
             {
-                return Ok(ids[at]);
+                return Ok(attempts.start + at);
             }
             attempts = attempts.end..2 * attempts.end;
         }
@@ -136,15 +149,40 @@ impl Exchange {
             .collect())
     }
 
+    /// Returns whether the group of a leg has lost rows that were written after the transaction began. A missing leg
+    /// may then have been booked.
+    pub(super) async fn may_have_lost_legs(
+        &self,
+        id: u128,
+        note: &RequestNote,
+    ) -> Result<bool, Problem> {
+        let time_of = async |key| {
+            let found = self.reader.details([key], |found| Some(found.timestamp));
+            found.await.map(|mut times| times.remove(0))
+        };
+        let mut last_loss = None;
+        for ledger in note.local_ledgers() {
+            last_loss = last_loss.max(time_of(DetailKey::new(Subject::LastLoss, 0, ledger)).await?);
+        }
+        let Some(last_loss) = last_loss else {
+            return Ok(false);
+        };
+        let began = time_of(DetailKey::new(
+            Subject::Note,
+            derived(REQUEST_NOTE, id, 0),
+            0,
+        ))
+        .await?;
+        Ok(began.is_none_or(|began| began <= last_loss + CLOCK_SKEW_NS))
+    }
+
     pub(crate) async fn transaction(&self, id: u128) -> Result<Value, Problem> {
         let note = self.request_note(id).await?;
         // The legs in other regions come from the note, which the first leg's ledger protects.
-        let is_local = |index: &usize| note.remote.iter().all(|leg| leg.0 != *index);
-        let keys = Vec::from_iter(
-            (0..note.ledgers.len())
-                .filter(is_local)
-                .map(|index| DetailKey::new(Subject::Readable, 0, note.ledgers[index])),
-        );
+        let keys = note
+            .local_ledgers()
+            .into_iter()
+            .map(|ledger| DetailKey::new(Subject::Readable, 0, ledger));
         let readable = self.reader.details(keys, Some).await?;
         if readable.contains(&None) {
             return Err(FORBIDDEN
@@ -152,17 +190,23 @@ impl Exchange {
         }
         let legs = self.legs(id, &note).await?;
         // Groups store the legs one after the other, so a transaction counts as booked only when all are there.
-        if legs.len() + note.remote.len() < note.ledgers.len() {
+        if !note.is_complete(&legs) {
             return Ok(match self.refusal(id).await? {
+                None if self.may_have_lost_legs(id, &note).await? => return Err(lost()),
                 None => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
                 refusal => to_value(id, &note, refusal, Vec::new()),
             });
         }
-        let (mut shown, reversal) = (
-            to_value(id, &note, None, legs),
-            self.last_reversal(id).await?,
-        );
-        if !self.reader.lookup_transfers(&[reversal])?.await?.is_empty() {
+        let mut shown = to_value(id, &note, None, legs);
+        let refused = self.refused_reversals(id).await?;
+        if refused > 0 {
+            shown["refused_reversals"] = refused.into();
+        }
+        let reversal = derived(REVERSAL, id, refused);
+        // The reversal's first leg is the opposite of the last leg. A client of another ledger may have used the same id.
+        let ledger = note.ledgers[note.ledgers.len() - 1];
+        let first_leg = DetailKey::new(Subject::Transfer, reversal, ledger);
+        if self.reader.details([first_leg], Some).await?[0].is_some() {
             shown["reversed_by"] = reversal.to_string().into();
         }
         Ok(shown)
