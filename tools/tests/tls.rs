@@ -176,7 +176,8 @@ fn the_api_of_the_first_node_with_tls_reaches_a_leader_without_it() {
     cluster.signal(2, Signal::TERM);
     cluster.wait(2).expect("it is ours");
     cluster.start(2, "--tls tls/node-# --plain-too");
-    let mut http = crate::http::roles::connect(
+    let mut http = crate::http::roles::connect_to(
+        "node-3.bank.example",
         cluster.ports[2].http,
         &cluster.path("tls"),
         Some("client-payments"),

@@ -82,24 +82,10 @@ pub(crate) fn parameters(
             let cause = format!("the parameter {name} is unknown or repeated; use {names}");
             return Err(MALFORMED.because(cause));
         };
-        let refuse = || format!("{name} is {}; give {}", quoted(&text), expected(field));
         if matches!(field.kind, FieldKind::Text) {
             field.set_text(&mut filled[at], &text);
         } else {
-            let value = match field.is_time() && notation::looks_like_date(&text) {
-                true => extras::time(&text, field.name != "timestamp_min", field.name)?.into(),
-                false => {
-                    let value = of_text(field, &text).ok_or_else(|| MALFORMED.because(refuse()))?;
-                    plausible::check_parameter(field.name, value)?;
-                    value
-                }
-            };
-            if (field.name, value) == ("account_id", 0) {
-                return Err(crate::problem::IMPLAUSIBLE.because(
-                    "account_id: no account can have this id; use one from 1 to 2^128 - 2",
-                ));
-            }
-            field.set(&mut filled[at], value);
+            field.set(&mut filled[at], number_of_parameter(field, &text)?);
         }
         given |= 1 << position;
     }
@@ -117,6 +103,22 @@ pub(crate) fn parameters(
         after,
         name: notation::name_in(variable).map(str::to_owned),
     })
+}
+
+/// Parses and checks the value of a parameter that is no text.
+fn number_of_parameter(field: &Field, text: &str) -> Result<u128, Problem> {
+    let name = field.name;
+    if field.is_time() && notation::looks_like_date(text) {
+        return extras::time(text, name != "timestamp_min", name).map(u128::from);
+    }
+    let refuse = || format!("{name} is {}; give {}", quoted(text), expected(field));
+    let value = of_text(field, text).ok_or_else(|| MALFORMED.because(refuse()))?;
+    plausible::check_parameter(name, value)?;
+    if (name, value) == ("account_id", 0) {
+        return Err(crate::problem::IMPLAUSIBLE
+            .because("account_id: no account can have this id; use one from 1 to 2^128 - 2"));
+    }
+    Ok(value)
 }
 
 /// Describes the values that a field takes.

@@ -279,6 +279,10 @@ fn no_operation_at_a_core_reaches_a_forbidden_ledger() {
             .is_err()
     );
     check_unchanged(&bank);
+    assert_contains!(
+        bank.run_as("auditor-a", "rules why 20"),
+        "attachment of account 20"
+    );
     let own = bank
         .client("client-narrow")
         .lookup_transfers(&[40])
@@ -398,11 +402,7 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
     assert!(wide.get("/v1/transactions/25")["reversed_by"].is_null());
     assert_eq!(wide.request("GET /v1/transfers/96", "", "").0, 404);
     assert_eq!(narrow.get("/v1/transfers/40")["amount"], "7");
-    for (id, event) in [
-        (96, "transfer"),
-        (2, "definition of ledger"),
-        (20, "attachment of account"),
-    ] {
+    for (id, event) in [(96, "transfer"), (2, "definition of ledger")] {
         assert_contains!(
             bank.run_as("auditor-a", &format!("rules why {id} --output json")),
             event
