@@ -11,7 +11,7 @@ use wal::archive::Name;
 
 use crate::caller::{account, transfer};
 use crate::chain_load::{GROUPS, assert_paid, while_paying};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, await_port};
 use crate::levels::describe_as_level;
 use crate::processes::{CLUSTER, files_below, results_of, until};
 use crate::shell::Shell;
@@ -224,6 +224,7 @@ fn a_sole_founder_that_is_formatted_again_does_not_serve_its_lost_group_empty() 
     cluster.add().expect("free ports");
     operator(&cluster).await_health();
     let new = join(&mut cluster, 1, "");
+    await_port(cluster.address(1));
     change(&cluster, &format!("--copies 1 --add {new}"));
     cluster.kill(0);
     cluster.wipe(0).expect("the folder is ours");
