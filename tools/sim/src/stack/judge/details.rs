@@ -1,8 +1,9 @@
 //! Adds details to the simulated payments. Checks that each stored transfer has the details that were sent with it, and
 //! that its version condition held.
 
+use ledger::account::AccountBalance;
 use ledger::detail_lookup::{DetailKey, DetailLookup};
-use ledger::details::Details;
+use ledger::details::{Details, HoldState, StoredDetails};
 use ledger::instruction::operation::LOOKUP_DETAILS;
 use ledger::ledger::Ledger;
 use ledger::pieces::{self, Events, Subject};
@@ -13,6 +14,47 @@ use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{Broken, Chance, Payment, Payments, Scope, World};
+
+fn details_of(world: &World, scope: Scope, transfer: &Transfer) -> StoredDetails {
+    let mut lookup = DetailLookup::new([DetailKey::new(Subject::Transfer, transfer.id.get(), 0)]);
+    while let Some(keys) = lookup.next_request() {
+        let parts = world.read(scope, LOOKUP_DETAILS, keys.as_bytes());
+        lookup.answered(&parts);
+    }
+    lookup.finish().remove(0).unwrap_or_default()
+}
+
+/// Returns whether an account had this version with the balances that a transfer found, or would have had it without
+/// its latest expiries. A two-phase commit checks the version first, and cannot delay an expiry until it is posted.
+fn had_version(
+    world: &World,
+    account: (Scope, u128),
+    mut found: AccountBalance,
+    version: u64,
+) -> bool {
+    if found.version() == version {
+        return true;
+    }
+    let (scope, id) = account;
+    let events = (world.the_stack().payments.all.iter()).flat_map(|payment| &payment.events);
+    let mut expired = Vec::from_iter(
+        events
+            .filter(|(own, one)| {
+                *own == scope && (one.debit_account_id == id || one.credit_account_id == id)
+            })
+            .filter(|(_, one)| details_of(world, scope, one).hold == Some(HoldState::Expired))
+            .filter_map(|(_, one)| world.stored(scope, one))
+            .filter(|hold| hold.expires_at() <= Some(found.timestamp.get())),
+    );
+    expired.sort_by_key(|hold| (hold.expires_at(), hold.timestamp));
+    expired.iter().rev().any(|hold| {
+        match hold.debit_account_id == id {
+            true => found.debits_pending += hold.amount,
+            false => found.credits_pending += hold.amount,
+        }
+        found.version() == version
+    })
+}
 
 impl Payment {
     pub(super) fn draw_details(&mut self, world: &World, number: usize) {
@@ -49,19 +91,14 @@ impl Payment {
             .zip(&self.details)
             .filter(|(event, _)| world.has_transfer(event))
         {
-            let mut lookup =
-                DetailLookup::new([DetailKey::new(Subject::Transfer, event.id.get(), 0)]);
-            while let Some(keys) = lookup.next_request() {
-                let parts = world.read(*scope, LOOKUP_DETAILS, keys.as_bytes());
-                lookup.answered(&parts);
-            }
-            let stored = lookup.finish().remove(0).unwrap_or_default();
+            let stored = details_of(world, *scope, event);
             if (&stored.attachment, stored.value_date) != (&sent.attachment, sent.value_date) {
                 return Err(self.broken(number, "its stored details are not those that were sent"));
             }
             if let Some([_, mut before]) = stored.balances.filter(|_| sent.credit_version != 0) {
                 before.credits_posted -= event.amount;
-                if before.version() != sent.credit_version {
+                let account = (*scope, event.credit_account_id.get());
+                if !had_version(world, account, before, sent.credit_version) {
                     return Err(
                         self.broken(number, "it was booked, although its account had changed")
                     );
