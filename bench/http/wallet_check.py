@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import wallet as example
-from cluster import TIMEOUT_SECONDS, QUORATE, Cluster, quorate, running
+from cluster import QUORATE, TIMEOUT_SECONDS, Cluster, quorate, running
 from wallet import Wallet
 
 CUSTOMERS = [f"Café <{number}>/ü" for number in range(12)]

@@ -74,7 +74,10 @@ test("a refusal that spends no id reports an unanswered attempt", async (context
 });
 
 test("a replaced token is tried, and a failing one is an outage", async (context) => {
-  const [nodes, tokens] = [[await proxy(context, 401), (await setUp(context)).url], ["old", "new", "new"]];
+  const [nodes, tokens] = [
+    [await proxy(context, 401), (await setUp(context)).url],
+    ["old", "new", "new"],
+  ];
   const client = new Client(nodes, { token: () => tokens.shift() ?? Promise.reject(new Error("down")) });
   assert.equal((await client.lookupAccounts([1n])).length, 1);
   await assert.rejects(client.lookupAccounts([1n]), Unavailable);
