@@ -132,9 +132,7 @@ impl NodeBuilder {
         let threads = (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::request));
         let archive_threads: Vec<_> = threads.collect::<Result<_, _>>().map_err(failed)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
-        if security.tls().is_some() || security.region().is_some() {
-            forbid_core_dumps();
-        }
+        protect_private_keys(&security);
         let (own, is_optional) = (keys.as_ref(), security.stores_clear);
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
         let offload_threads = options.history.as_ref().map(|archive| {
@@ -154,10 +152,12 @@ impl NodeBuilder {
             stale_reads_ms: all.stale_reads_ms,
             writer,
         };
+        let group_count = Arc::default();
         let mut node = start.begin(|folder, (lookup, addresses, report), core| Host {
             archive_thread: archive_threads[usize::from(core)].clone(),
             offload_thread: offload_threads.get(usize::from(core)).cloned(),
             old_bytes_max: old_history.disk_bytes_max,
+            group_count: Arc::clone(&group_count),
             keys: keys.clone(),
             encryption: encryption.clone(),
             location: all.location.clone(),
@@ -187,5 +187,12 @@ impl NodeBuilder {
         node.expected_store = offload_threads.first().map(OffloadThread::expectation);
         keys.inspect(|keys| keys.opened());
         Ok(node)
+    }
+}
+
+/// Forbids core dumps if the node has the private key of a certificate in its memory.
+fn protect_private_keys(security: &Security) {
+    if security.tls().is_some() || security.region().is_some() {
+        forbid_core_dumps();
     }
 }

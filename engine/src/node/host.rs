@@ -77,6 +77,8 @@ pub(crate) struct Host<M> {
     /// The maximum bytes of old transfers (old history) that stay on the node's disk once the object
     /// store has them.
     pub(crate) old_bytes_max: Option<u64>,
+    /// The number of groups that share those bytes.
+    pub(crate) group_count: Arc<AtomicU64>,
     pub(crate) machine: MakeMachine<M>,
     /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
@@ -407,6 +409,7 @@ impl<M: StateMachine + 'static> Host<M> {
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));
             shard.limit_old_history(self.old_bytes_max);
+            shard.share_group_count(self.group_count);
         }
         if let Some(region) = self
             .report

@@ -184,6 +184,7 @@ impl Node {
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
+        let group_count = std::sync::Arc::default();
         let (count, skipped) = (self.disks.len() as u16, std::sync::Arc::default());
         let has_backup = self.object_store.is_some() && plan.has_backup();
         let cluster = u128::from(self.cluster_number);
@@ -205,6 +206,7 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
+            shard.share_group_count(std::sync::Arc::clone(&group_count));
             shard.make_machines_with(
                 self.machines(plan, chronicle),
                 std::sync::Arc::clone(&skipped),

@@ -188,6 +188,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.shared.cluster.time.newest = newest;
     }
 
+    /// Sets the variable through which the cores of a node share the number of groups, which splits raise.
+    /// Pass the same `count` to all of them.
+    #[doc(hidden)]
+    pub fn share_group_count(&mut self, count: Arc<AtomicU64>) {
+        self.background.snapshots.old.group_count = count;
+    }
+
     /// Sets the way in which this node encrypts. Call it before the first turn.
     pub fn set_encryption(&mut self, encryption: Encryption) {
         self.shared.cluster.encryption.own = encryption;

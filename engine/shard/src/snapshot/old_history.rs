@@ -7,6 +7,8 @@
 //!   which keeps it readable but omits it from the archive's listing at startup.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
@@ -57,6 +59,9 @@ pub(crate) struct OldHistories {
     /// True if a replica may lack old history that the store does not have.
     pub(crate) is_lacking: bool,
     pub(crate) disk_bytes_max: Option<u64>,
+    /// The highest number of groups that any core of the node knows. A core hears only of the splits that add a
+    /// group to it, and would otherwise take too large a share of the disk.
+    pub(crate) group_count: Arc<AtomicU64>,
     scrub_bytes_per_second: u64,
     requesters: BTreeMap<u64, Requester>,
     last_token: u64,
@@ -221,10 +226,12 @@ impl OldHistories {
             .is_some_and(|store| store.has_previous_store());
         conditions.may_upload = led.is_some() && context.cluster.may_upload(&replica.machine);
         let on_node = |held: u64| held.max(1) * u64::from(context.setup.cores);
-        let groups = context
-            .cluster
-            .groups_held
-            .map_or(context.setup.groups, on_node);
+        if self.group_count.load(Ordering::Relaxed) < context.setup.groups {
+            self.group_count
+                .fetch_max(context.setup.groups, Ordering::Relaxed);
+        }
+        let all = self.group_count.load(Ordering::Relaxed);
+        let groups = context.cluster.groups_held.map_or(all, on_node);
         conditions.disk_bytes_max = self.disk_bytes_max.map(|bytes| bytes / groups);
         conditions.scrub_bytes_per_second =
             self.scrub_bytes_per_second / context.groups.replicas.len() as u64;

@@ -265,7 +265,10 @@ impl Payments {
                         ));
                     }
                 }
-                Some(S::CreditAccountNotFound) if payment.events.len() == 1 => {
+                // A failed condition is passed to this judge as the same status, and has no explanation.
+                Some(S::CreditAccountNotFound)
+                    if payment.events.len() == 1 && !payment.has_condition() =>
+                {
                     let found = world.newest(*scope, |it| {
                         (
                             it.account(event.credit_account_id.get()),

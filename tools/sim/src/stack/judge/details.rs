@@ -84,6 +84,10 @@ impl Payment {
         self.details = self.events.iter().map(draw).collect();
     }
 
+    pub(super) fn has_condition(&self) -> bool {
+        self.details.iter().any(|one| one.credit_version != 0)
+    }
+
     pub(super) fn judge_details(&self, world: &World, number: usize) -> Result<(), Broken> {
         for ((scope, event), sent) in self
             .events
