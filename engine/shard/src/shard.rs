@@ -57,6 +57,8 @@ pub use crate::shard::membership::orders;
 use crate::shard::replication::Replication;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
+#[doc(hidden)]
+pub use crate::shard::splits::NodeSplits;
 use crate::shard::splits::Splits;
 pub use crate::shard::status::unfinished;
 use crate::turn::apply::{self, Budget};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cold::key::FileKeeper;
 use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
+use shard::shard::NodeSplits;
 use wal::archive::folder::ArchiveThread;
 
 use crate::config::archive::OldHistoryOptions;
@@ -126,7 +127,7 @@ impl NodeBuilder {
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
-        let (notices, skipped_splits) = (writer.notices(), Arc::default());
+        let (notices, splits) = (writer.notices(), NodeSplits::default());
         // Helper threads start here, because a thread spawned by a core would inherit that core's CPU affinity.
         let layout = Folder::peek(dir, options.cluster)?;
         let threads = (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::request));
@@ -152,12 +153,10 @@ impl NodeBuilder {
             stale_reads_ms: all.stale_reads_ms,
             writer,
         };
-        let group_count = Arc::default();
         let mut node = start.begin(|folder, (lookup, addresses, report), core| Host {
             archive_thread: archive_threads[usize::from(core)].clone(),
             offload_thread: offload_threads.get(usize::from(core)).cloned(),
             old_bytes_max: old_history.disk_bytes_max,
-            group_count: Arc::clone(&group_count),
             keys: keys.clone(),
             encryption: encryption.clone(),
             location: all.location.clone(),
@@ -179,7 +178,7 @@ impl NodeBuilder {
             notices: notices.clone(),
             lookup: lookup.of_core(core),
             newest_time: Arc::clone(&newest_time),
-            skipped_splits: Arc::clone(&skipped_splits),
+            splits: splits.clone(),
             gateway: Arc::clone(&counters),
             clock: all.clock.clone(),
             backup: all.backup.clone(),

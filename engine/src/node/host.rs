@@ -1,10 +1,9 @@
 //! Creates a core's shard: opens its log on the device that fits the driver, and reads it.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use ledger::instruction::operation::{CLOSE_TIME, MARK_MOMENT};
 use net::tls::stream::Reception;
@@ -14,7 +13,7 @@ use raft::state_machine::StateMachine;
 use shard::metrics::incident::Incident;
 use shard::open::{Meanwhile, OpenError};
 use shard::setup::Setup;
-use shard::shard::{NextTurn, SetAside, Shard};
+use shard::shard::{NextTurn, NodeSplits, SetAside, Shard};
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 
 use crate::config::clock::{NodeClock, SystemClock};
@@ -77,8 +76,6 @@ pub(crate) struct Host<M> {
     /// The maximum bytes of old transfers (old history) that stay on the node's disk once the object
     /// store has them.
     pub(crate) old_bytes_max: Option<u64>,
-    /// The number of groups that share those bytes.
-    pub(crate) group_count: Arc<AtomicU64>,
     pub(crate) machine: MakeMachine<M>,
     /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
@@ -92,7 +89,7 @@ pub(crate) struct Host<M> {
     pub(crate) lookup: Lookup,
     /// The latest timestamp of any group. All cores share this value.
     pub(crate) newest_time: Arc<AtomicU64>,
-    pub(crate) skipped_splits: Arc<Mutex<BTreeSet<u64>>>,
+    pub(crate) splits: NodeSplits,
     /// The gateway's counters. A core uses them to keep the gateway from accepting clients while
     /// the node may be a test copy of another node.
     pub(crate) gateway: Arc<Counters>,
@@ -356,7 +353,7 @@ impl<M: StateMachine + 'static> Host<M> {
         let (mut shard, opening) = opened.map_err(|source| EngineError::Open { core, source })?;
         recovery.ends(opening.records, opening.bytes);
         shard.set_addresses(addresses);
-        shard.make_machines_with(machine, Arc::clone(&self.skipped_splits));
+        shard.make_machines_with(machine, self.splits.clone());
         if self.path.with_file_name(POOL_FILE).exists() {
             shard.await_announcements(SystemClock.now());
         }
@@ -409,7 +406,6 @@ impl<M: StateMachine + 'static> Host<M> {
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));
             shard.limit_old_history(self.old_bytes_max);
-            shard.share_group_count(self.group_count);
         }
         if let Some(region) = self
             .report

@@ -7,7 +7,7 @@ use raft::ids::{NodeId, Time};
 use shard::open::OpenError;
 use shard::sealed_segments::History;
 use shard::setup::Setup;
-use shard::shard::{NextTurn, Shard};
+use shard::shard::{NextTurn, NodeSplits, Shard};
 use wal::archive::FileKind;
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Opening, Options, WalError, archive::memory::MemoryStore};
@@ -184,8 +184,7 @@ impl Node {
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
-        let group_count = std::sync::Arc::default();
-        let (count, skipped) = (self.disks.len() as u16, std::sync::Arc::default());
+        let (count, splits) = (self.disks.len() as u16, NodeSplits::default());
         let has_backup = self.object_store.is_some() && plan.has_backup();
         let cluster = u128::from(self.cluster_number);
         let archived_log = plan.history.map(|archived_log| History {
@@ -206,11 +205,7 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
-            shard.share_group_count(std::sync::Arc::clone(&group_count));
-            shard.make_machines_with(
-                self.machines(plan, chronicle),
-                std::sync::Arc::clone(&skipped),
-            );
+            shard.make_machines_with(self.machines(plan, chronicle), splits.clone());
             if let Some(archived_log) = archived_log {
                 let opened = shard.open_history(archived_log);
                 opened.map_err(|error| Broken::CannotOpen {

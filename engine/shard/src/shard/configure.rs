@@ -1,10 +1,8 @@
 //! The methods with which the driver configures a shard, before the first turn of its event loop or
 //! between two turns.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
 use net::transport::Transport;
@@ -24,6 +22,7 @@ use crate::setup::RetentionOptions;
 use crate::shard::Shard;
 use crate::shard::copies::vacating;
 use crate::shard::disk_loss::comparison::SetAside;
+use crate::shard::splits::NodeSplits;
 
 impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Sets the callback whose result appears as the field `beside` in this core's status.
@@ -125,15 +124,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Sets the function that creates an empty state machine, which a replica needs when its group
-    /// moves to other nodes or is new. All cores of a node must share one `skipped_splits`, through
-    /// which they tell each other of group splits that a replica skipped by installing a snapshot.
+    /// moves to other nodes or is new. Pass a clone of the same `splits` to all cores of a node.
     #[doc(hidden)]
     pub fn make_machines_with(
         &mut self,
         make: impl FnMut(GroupId) -> M + 'static,
-        skipped_splits: Arc<Mutex<BTreeSet<u64>>>,
+        splits: NodeSplits,
     ) {
-        self.splits.skipped = skipped_splits;
+        self.splits.skipped = splits.skipped;
+        self.background.snapshots.old.group_count = splits.group_count;
         self.copies.make_machine = Some(Box::new(make));
     }
 
@@ -186,13 +185,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Pass the same `newest` to all of them.
     pub fn share_time(&mut self, newest: Arc<AtomicU64>) {
         self.shared.cluster.time.newest = newest;
-    }
-
-    /// Sets the variable through which the cores of a node share the number of groups, which splits raise.
-    /// Pass the same `count` to all of them.
-    #[doc(hidden)]
-    pub fn share_group_count(&mut self, count: Arc<AtomicU64>) {
-        self.background.snapshots.old.group_count = count;
     }
 
     /// Sets the way in which this node encrypts. Call it before the first turn.

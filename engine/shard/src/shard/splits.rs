@@ -11,6 +11,7 @@
 //! a group in which an operator has accepted a loss of data.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use net::fetch::FetchHead;
@@ -40,6 +41,14 @@ const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 
 /// Builds the replica of a new group from the founding configuration, an empty state machine and the inherited files.
 type Build<M> = fn(&Setup, &Membership, GroupId, M, Option<Manifest>, usize, Time) -> Replica<M>;
+
+/// The knowledge about splits that the cores of a node share. Clones share their content.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct NodeSplits {
+    pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
+    pub(super) group_count: Arc<AtomicU64>,
+}
 
 /// One shard's knowledge of the groups that were added to the cluster.
 pub(crate) struct Splits<M> {
