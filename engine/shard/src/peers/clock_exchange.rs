@@ -48,12 +48,14 @@ impl Cluster {
         });
         if self.time.is_due(now) {
             let newest = self.time.observe(newest());
-            if newest > wall.saturating_add(APART_NS) {
+            // The lead is measured against the agreed time, because that is the time which entries get. This node's own
+            // clock may be even further ahead than `newest`.
+            self.time.measure_lead(newest, now, wall);
+            if self.time.lead > APART_NS {
                 for replica in replicas {
                     replica.time.adopt(newest, now);
                 }
             }
-            self.time.measure_lead(newest, now, wall);
             for at in 0..setup.nodes.len() {
                 let node = setup.nodes[at];
                 if self.time.may_request(node, now) {

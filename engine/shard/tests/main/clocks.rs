@@ -1,6 +1,9 @@
 //! Tests that a reservation of one minute still ends after about a minute when wall clocks are or
 //! were wrong, or when the group is never idle.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
 use shard::shard::unfinished::UNFINISHED;
@@ -119,6 +122,22 @@ fn a_group_that_was_idle_while_clocks_were_ahead_follows_the_others() {
     let (second, first) = (hold(&mut world, 1), hold(&mut world, 0));
     assert!((ahead..ahead + 6 * SECOND).contains(&second), "{second}");
     assert!(first.abs_diff(second) < SECOND);
+}
+
+#[test]
+fn a_group_follows_those_of_other_cores_although_its_leaders_clock_is_further_ahead() {
+    let mut world = World::new(3, 1);
+    let leader = world.elect();
+    // No two clocks agree, so the leader keeps its group and writes the time of the earliest clock.
+    world.ahead[leader as usize - 1] = 30 * DAY;
+    world.ahead[leader as usize % 3] = 20 * DAY;
+    world.run_for(5 * SECOND);
+    let of_other_core = hold(&mut world, 0) + 10 * DAY;
+    let newest = Arc::new(AtomicU64::new(of_other_core));
+    world.shard_mut(leader).share_time(newest);
+    world.run_for(2 * SECOND);
+    assert_eq!(world.leader(0), Some(leader));
+    assert!(hold(&mut world, 0) >= of_other_core);
 }
 
 #[test]
