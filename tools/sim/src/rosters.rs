@@ -303,6 +303,17 @@ impl World {
         is_requested
     }
 
+    /// Requests the newest format level for a group whose leader writes an older one, as `quorate upgrade` does.
+    pub(crate) fn raise_level(&mut self, scope: Scope) {
+        let leader = self
+            .leader_of(scope)
+            .and_then(|(node, _)| self.nodes[node].replica(scope));
+        let is_behind = leader.is_some_and(|one| (1..self.founding_level()).contains(&one.writes));
+        if is_behind && !self.rosters.open.contains_key(&scope) {
+            self.request_voters(scope, self.roster(scope), Vec::new());
+        }
+    }
+
     /// Changes the quorum sizes of a group that has a target, or drains leadership from some of its
     /// nodes, by submitting a new target. Returns `None` for groups without a target and for other
     /// kinds of command.

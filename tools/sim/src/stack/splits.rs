@@ -63,6 +63,8 @@ impl Stack {
     /// Sometimes proposes the next split through a random node.
     pub(super) fn split_sometimes(&mut self, world: &mut World) {
         world.count_groups();
+        // A cluster that was restored to a time before its first upgrade has too low a level for splits.
+        world.raise_level(Scope::new(0, 0));
         let is_due = |directory: &Directory| {
             directory.groups() < GROUPS
                 && self.chance.permille(if world.is_calm { 500 } else { 50 })
