@@ -86,13 +86,13 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<(StepStatus, Di
     let (StepStatus::Done, released) = take(calls, from, Step::Release, proposed).await? else {
         return take(calls, 0, Step::Withdraw, proposed).await;
     };
-    let (_, adopted) = take(
-        calls,
-        released.reassignments().last()?.to,
-        Step::Adopt,
-        &released,
-    )
-    .await?;
+    let last = released.reassignments().last()?;
+    if last.is_split {
+        // The former group drops the moved accounts, with the keys of their attachments, at its next write. Repeating
+        // the step is such a write, so a quiet group does not keep them.
+        take(calls, from, Step::Release, proposed).await?;
+    }
+    let (_, adopted) = take(calls, last.to, Step::Adopt, &released).await?;
     take(calls, 0, Step::Publish, &adopted).await
 }
 
