@@ -58,6 +58,17 @@ fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
     }
 }
 
+/// Returns the id of an attempt to reverse the transaction with this first leg. It depends on the leg's timestamp, so
+/// that a client which may not read the leg cannot take that id in advance.
+fn reversal_id(first_leg: &Transfer, attempt: usize) -> u128 {
+    let timestamp = first_leg.timestamp.get() as usize;
+    derived(
+        REVERSAL,
+        derived(REVERSAL, first_leg.id.get(), timestamp),
+        attempt,
+    )
+}
+
 /// The first note of a transaction.
 #[derive(Serialize, Deserialize)]
 struct RequestNote {
@@ -446,15 +457,15 @@ impl Exchange {
             timestamp: 0.into(),
             ..leg.between(leg.credit_account_id.get(), leg.debit_account_id.get())
         };
-        let legs = legs.iter().rev().map(opposite).collect();
+        let (first_leg, legs) = (legs[0].0, legs.iter().rev().map(opposite).collect());
         let attempt = self.admitted.parameters.options.attempt.get() as usize;
-        let refused = self.refused_reversals(id).await?;
+        let refused = self.refused_reversals(&first_leg).await?;
         if attempt > refused {
             return Err(CONFLICT.because(format!(
                 "attempt is {attempt}, but attempt {refused} has not been refused; give  attempt={refused}"
             )));
         }
-        let chain = self.chain(derived(REVERSAL, id, attempt), head, legs, Some(id))?;
+        let chain = self.chain(reversal_id(&first_leg, attempt), head, legs, Some(id))?;
         self.book_and_show(&chain).await
     }
 }

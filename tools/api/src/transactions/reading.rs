@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
-use super::{REFUSAL_NOTE, REQUEST_NOTE, REVERSAL, Refusal, RequestNote, derived, leg_id};
+use super::{REFUSAL_NOTE, REQUEST_NOTE, Refusal, RequestNote, derived, leg_id, reversal_id};
 use crate::details;
 use crate::problem::{CONFLICT, FORBIDDEN, Problem};
 use crate::records::TRANSFER;
@@ -97,14 +97,15 @@ impl Exchange {
         Ok(self.notes(REFUSAL_NOTE, &[id]).await?.remove(0))
     }
 
-    /// Returns how many attempts to reverse a transaction were refused, which is also the number of the next attempt.
-    pub(super) async fn refused_reversals(&self, id: u128) -> Result<usize, Problem> {
+    /// Returns how many attempts to reverse the transaction with this first leg were refused, which is also the number
+    /// of the next attempt.
+    pub(super) async fn refused_reversals(&self, first_leg: &Transfer) -> Result<usize, Problem> {
         let mut attempts = 0..2;
         loop {
             let ids = Vec::from_iter(
                 attempts
                     .clone()
-                    .map(|attempt| derived(REVERSAL, id, attempt)),
+                    .map(|attempt| reversal_id(first_leg, attempt)),
             );
             if let Some(at) = self
                 .notes::<Refusal>(REFUSAL_NOTE, &ids)
@@ -197,16 +198,20 @@ impl Exchange {
                 refusal => to_value(id, &note, refusal, Vec::new()),
             });
         }
+        let first_leg = legs
+            .first()
+            .map(|(leg, _)| *leg)
+            .ok_or_else(|| self.unknown("transaction"))?;
         let mut shown = to_value(id, &note, None, legs);
-        let refused = self.refused_reversals(id).await?;
+        let refused = self.refused_reversals(&first_leg).await?;
         if refused > 0 {
             shown["refused_reversals"] = refused.into();
         }
-        let reversal = derived(REVERSAL, id, refused);
+        let reversal = reversal_id(&first_leg, refused);
         // The reversal's first leg is the opposite of the last leg. A client of another ledger may have used the same id.
         let ledger = note.ledgers[note.ledgers.len() - 1];
-        let first_leg = DetailKey::new(Subject::Transfer, reversal, ledger);
-        if self.reader.details([first_leg], Some).await?[0].is_some() {
+        let key = DetailKey::new(Subject::Transfer, reversal, ledger);
+        if self.reader.details([key], Some).await?[0].is_some() {
             shown["reversed_by"] = reversal.to_string().into();
         }
         Ok(shown)
