@@ -126,6 +126,12 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
         assert!(results_of(ledger.create_accounts(&[Account::new(id, number, 1)]))[0].is_created())
     };
     open(1, 2);
+    let plan = shell.json("cluster split --ledgers 2,20 --dry-run");
+    assert_eq!(
+        plan["split"],
+        json!({ "from": 0, "to": 2, "ledgers": [2, 20] })
+    );
+    assert_eq!(plan["without_accounts"], json!([20]));
     for line in ["assign --ledgers 4 --group 1", "split --ledgers 7,9"].repeat(2) {
         shell.text(&format!("cluster {line}"));
     }
@@ -134,6 +140,7 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
         ("assign --ledgers 6 --group 3", "no group 3"),
         ("assign --ledgers 4 --group 0", "never returns"),
         ("split --ledgers 1,2", "ledger 2 is in group 0"),
+        ("split --ledgers 1,2 --dry-run", "ledger 2 is in group 0"),
         ("split --ledgers 1..4000000000", "fewer ledgers"),
     ] {
         shell.ends(

@@ -3,6 +3,8 @@
 //! A command only proposes the next version of the *directory*, which maps ledgers to groups, and waits
 //! while the nodes carry the change out.
 
+mod dry_run;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -29,7 +31,7 @@ use crate::quantity::parse_positive_duration;
 
 const SPLIT_EXAMPLES: &str = "\
 Examples:
-  quorate cluster split --addresses 10.0.0.1:4000 --ledgers 840,978
+  quorate cluster split --addresses 10.0.0.1:4000 --ledgers 840,978 --dry-run
   quorate cluster split --addresses 10.0.0.1:4000 --ledgers 1000..1999
 
 A split cannot be undone. The new group begins on the nodes of the old one, and \
@@ -56,6 +58,10 @@ pub(crate) struct SplitArguments {
     /// Ledgers of one group, as numbers or as ranges that include both ends
     #[arg(long, required = true, value_name = "LEDGERS", value_delimiter = ',', value_parser = parse_ledgers)]
     ledgers: Vec<RangeInclusive<u32>>,
+
+    /// Only check whether the split is possible, and say what it would do
+    #[arg(long)]
+    dry_run: bool,
 
     /// How long to wait for the new group [default: 5m]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
@@ -116,6 +122,9 @@ pub(super) fn ledgers_text(ledgers: &[u32]) -> String {
 
 pub(crate) fn split(arguments: &SplitArguments, output: Output) -> Result<Answer, Failure> {
     let timeout = arguments.timeout.unwrap_or(TIMEOUT);
+    if arguments.dry_run {
+        return dry_run::split(arguments, timeout, output);
+    }
     Ok(answer(
         &reassign(&arguments.nodes, &listed(&arguments.ledgers), None, timeout)?,
         output,

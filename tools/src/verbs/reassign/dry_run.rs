@@ -1,0 +1,88 @@
+//! `quorate cluster split --dry-run` says what a split would do, and changes nothing.
+
+use std::fmt;
+use std::time::Duration;
+
+use ledger::filter::QueryFilter;
+use serde::Serialize;
+use zerocopy::FromZeros;
+
+use super::{
+    Pending, SplitArguments, check_cluster, is_done, ledgers_text, listed, listing, next_version,
+};
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
+use crate::choices::Output;
+use crate::client::Ledger;
+use crate::failure::Failure;
+use crate::membership_change::Survey;
+
+#[derive(Serialize)]
+struct SplitPlan {
+    schema_version: u32,
+    dry_run: bool,
+    /// The split, or `None` if the ledgers have been split off already.
+    split: Option<Pending>,
+    /// The ledgers without accounts among those that were given as single numbers. Such a number may be a typing
+    /// error, while a range usually includes ledgers for later use.
+    without_accounts: Vec<u32>,
+}
+
+pub(super) fn split(
+    arguments: &SplitArguments,
+    timeout: Duration,
+    output: Output,
+) -> Result<Answer, Failure> {
+    let (nodes, ledgers) = (&arguments.nodes, listed(&arguments.ledgers));
+    let survey = Survey::take(nodes)?;
+    check_cluster(&survey)?;
+    let directory = listing(nodes, &mut nodes.client(timeout)?)?.published;
+    let split = match is_done(&directory, &ledgers, None) {
+        true => None,
+        false => Pending::of(&next_version(
+            nodes, &survey, &directory, &ledgers, None, timeout,
+        )?),
+    };
+    let books = Ledger::connect(nodes, timeout)?;
+    let has_no_accounts = |ledger: &u32| {
+        let mut filter = QueryFilter::new_zeroed();
+        (filter.ledger, filter.limit) = ((*ledger).into(), 1.into());
+        // An operator need not have the right to read accounts, so a failed query is no error.
+        let found = books.request(|client| client.query_accounts(&filter));
+        found.is_ok_and(|accounts| accounts.is_empty())
+    };
+    let mut singles = arguments.ledgers.clone();
+    singles.retain(|range| range.start() == range.end());
+    let plan = SplitPlan {
+        schema_version: SCHEMA_VERSION,
+        dry_run: true,
+        split,
+        without_accounts: listed(&singles)
+            .into_iter()
+            .filter(has_no_accounts)
+            .collect(),
+    };
+    Ok(Answer::done(formatted(output, &plan, ToString::to_string)))
+}
+
+impl fmt::Display for SplitPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.split {
+            Some(Pending { from, to, ledgers }) => {
+                let ledgers = ledgers_text(ledgers);
+                writeln!(
+                    f,
+                    "Group {from} would give the ledgers {ledgers} to the new group {to}."
+                )?;
+            }
+            None => writeln!(f, "These ledgers have been split off already.")?,
+        }
+        if !self.without_accounts.is_empty() {
+            let ledgers = ledgers_text(&self.without_accounts);
+            writeln!(
+                f,
+                "No accounts were found in the ledgers {ledgers}; check these numbers."
+            )?;
+        }
+        Ok(())
+    }
+}
