@@ -52,7 +52,7 @@ pub struct NodeClock {
     pub(crate) of_test: Option<Arc<TestClock>>,
 }
 
-/// What a test ledger shares with its only core.
+/// The clock that a test ledger shares with its only core.
 #[derive(Debug, Default)]
 pub(crate) struct TestClock {
     pub(crate) lead_ns: AtomicU64,

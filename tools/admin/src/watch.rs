@@ -71,7 +71,7 @@ pub(crate) struct Watch {
     pub(crate) recent_requests: (u64, u64),
     pub(crate) points: VecDeque<Point>,
     pub(crate) troubles: Vec<Trouble>,
-    /// What the HTTP API reports about its tokens and its certificate.
+    /// The problem with its tokens or its certificate that the HTTP API reports.
     pub(crate) api_trouble: Option<Trouble>,
     pub(crate) is_stopping: bool,
     /// True once the node has reached a majority and caught up after its start.

@@ -11,7 +11,7 @@ use crate::budget::{Budget, Share};
 use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED, UNAVAILABLE};
 use crate::tokens::{Tokens, UNKNOWN_KEY};
 
-/// What the requests of one connection share.
+/// The state that the requests of one connection share.
 pub(crate) struct Connection {
     pub(crate) certificate: Option<Mutex<Peer>>,
     pub(crate) tokens: Option<Arc<Tokens>>,

@@ -48,14 +48,14 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// What answers the requests.
+/// The service that answers the requests.
 #[derive(Clone)]
 pub(crate) enum Service {
     Node(Arc<Handler>),
     Test(Arc<Testing>),
 }
 
-/// What all connections share.
+/// The state that all connections of a port share.
 pub(crate) struct Port {
     pub(crate) service: Service,
     pub(crate) tls: Option<Tls>,

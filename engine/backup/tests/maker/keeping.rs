@@ -6,6 +6,7 @@ use backup::retention::thin_group;
 use cold::kinds::{Kind, Lock};
 use cold::offload::Policy;
 use cold::store::{Outcome, Task};
+use raft::state_machine::StateMachine;
 
 use super::DAY;
 use super::cluster::{Cluster, SECOND};
@@ -78,6 +79,25 @@ fn a_wrong_clock_expires_nothing_even_if_the_store_has_it_too_and_the_node_resta
             );
         }
     }
+}
+
+#[test]
+fn a_group_that_falls_quiet_soon_after_a_snapshot_gets_another_with_its_last_change() {
+    let snapshot_at = |cluster: &Cluster| {
+        let barrier = cluster.groups[0].borrow().ledger.backup_mark();
+        barrier.and_then(|barrier| barrier.snapshot_at).unwrap().0
+    };
+    let mut cluster = keeping(Policy::Expire(PERIOD), true);
+    let before = snapshot_at(&cluster);
+    while snapshot_at(&cluster) == before {
+        cluster.trickle(1);
+    }
+    cluster.pass(2, &[]);
+    let (last_change, _) = cluster.write(0, 0);
+    cluster.pass(3, &[]);
+    assert!(snapshot_at(&cluster) < last_change, "the snapshot is young");
+    cluster.pass(90, &[]);
+    assert!(snapshot_at(&cluster) > last_change);
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl Details {
     }
 }
 
-/// What the ledger knows about a transfer or an account besides its record.
+/// The data that the ledger has about a transfer or an account besides its record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredDetails {

@@ -181,7 +181,7 @@ pub fn runs(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
     events.split_inclusive(|event| !is_piece(event))
 }
 
-/// What `put_attachments` and `lookup_details` are about.
+/// The kind of record to which `put_attachments` and `lookup_details` refer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// The transfer with this id.

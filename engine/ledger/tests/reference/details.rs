@@ -15,7 +15,7 @@ use super::{CREATED, Ended, Event, Model, Rule, State, resolves};
 /// id, so a failed chain need not remove its entries.
 type Stored = RefCell<BTreeMap<u128, Expected>>;
 
-/// What a lookup of a transfer's details must return.
+/// The result that a lookup of a transfer's details must return.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Expected {
     pub(crate) attachment: Vec<u8>,
@@ -34,7 +34,7 @@ pub(crate) struct DetailedModel {
 
 struct Detailed<'a, E>(&'a E, &'a Details, &'a Stored);
 
-/// What the rules for details need to know about an account or a transfer.
+/// An account or a transfer, as the validation of details sees it.
 trait Owner: Event {
     const EXISTS: u32;
     fn id(&self) -> u128;

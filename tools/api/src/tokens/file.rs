@@ -17,7 +17,7 @@ pub const BYTES_MAX: u64 = 1 << 20;
 pub const ROLES: [&str; 3] = ["client", "auditor", "operator"];
 /// The start of the cluster's own tokens, by which scanners can find a leaked one.
 pub(super) const PREFIX: &str = "quorate_";
-/// What stands in place of the hash of a revoked token.
+/// The word that replaces the hash of a revoked token in the file.
 const REVOKED: &str = "revoked";
 /// The number of digits of a token's hash that are its id.
 const ID_DIGITS: usize = 8;
