@@ -1,6 +1,6 @@
 //! Gives the same random requests to one group and to several, through the coordinator of the gateway.
 //!
-//! The requests avoid the differences that the README lists: an id and an account belong to one
+//! The requests avoid the differences in docs/ledger.md: an id and an account belong to one
 //! ledger, a post of an unknown pending transfer is not sent again with a ledger, and rows are in
 //! the same order only within a ledger. `QUORATE_EVENTS` sets the number of transfers.
 

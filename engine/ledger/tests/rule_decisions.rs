@@ -125,7 +125,7 @@ impl SeededRandom {
         );
         match self.below(8) {
             _ if index < 4 => {
-                // Most versions keep a total's kind, so that its sums carry over.
+                // Most versions of the rules define this total as the last did, so that the amounts counted so far stay.
                 let kind = if self.once_in(4) {
                     self.below(first_kind + 4)
                 } else {

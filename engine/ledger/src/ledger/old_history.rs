@@ -23,8 +23,8 @@ use crate::volumes::reader::Reader;
 /// the volumes below the horizon.
 const VOLUMES_ABOVE: usize = 2;
 
-/// New transfers are refused as "busy" once the chapters after the horizon (the end of old history)
-/// would fill this many lowest-level index volumes.
+/// New transfers are refused as "busy" once too many files of transfers (chapters) have yet to become old history,
+/// which may leave the disk. The limit is counted in volumes, each of which indexes a fixed number of chapters.
 const VOLUMES_ABOVE_MAX: usize = 64;
 
 /// A group's first horizon may lag behind by at most this many index volumes. Until an upgraded

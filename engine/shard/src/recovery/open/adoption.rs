@@ -68,8 +68,8 @@ impl Adoption {
         replica.warm.extend(older);
     }
 
-    /// Forgets the group's reused chapters, because its state machine was replaced by one without
-    /// them.
+    /// Stops reusing the files of transfers (chapters) that the group wrote before the restart, because its state
+    /// machine was replaced by one without them.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.0.remove(&group);
     }

@@ -94,8 +94,8 @@ impl<M: StateMachine> Recovering<M> {
             self.overtaken = self.overtaken.max(Some(upto));
             self.restart(self.snapshot);
         } else if let Some(entry) = entry.filter(|entry| *entry <= self.snapshot.index) {
-            // Keep the entries before the lost one. They must still be sealed, since no other node
-            // may have all of them.
+            // Keep the entries before the lost one. They have yet to be copied to the archived log, and this
+            // node may be the only one that has all of them.
             self.cut(entry);
         }
     }
