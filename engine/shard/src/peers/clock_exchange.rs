@@ -48,10 +48,10 @@ impl Cluster {
         });
         if self.time.is_due(now) {
             let newest = self.time.observe(newest());
-            // The lead is measured against the agreed time, because that is the time which entries get. This node's own
-            // clock may be even further ahead than `newest`.
             self.time.measure_lead(newest, now, wall);
-            if self.time.lead > APART_NS {
+            // Entries get the agreed time, which may be behind `newest` even if this node's clock is not. The node's
+            // own clock counts too, because it shows first that all clocks were set back.
+            if self.time.lead > APART_NS || newest > wall.saturating_add(APART_NS) {
                 for replica in replicas {
                     replica.time.adopt(newest, now);
                 }

@@ -127,10 +127,10 @@ fn a_group_that_was_idle_while_clocks_were_ahead_follows_the_others() {
 #[test]
 fn a_group_follows_those_of_other_cores_although_its_leaders_clock_is_further_ahead() {
     let mut world = World::new(3, 1);
-    let leader = world.elect();
     // No two clocks agree, so the leader keeps its group and writes the time of the earliest clock.
-    world.ahead[leader as usize - 1] = 30 * DAY;
-    world.ahead[leader as usize % 3] = 20 * DAY;
+    world.ahead[..2].copy_from_slice(&[30 * DAY, 20 * DAY]);
+    let leader = world.elect();
+    assert_ne!(leader, 3, "the leader's clock is ahead");
     world.run_for(5 * SECOND);
     let of_other_core = hold(&mut world, 0) + 10 * DAY;
     let newest = Arc::new(AtomicU64::new(of_other_core));

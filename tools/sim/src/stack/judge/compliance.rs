@@ -475,7 +475,11 @@ impl Replay {
         let payment = payment_of(id).map(|(at, _)| at).filter(is_own);
         // A cross-group payment is checked against the rules when it is reserved. Its rows do not
         // record that time, so the earliest possible one is used.
-        let reserved = payment.and_then(|at| payments.requests.reserved.get(&(scope, at)));
+        // Reservations are recorded under the group that has the transfer's ledger after all splits.
+        let last_holder = payment_of(id)
+            .and_then(|(at, index)| payments.all.get(at)?.events.get(index))
+            .map_or(scope, |(holder, _)| *holder);
+        let reserved = payment.and_then(|at| payments.requests.reserved.get(&(last_holder, at)));
         let is_judged_after = |change: &u64| reserved.is_none_or(|known| change < known);
         if payment.is_none() || !self.switches.first().is_some_and(is_judged_after) {
             return Ok(());
