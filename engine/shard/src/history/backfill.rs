@@ -10,8 +10,8 @@
 //!
 //! - A peer sends only entries that it has applied, so they are committed and identical on all
 //!   nodes.
-//! - An entry is skipped once every other node has replied that it lacks it. While a node is
-//!   unreachable, the request is repeated later.
+//! - An entry is skipped once every other node of the cluster has replied that it lacks it. While such a
+//!   node is unreachable, the request is repeated later.
 //! - Entries that the log confirms to be in the object store need no local copy and are not sent.
 //! - Backfill has the lowest priority. Sealing entries of the log or fetching a snapshot ends the
 //!   current backfill early.
@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
+use raft::effects::Role;
 use raft::ids::{Index, NodeId, Time};
 use wal::OwnedRecord;
 
@@ -132,7 +133,13 @@ impl ArchivedLogs {
         // `bytes_max` would not leave.
         let is_awaited = self.offloading.has_store() && replica.raft.membership().pool().is_some();
         let reserve = if is_awaited { 0 } else { options.file_bytes };
-        let has_room = self.sealing.bytes + reserve <= options.bytes_max / 2;
+        // The other groups may hold half of the space for as long as they are idle. A leader may use the rest, because
+        // it uploads what it backfills, and no other node can do that in its place.
+        let uploads = is_awaited && replica.raft.role() == Role::Leader;
+        let has_room = match uploads {
+            true => self.sealing.bytes < options.bytes_max,
+            false => self.sealing.bytes + reserve <= options.bytes_max / 2,
+        };
         if replica.is_void || replica.files.is_fetching || replica.is_outside() || !has_room {
             return None;
         }
@@ -211,9 +218,13 @@ impl ArchivedLogs {
         }
         let lacking = &mut backfill.lacking.1;
         lacking.insert(backfill.from, next.max(first + 1));
-        let mut others = context.setup.nodes.iter();
-        let is_nowhere =
-            others.all(|node| *node == context.setup.node || lacking.contains_key(node));
+        // A node that has left the pool may never answer again, and the group's former nodes would wait for it too.
+        let pool = context.groups[slot].known_membership().pool();
+        let may_have_it = |node: &&NodeId| {
+            **node != context.setup.node && pool.is_none_or(|pool| pool.has(**node))
+        };
+        let mut others = context.setup.nodes.iter().filter(may_have_it);
+        let is_nowhere = others.all(|node| lacking.contains_key(node));
         let next = lacking.values().min().map_or(first, |next| next - 1);
         let was_queried = |node: &NodeId| lacking.contains_key(node);
         let other = context

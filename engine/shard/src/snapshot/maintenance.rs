@@ -163,7 +163,10 @@ impl Maintenance {
             if matches!(making.what, Content::Snapshot { .. }) {
                 replica.machine.abandon_snapshot();
             }
-            archive.abandon(now.0, making.name);
+            // An offer has no partial file, and its name may be that of a file which the new group is fetching.
+            if !matches!(making.what, Content::Inheritance(..)) {
+                archive.abandon(now.0, making.name);
+            }
         }
         self.take_back(slot, replica, archive, now);
     }
@@ -221,8 +224,13 @@ impl Maintenance {
     pub(crate) fn take_made(&mut self, name: Name, is_whole: bool) -> Option<InProgress> {
         let is_finished =
             |making: &InProgress| making.made.as_ref().is_none_or(|made| made.get().is_some());
-        let has_it =
-            |making: &InProgress| making.name == name && (!is_whole || is_finished(making));
+        // An offer to a new group has the name of that group's first manifest, which a snapshot fetch may be writing too.
+        let is_unsent_offer = |making: &InProgress| {
+            matches!(making.what, Content::Inheritance(..)) && !making.is_whole
+        };
+        let has_it = |making: &InProgress| {
+            making.name == name && !is_unsent_offer(making) && (!is_whole || is_finished(making))
+        };
         if let Some(at) = self.handed.iter().position(has_it) {
             return self.handed.remove(at);
         }
