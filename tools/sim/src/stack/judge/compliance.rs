@@ -331,6 +331,16 @@ impl Payments {
         })
     }
 
+    /// Returns the first change number at which the transfer with this id can have been reserved in `scope`, or `None`
+    /// if it was never sent in a request for several groups.
+    fn earliest_reservation(&self, id: u128, scope: Scope) -> Option<&u64> {
+        let (at, index) = payment_of(id)?;
+        // Reservations are recorded under the group that has the transfer's ledger after all splits.
+        let event = self.all.get(at)?.events.get(index);
+        let last_holder = event.map_or(scope, |(holder, _)| *holder);
+        self.requests.reserved.get(&(last_holder, at))
+    }
+
     /// Compares the history of every group that keeps ledgers with its rules.
     pub(super) fn judge_compliance(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
         let mut kept = BTreeSet::new();
@@ -475,11 +485,7 @@ impl Replay {
         let payment = payment_of(id).map(|(at, _)| at).filter(is_own);
         // A cross-group payment is checked against the rules when it is reserved. Its rows do not
         // record that time, so the earliest possible one is used.
-        // Reservations are recorded under the group that has the transfer's ledger after all splits.
-        let last_holder = payment_of(id)
-            .and_then(|(at, index)| payments.all.get(at)?.events.get(index))
-            .map_or(scope, |(holder, _)| *holder);
-        let reserved = payment.and_then(|at| payments.requests.reserved.get(&(last_holder, at)));
+        let reserved = payment.and_then(|_| payments.earliest_reservation(id, scope));
         let is_judged_after = |change: &u64| reserved.is_none_or(|known| change < known);
         if payment.is_none() || !self.switches.first().is_some_and(is_judged_after) {
             return Ok(());
