@@ -556,7 +556,7 @@ mod list {
         (
             "rules-forget-rolling-sums",
             Books(B::RingCutShort),
-            &[41_000_000],
+            &[41_000_006],
         ),
         ("rules-skip-posts", Books(B::PostsNotJudged), &[40_000_001]),
         (
