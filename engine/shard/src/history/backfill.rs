@@ -218,11 +218,16 @@ impl ArchivedLogs {
         }
         let lacking = &mut backfill.lacking.1;
         lacking.insert(backfill.from, next.max(first + 1));
-        // A node that has left the pool may never answer again, and the group's former nodes would wait for it too.
-        let pool = context.groups[slot].known_membership().pool();
-        let may_have_it = |node: &&NodeId| {
-            **node != context.setup.node && pool.is_none_or(|pool| pool.has(**node))
+        // A removed node may have the only copy, so it is asked while it is connected. Once it has gone it will never
+        // answer, and the group's former nodes would wait with this one.
+        let (replica, peers) = (&context.groups[slot], &context.cluster.peers);
+        let membership = replica.known_membership();
+        let has_gone = |node: &NodeId| {
+            membership.pool().is_some()
+                && membership.retired().contains(node)
+                && !peers.connected(replica.group).any(|one| one == *node)
         };
+        let may_have_it = |node: &&NodeId| **node != context.setup.node && !has_gone(node);
         let mut others = context.setup.nodes.iter().filter(may_have_it);
         let is_nowhere = others.all(|node| lacking.contains_key(node));
         let next = lacking.values().min().map_or(first, |next| next - 1);
