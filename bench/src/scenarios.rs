@@ -12,6 +12,7 @@ pub mod grow;
 pub mod reads;
 pub mod roll;
 pub mod sites;
+mod steady_mix;
 pub mod world;
 #[cfg(feature = "campaigns")]
 pub mod years;

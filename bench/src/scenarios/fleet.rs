@@ -5,6 +5,7 @@ use crate::basics::error::BenchError;
 use crate::basics::options::Options;
 use crate::basics::progress::Phase;
 use crate::basics::worker::check_stopped;
+use crate::scenarios::roll::page::Event;
 use crate::testbed::{Cluster, Process, poll};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,9 @@ pub(crate) struct Fleet<'a> {
     pub(crate) nodes: Cluster,
     /// The ids of the nodes that run the older binary.
     older: BTreeSet<u32>,
-    clock: Clock,
+    pub(super) clock: Clock,
+    /// The steps that the scenario has taken, for its report.
+    pub(super) events: Vec<Event>,
     pub(super) stopped: &'a AtomicBool,
 }
 
@@ -80,6 +83,7 @@ impl<'a> Fleet<'a> {
             nodes,
             older: BTreeSet::new(),
             clock,
+            events: Vec::new(),
             stopped,
         }
     }
@@ -125,6 +129,22 @@ impl<'a> Fleet<'a> {
 
     pub(super) fn stop(&mut self, node: u32) -> Result<(), BenchError> {
         self.nodes.stop(&[node as usize - 1])
+    }
+
+    /// Records a step. `ends_leader` says that it ends a leader which does not hand over its leadership.
+    pub(super) fn note(&mut self, what: String, ends_leader: bool) {
+        self.events.push(Event {
+            at_ns: self.clock.now(),
+            what,
+            ends_leader,
+        });
+    }
+
+    /// Runs a `quorate` command to its end, and records it as a step.
+    pub(super) fn run_command(&mut self, line: &str) -> Result<(), BenchError> {
+        self.note(format!("quorate {line}"), false);
+        self.begin_command(&Vec::from_iter(line.split(' ')))?;
+        self.await_command()
     }
 
     pub(super) fn begin_command(&mut self, words: &[&str]) -> Result<(), BenchError> {

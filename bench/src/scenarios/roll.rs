@@ -18,7 +18,7 @@ use crate::driver::script::Script;
 use crate::driver::session::{Session, failed};
 use crate::driver::{Driver, fill};
 use crate::scenarios::fleet::{CLUSTER, Fleet};
-use crate::scenarios::roll::page::{Event, RollReport};
+use crate::scenarios::roll::page::RollReport;
 use engine::LedgerClient;
 use engine::ledger_client::QUEUE_BYTES_MAX;
 use ledger::transfer::Transfer;
@@ -71,7 +71,6 @@ fn operate<'a, T>(
         clock,
         script: Script::new(options, 0),
         random: SeededRandom::new(options.seed, "roll"),
-        events: Vec::new(),
         change_ms: 500,
     };
     let started = operator.fleet.await_all();
@@ -86,7 +85,6 @@ struct Operator<'a> {
     clock: Clock,
     script: Script,
     random: SeededRandom,
-    events: Vec<Event>,
     /// The milliseconds that the command for the last membership change or upgrade took in its final,
     /// undisturbed run.
     change_ms: usize,
@@ -134,7 +132,7 @@ impl Operator<'_> {
         audit.check_requests(&session, script.replay(&records), go_on, |_, _| ())?;
         audit.check_balances(&session)?;
         let faults = [audit.faults(), self.fleet.differences()?].concat();
-        let events = std::mem::take(&mut self.events);
+        let events = std::mem::take(&mut self.fleet.events);
         let transfers = records.len() as u64 * u64::from(batch);
         Ok(RollReport::new(
             capacity, rate, transfers, &records, events, faults,
@@ -164,12 +162,14 @@ impl Operator<'_> {
 
     fn replace(&mut self, old: u32, address: SocketAddr) -> Result<(), BenchError> {
         let new = old + self.options.replicas;
-        self.note(format!("node {new} joins to replace node {old}"), false);
+        self.fleet
+            .note(format!("node {new} joins to replace node {old}"), false);
         self.fleet.start(new, None)?;
         self.change_disturbed(&["members", "--replace", &format!("{old}={new}={address}")])?;
         // The node's folder is kept, because deleting it would stall the disk that all nodes share.
         self.fleet.stop(old)?;
-        self.note(format!("node {old} is removed and stopped"), false);
+        self.fleet
+            .note(format!("node {old} is removed and stopped"), false);
         // The killed leader may still be catching up. Killing the next one now would be a second
         // failure.
         self.fleet.await_all()?;
@@ -187,7 +187,7 @@ impl Operator<'_> {
         for (node, program) in forth.chain([(last, Some(older)), (last, None)]) {
             let which = program.map_or("newer", |_| "older");
             let is_abrupt = self.fleet.leads_with_older(node);
-            self.note(
+            self.fleet.note(
                 format!("node {node} is started with the {which} program"),
                 is_abrupt,
             );
@@ -197,7 +197,7 @@ impl Operator<'_> {
             self.pause(3)?;
         }
         self.change_disturbed(&["upgrade"])?;
-        self.note("the level is raised".to_owned(), false);
+        self.fleet.note("the level is raised".to_owned(), false);
         self.pause(3)
     }
 
@@ -211,13 +211,14 @@ impl Operator<'_> {
             ))?;
             if victim == 0 {
                 if self.fleet.kill_command() {
-                    self.note(format!("quorate {} is killed", words[0]), false);
+                    self.fleet
+                        .note(format!("quorate {} is killed", words[0]), false);
                 }
             } else {
                 let leader = self
                     .fleet
                     .leader_of(self.random.within(0..self.options.groups as usize) as u64)?;
-                self.note(
+                self.fleet.note(
                     format!("node {leader}, a leader, is killed and started again"),
                     true,
                 );
@@ -235,13 +236,5 @@ impl Operator<'_> {
     /// Waits for `parts` fifteenths of the run's duration, without changing the cluster.
     fn pause(&mut self, parts: u32) -> Result<(), BenchError> {
         self.fleet.wait(self.options.duration / 15 * parts)
-    }
-
-    fn note(&mut self, what: String, ends_leader: bool) {
-        self.events.push(Event {
-            at_ns: self.clock.now(),
-            what,
-            ends_leader,
-        });
     }
 }
