@@ -25,6 +25,9 @@ struct SplitPlan {
     /// The ledgers without accounts among those that were given as single numbers. Such a number may be a typing
     /// error, while a range usually includes ledgers for later use.
     without_accounts: Vec<u32>,
+    /// The reason why the search for accounts has ended early. An operator need not have the right to read accounts, so
+    /// this is no error.
+    unchecked_because: Option<String>,
 }
 
 pub(super) fn split(
@@ -43,23 +46,22 @@ pub(super) fn split(
         )?),
     };
     let books = Ledger::connect(nodes, timeout)?;
-    let has_no_accounts = |ledger: &u32| {
-        let mut filter = QueryFilter::new_zeroed();
-        (filter.ledger, filter.limit) = ((*ledger).into(), 1.into());
-        // An operator need not have the right to read accounts, so a failed query is no error.
-        let found = books.request(|client| client.query_accounts(&filter));
-        found.is_ok_and(|accounts| accounts.is_empty())
-    };
     let mut singles = arguments.ledgers.clone();
     singles.retain(|range| range.start() == range.end());
+    let mut without_accounts = Vec::new();
+    let searched = listed(&singles).into_iter().try_for_each(|ledger| {
+        let mut filter = QueryFilter::new_zeroed();
+        (filter.ledger, filter.limit) = (ledger.into(), 1.into());
+        let found = books.request(|client| client.query_accounts(&filter))?;
+        without_accounts.extend(found.is_empty().then_some(ledger));
+        Ok::<(), Failure>(())
+    });
     let plan = SplitPlan {
         schema_version: SCHEMA_VERSION,
         dry_run: true,
         split,
-        without_accounts: listed(&singles)
-            .into_iter()
-            .filter(has_no_accounts)
-            .collect(),
+        without_accounts,
+        unchecked_because: searched.err().map(|failure| failure.cause().to_owned()),
     };
     Ok(Answer::done(formatted(output, &plan, ToString::to_string)))
 }
@@ -82,6 +84,9 @@ impl fmt::Display for SplitPlan {
                 f,
                 "No accounts were found in the ledgers {ledgers}; check these numbers."
             )?;
+        }
+        if let Some(cause) = &self.unchecked_because {
+            writeln!(f, "The ledgers were not all checked for accounts: {cause}")?;
         }
         Ok(())
     }

@@ -331,10 +331,9 @@ impl Payments {
         })
     }
 
-    /// Returns the first change number at which the transfer with this id can have been reserved in `scope`, or `None`
-    /// if it was never sent in a request for several groups.
-    fn earliest_reservation(&self, id: u128, scope: Scope) -> Option<&u64> {
-        let (at, index) = payment_of(id)?;
+    /// Returns the first change number at which the transfer `index` of the payment `at` can have been reserved in
+    /// `scope`, or `None` if it was never sent in a request for several groups.
+    fn earliest_reservation(&self, at: usize, index: usize, scope: Scope) -> Option<&u64> {
         // Reservations are recorded under the group that has the transfer's ledger after all splits.
         let event = self.all.get(at)?.events.get(index);
         let last_holder = event.map_or(scope, |(holder, _)| *holder);
@@ -482,10 +481,11 @@ impl Replay {
                 .get(*at)
                 .is_some_and(|it| it.local_cluster == scope.cluster)
         };
-        let payment = payment_of(id).map(|(at, _)| at).filter(is_own);
+        let payment = payment_of(id).filter(|(at, _)| is_own(at));
         // A cross-group payment is checked against the rules when it is reserved. Its rows do not
         // record that time, so the earliest possible one is used.
-        let reserved = payment.and_then(|_| payments.earliest_reservation(id, scope));
+        let reserved =
+            payment.and_then(|(at, index)| payments.earliest_reservation(at, index, scope));
         let is_judged_after = |change: &u64| reserved.is_none_or(|known| change < known);
         if payment.is_none() || !self.switches.first().is_some_and(is_judged_after) {
             return Ok(());
