@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::http::client::{Http, JSON};
 use crate::http::{flagged, transfer};
 use crate::ports::free_address;
-use crate::processes::{create_accounts, create_transfers, transfers, until};
+use crate::processes::{create_accounts, create_transfers, files_below, transfers, until};
 
 /// The chapter that is lost, and a transfer in it.
 const CHAPTER: u64 = 2;
@@ -60,6 +60,19 @@ fn with_evicted_history(begin: impl FnOnce(&Cluster)) -> Cluster {
     cluster
 }
 
+/// Deletes a chapter from the store. The disk may have it again, because a node that is killed before it
+/// has recorded an eviction fetches the files back. It would then upload the chapter, so that copy is
+/// deleted too.
+fn lose_chapter(cluster: &Cluster, chapter: u64) {
+    let object = name::history_block(0, chapter, 0, 0);
+    fs::remove_file(cluster.path("store").join(object)).expect("it was stored");
+    let mut copies = files_below(&cluster.folder_of(0));
+    copies.retain(|path| path.ends_with(format!("chapter-00000000-{chapter:020}")));
+    for copy in copies {
+        fs::remove_file(copy).expect("no node uses it");
+    }
+}
+
 /// Deletes the start of the stored log, from which lost chapters could be rebuilt.
 fn delete_the_first_segment(cluster: &Cluster) {
     let segments = cluster.path("store").join(cold::name::segments_of(0));
@@ -77,7 +90,6 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
     let mut cluster = with_evicted_history(|_| {});
     let shell = cluster.local();
     let object = name::history_block(0, CHAPTER, 0, 0);
-    let chapter = cluster.path("store").join(&object);
     let new = format!("--cluster 8 --node 1 --nodes 1={}", free_address(1));
     let restore = format!("restore --from {STORE} {new} --segment 4MiB --data-dir");
     let (ls, verify) = (
@@ -85,7 +97,7 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
         format!("cold verify --cold {STORE}"),
     );
     shell.ends(&verify, 0, &["0 missing; each was read"]);
-    fs::remove_file(&chapter).expect("it was stored");
+    lose_chapter(&cluster, CHAPTER);
     shell.ends(&ls, 3, &[&object, "1 missing", "can be restored"]);
     shell.ends(&format!("{restore} whole"), 0, &[&object, "does without"]);
 
@@ -103,7 +115,7 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
     });
     cluster.kill(0);
 
-    fs::remove_file(&chapter).expect("it was stored again");
+    lose_chapter(&cluster, CHAPTER);
     delete_the_first_segment(&cluster);
     shell.ends(&verify, 3, &[&object, "NOT A BACKUP"]);
     for flags in ["", " --in-place"] {
@@ -145,8 +157,7 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
     );
 
     cluster.kill(0);
-    fs::remove_file(cluster.path("store").join(name::history_block(0, 0, 0, 0)))
-        .expect("it was stored");
+    lose_chapter(&cluster, 0);
     delete_the_first_segment(&cluster);
     cluster
         .start(0, "")
