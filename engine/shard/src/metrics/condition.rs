@@ -47,6 +47,10 @@ pub(crate) struct Condition {
     pub(crate) damaged: u64,
 }
 
+/// The time without a further error after which the object store no longer counts as failing. A node that
+/// has stopped leading may have nothing to send there, and would never see a success.
+const STORE_QUIET_NS: u64 = 60_000_000_000;
+
 /// The health of the object store as of the last check.
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth {
@@ -55,8 +59,9 @@ pub(crate) struct StoreHealth {
     /// that grows with each success.
     error_at: u64,
     achieved: u64,
-    /// The time of the first error since the last success.
-    pub(crate) fails_since: Option<Time>,
+    /// The times of the first and of the latest error since the last success.
+    fails_since: Option<Time>,
+    failed_at: Time,
 }
 
 impl StoreHealth {
@@ -67,11 +72,18 @@ impl StoreHealth {
         if has_achieved {
             return self.fails_since.take().map(|_| Notice::StoreTakes);
         }
-        if is_new_error && self.fails_since.is_none() {
-            self.fails_since = Some(now);
-            return Some(Notice::StoreFails);
+        if !is_new_error {
+            return None;
         }
-        None
+        self.failed_at = now;
+        let is_first = self.fails_since.is_none();
+        self.fails_since.get_or_insert(now);
+        is_first.then_some(Notice::StoreFails)
+    }
+
+    /// Returns the time since which the store has been failing, if it still does.
+    pub(crate) fn failing_since(&self) -> Option<Time> {
+        (self.fails_since).filter(|_| self.looked_at.since(self.failed_at) < STORE_QUIET_NS)
     }
 }
 
@@ -143,7 +155,19 @@ mod tests {
         assert_eq!(store.look(0, 0, Time(1)), None);
         assert_eq!(store.look(7, 0, Time(2)), Some(Notice::StoreFails));
         assert_eq!(store.look(8, 0, Time(3)), None, "told once");
-        assert_eq!(store.fails_since, Some(Time(2)));
+        assert_eq!(store.failing_since(), Some(Time(2)));
         assert_eq!(store.look(8, 5, Time(4)), Some(Notice::StoreTakes));
+    }
+
+    #[test]
+    fn a_store_that_gets_no_requests_does_not_fail_for_ever() {
+        let mut store = StoreHealth::default();
+        store.look(7, 0, Time(1));
+        store.look(7, 0, Time(STORE_QUIET_NS));
+        assert_eq!(store.failing_since(), Some(Time(1)));
+        store.look(7, 0, Time(STORE_QUIET_NS + 1));
+        assert_eq!(store.failing_since(), None);
+        store.look(8, 0, Time(STORE_QUIET_NS + 2));
+        assert_eq!(store.failing_since(), Some(Time(1)));
     }
 }

@@ -138,7 +138,12 @@ fn of_store<M: StateMachine>(
     // The store may refuse one group while it accepts the files of others.
     let refusal = store.refusal();
     let refused_since = (refusal.as_ref()).map(|it| it.0.saturating_mul(1_000_000_000));
-    let since_ns = refused_since.or(shard.metrics.condition.store.fails_since.and_then(since));
+    let since_ns = refused_since.or(shard
+        .metrics
+        .condition
+        .store
+        .failing_since()
+        .and_then(since));
     (since_ns.is_some() || fault.is_some()).then_some(())?;
     let text = match fault.or_else(|| Some(refusal.or_else(|| store.trouble())?.1)) {
         Some(error) => format!("{}: {error}", Notice::StoreFails),
