@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
+use socket2::SockRef;
 
 use crate::frame::MAGIC;
 use crate::tls::credentials::{Credentials, Protocol, Tally};
@@ -29,6 +30,9 @@ use crate::tls::stream::session::Session;
 /// The number of bytes that distinguish a TLS client's first record from other protocols.
 const FIRST_BYTES: usize = 11;
 
+/// Linux's flag of `sendmsg` that suppresses SIGPIPE.
+const MSG_NOSIGNAL: i32 = 0x4000;
+
 /// A socket whose first bytes can be peeked at.
 pub trait Socket: Read + Write {
     /// Copies waiting bytes into `space` without consuming them, and returns their number.
@@ -39,6 +43,13 @@ pub trait Socket: Read + Write {
 
     /// Makes later writes fail instead of waiting. It is called before the socket is dropped.
     fn stop_waiting(&self) {}
+
+    /// Acts as `write_vectored`, but raises no SIGPIPE if the peer has gone. That signal would end a C
+    /// program that uses the client.
+    #[doc(hidden)]
+    fn send_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.write_vectored(slices)
+    }
 }
 
 impl Socket for std::net::TcpStream {
@@ -50,11 +61,19 @@ impl Socket for std::net::TcpStream {
         // If this fails, the socket is broken and a write does not wait either.
         let _ = self.set_nonblocking(true);
     }
+
+    fn send_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        SockRef::from(&*self).send_vectored_with_flags(slices, MSG_NOSIGNAL)
+    }
 }
 
 impl Socket for mio::net::TcpStream {
     fn peek(&self, space: &mut [u8]) -> io::Result<usize> {
         mio::net::TcpStream::peek(self, space)
+    }
+
+    fn send_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        SockRef::from(&*self).send_vectored_with_flags(slices, MSG_NOSIGNAL)
     }
 }
 
@@ -342,7 +361,7 @@ impl<S: Socket> Write for Wire<S> {
         }
         match &mut self.state {
             State::Secured(secured) => secured.write(&mut self.socket, slices),
-            _ => self.socket.write_vectored(slices),
+            _ => self.socket.send_vectored(slices),
         }
     }
 
