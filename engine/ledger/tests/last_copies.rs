@@ -423,6 +423,29 @@ fn a_reader_of_changes_passes_lost_rows_only_if_it_asks_for_that() {
     );
 }
 
+#[test]
+fn a_reader_of_changes_gets_past_the_expiry_of_a_lost_pending_transfer() {
+    let mut life = with_volumes(rising, 0, Some(0));
+    pay(&mut life, 0..11 * CHAPTER);
+    let hold = transfer("transfer 1000000 3->2 9").pending(1_000_000);
+    life.send(hold.as_bytes()).expect("a new id needs no store");
+    pay(&mut life, 11 * CHAPTER + 1..20 * VOLUME);
+    life.aged.store.remove(&11);
+    life.aged.restart();
+    let records = found(&mut life);
+    accept(&mut life, &records);
+    life.time += 2_000_000 * 1_000_000_000;
+    life.send(transfer("transfer 1000001 3->2 1").as_bytes())
+        .expect("a new id needs no store");
+
+    let mut filter = ChangesFilter::new_zeroed();
+    (filter.number_min, filter.limit) = ((20 * VOLUME).into(), 9.into());
+    let reply = life.aged.read(GET_CHANGES, filter.as_bytes()).unwrap();
+    let changes = <[Change]>::ref_from_bytes(&reply).unwrap().iter();
+    let found = changes.map(|one| (one.event.transfer_id.get(), one.event.transfer_amount.get()));
+    assert_eq!(Vec::from_iter(found), [(1_000_000, 9), (1_000_001, 1)]);
+}
+
 /// The newest index volumes survive on the disk. The history then grows until it has volumes of three
 /// heights.
 #[test]

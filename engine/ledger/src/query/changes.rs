@@ -137,8 +137,6 @@ pub(crate) fn from_number(
             }
             let row = TransferRow::new(row);
             let event = slice.books.transfers.event(row);
-            let ends_lost_row =
-                event.kind() == RowKind::Expiry && end_of_loss(event.ended().0 as usize).is_some();
             let (is_internal, number) = (is_placeholder(&event), row.0 as usize);
             run = run
                 .or(Some(number))
@@ -151,7 +149,7 @@ pub(crate) fn from_number(
             };
             if let Some(first) = run {
                 rows.start = skip_placeholder(slice.books, first, number);
-            } else if is_shown && !ends_lost_row {
+            } else if is_shown {
                 let numbered = numbered(slice.books, row, &event);
                 slice.reply.extend_from_slice(numbered.as_bytes());
                 left -= 1;
@@ -196,13 +194,22 @@ fn change(books: &Books, row: TransferRow) -> ChangeEvent {
     }
 }
 
-/// Returns the pending transfer that an expiry row refers to.
+/// Returns the pending transfer that an expiry row refers to. If the loss of that transfer's row was accepted, it has only
+/// the fields that the expiry repeats. A reader of recent changes could otherwise never get past the expiry.
 fn ended(books: &Books, event: &EventRow) -> Transfer {
-    let row = event.ended();
-    if (row.0 as usize) < books.transfers.len() {
-        books.transfers.row(row)
-    } else {
+    let (row, expiry) = (event.ended(), event.fields());
+    if (row.0 as usize) >= books.transfers.len() {
         event.transfer()
+    } else if books.transfers.is_lost(row.0 as usize) {
+        Transfer::new(
+            expiry.pending_id.get(),
+            expiry.ledger.get(),
+            expiry.code.get(),
+        )
+        .with_amount(expiry.amount.get())
+        .with_flags(TransferFlags::PENDING)
+    } else {
+        books.transfers.row(row)
     }
 }
 

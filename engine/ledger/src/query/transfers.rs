@@ -33,6 +33,9 @@ pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
                 || permit.shows(ledger)
                 || permit.allows(Right::Pay, ledger) && permit.is_own(ledger)
         };
+        if let Some((_, hold)) = old_open_pending(books, id) {
+            return is_shown(hold.ledger.get()).then_some(U128::new(id));
+        }
         let is_used = books.transfers.has_before(id, end)
             && (permit.shows_all() && books.ownership.own.is_none()
                 || books

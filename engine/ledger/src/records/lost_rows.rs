@@ -65,3 +65,13 @@ pub struct LossReport {
     /// 1 if the replica has no object store in which it could have looked, and otherwise 0.
     pub lacks_store: U64,
 }
+
+impl LossReport {
+    /// Returns the accepted losses in a reply to `get_lost_rows`.
+    #[doc(hidden)]
+    pub fn accepted_in(reply: &[u8]) -> impl Iterator<Item = &LostRows> {
+        let (report, records) = Self::read_from_prefix(reply).unwrap_or_default();
+        let records = <[LostRows]>::ref_from_bytes(records).unwrap_or_default();
+        records.iter().take(report.accepted.get() as usize)
+    }
+}
