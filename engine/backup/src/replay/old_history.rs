@@ -278,6 +278,12 @@ impl Files<'_> {
         request: (u8, &[u8]),
     ) -> Result<Vec<u8>, ReplayError> {
         let (mut progress, mut reply) = (None, Vec::new());
+        if let Some(old) = machine.old_history_mut() {
+            // This tells the reader the present time. It dates its loads by that, and would take them for
+            // timed out after a pause between two reads.
+            let mut requests = FileRequests::new(group, None, Trust::Nothing);
+            requests.run(self, old, |_| true).await?;
+        }
         loop {
             let spend = &mut |_| true;
             let slice = QuerySlice::new(Index(0), request, &mut progress, &mut reply, spend);
