@@ -66,6 +66,35 @@ impl Caller {
         Some(Self { bytes, length })
     }
 
+    /// Returns the client of this name if the name has no role and is none of the constants. The rules
+    /// limit only clients, so such a name would otherwise have every right.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_role(self) -> Self {
+        const CLIENT: &[u8] = b"client/";
+        let (name, mut at) = (self.bytes.split_at(self.length as usize).0, 0);
+        while at < name.len() && name[at] != b'/' {
+            at += 1;
+        }
+        if at < name.len() || matches!(name, b"local" | b"resolver" | b"peering") {
+            return self;
+        }
+        // A name that does not fit is in no certificate. It is dropped, which leaves a client without rights.
+        let kept = if CLIENT.len() + at <= Self::BYTES_MAX {
+            at
+        } else {
+            0
+        };
+        let mut bytes = [0; Self::BYTES_MAX];
+        let (role, rest) = bytes.split_at_mut(CLIENT.len());
+        role.copy_from_slice(CLIENT);
+        rest.split_at_mut(kept)
+            .0
+            .copy_from_slice(name.split_at(kept).0);
+        let length = (CLIENT.len() + kept) as u8;
+        Self { bytes, length }
+    }
+
     /// Returns the name.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -136,4 +165,15 @@ fn a_named_request_splits_into_what_it_was_made_of_and_a_malformed_one_stays() {
     ] {
         assert_eq!(split(NAMED, wrong), (None, NAMED, wrong));
     }
+}
+
+#[test]
+fn a_name_without_a_role_is_that_of_a_client() {
+    let with_role = |name: &str| Caller::new(name).expect("a name").with_role();
+    assert_eq!(with_role("cards"), with_role("client/cards"));
+    assert_eq!(with_role(&"x".repeat(50)).as_str(), "client/");
+    for known in [Caller::LOCAL, Caller::RESOLVER, Caller::PEERING] {
+        assert_eq!(known.with_role(), known);
+    }
+    assert_eq!(with_role("auditor/books").as_str(), "auditor/books");
 }
