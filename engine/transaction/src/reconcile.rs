@@ -40,6 +40,10 @@ pub struct Options {
     pub since: u64,
     /// True to report what would be done, and change nothing.
     pub is_dry_run: bool,
+    /// The time before which a region has accepted the loss of old rows, or 0. The earlier posts are
+    /// not checked, because a part that lies in lost rows would look like one that a restore has removed.
+    #[doc(hidden)]
+    pub lost_before: u64,
 }
 
 impl Options {
@@ -50,6 +54,7 @@ impl Options {
             now,
             since: 0,
             is_dry_run: false,
+            lost_before: 0,
         }
     }
 }

@@ -24,9 +24,13 @@ use crate::config::NodeAddress;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 use ledger::instruction::operation;
+use ledger::lost_rows::LossReport;
 
 /// The pause before a node that has just started is queried for its map again.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The time by which the parts of one payment may be apart, because of clocks and delays.
+const LOSS_MARGIN_NS: u64 = 60_000_000_000;
 
 /// The clusters of a map, each with the clusters that it has replaced after a restore.
 pub type Lineage = BTreeMap<u64, Vec<u64>>;
@@ -235,7 +239,7 @@ impl Link {
 pub fn reconcile(
     map: &Regions,
     clusters: &[Cluster],
-    options: Options,
+    mut options: Options,
     timeout: Duration,
 ) -> Result<Report, ReconcileError> {
     if options.since == 0 && !map.lost.is_empty() {
@@ -265,6 +269,10 @@ pub fn reconcile(
             source: Some(error),
         };
         region.groups = client.directory().map_err(silent)?.groups();
+        for group in 0..region.groups {
+            let end = end_of_losses(&mut client, GroupId(group)).map_err(silent)?;
+            options.lost_before = options.lost_before.max(end);
+        }
         links.insert(
             region.cluster as u32,
             Link {
@@ -286,6 +294,17 @@ pub fn reconcile(
             source: links.remove(&cluster).and_then(|link| link.error),
         }
     })
+}
+
+/// Returns a time after all payments whose parts may lie in a group's lost rows, or 0 if it has accepted no loss.
+fn end_of_losses(client: &mut Client, group: GroupId) -> Result<u64, ClientError> {
+    let reply = match client.request(group, operation::GET_LOST_ROWS, Vec::new()) {
+        // A group below format level 6 has no losses.
+        Err(error) if error.is_unknown_operation() => return Ok(0),
+        reply => reply?,
+    };
+    let ends = LossReport::accepted_in(&reply).map(|lost| lost.timestamp_last.get());
+    Ok(ends.max().map_or(0, |end| end + LOSS_MARGIN_NS))
 }
 
 /// Sends one round of requests, to all clusters at once.

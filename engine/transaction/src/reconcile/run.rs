@@ -83,6 +83,10 @@ impl ReconciliationRun {
         }
         self.report.cases = std::mem::take(&mut self.cases).into_values().collect();
         self.report.cases.sort_by_key(|case| case.timestamp);
+        let Options {
+            since, lost_before, ..
+        } = self.options;
+        self.report.lost_before = (lost_before > since).then_some(lost_before);
         self.dismiss_reports().await?;
         Ok(self.report)
     }
@@ -115,7 +119,7 @@ impl ReconciliationRun {
         bookkeeper: &Bookkeeper,
     ) -> Result<(), Interrupted> {
         let mut filter = PostedFilter::default();
-        filter.since.set(self.options.since);
+        (filter.since).set(self.options.since.max(self.options.lost_before));
         loop {
             let list = operation::GET_POSTED_PAYMENTS;
             let mut page: Vec<PaymentPart> =
@@ -396,7 +400,8 @@ impl ReconciliationRun {
     async fn dismiss_reports(&mut self) -> Result<(), Interrupted> {
         let missing = self.missing_payments().await?;
         let times = missing.values().flatten().map(|one| one.timestamp.get());
-        self.report.missed = times.min().filter(|oldest| *oldest < self.options.since);
+        let left_out = self.options.lost_before..self.options.since;
+        self.report.missed = times.filter(|time| left_out.contains(time)).min();
         if self.options.is_dry_run || !self.report.is_settled() {
             return Ok(());
         }

@@ -23,6 +23,8 @@ pub(super) struct ReconcileReport {
     since: Option<String>,
     checked_parts: u64,
     unchecked_parts: u64,
+    /// The time before which nothing was checked, because a region has lost old rows.
+    unchecked_before: Option<String>,
     payments: Vec<Payment>,
     /// The things that remain to be done apart from single payments.
     remaining: Vec<String>,
@@ -122,6 +124,7 @@ impl ReconcileReport {
             since: (options.since > 0).then(|| display_instant(options.since)),
             checked_parts: found.checked,
             unchecked_parts: found.unchecked,
+            unchecked_before: found.lost_before.map(display_instant),
             payments: found.cases.iter().map(payment).collect(),
             remaining,
         }
@@ -179,6 +182,12 @@ pub(super) fn render(report: &ReconcileReport) -> String {
         _ = writeln!(
             text,
             "parts not checked, from below level 5 or with a region that the map lacks: {count}"
+        );
+    }
+    if let Some(time) = &report.unchecked_before {
+        _ = writeln!(
+            text,
+            "payments before {time} were not checked, because a region has accepted the loss of old rows"
         );
     }
     report
