@@ -127,9 +127,13 @@ impl Client {
     }
 
     /// Sends the next requests on behalf of a caller, whose rights then apply. `None` names no caller.
-    /// In a cluster with TLS, only a client with a node's certificate may act for a caller.
+    /// In a cluster with TLS, only a client with a node's certificate may act for a caller. A name
+    /// without a role, such as `cards`, stands for the client `client/cards`.
     pub const fn act_for(&mut self, caller: Option<Caller>) {
-        self.caller = caller;
+        self.caller = match caller {
+            Some(caller) => Some(caller.with_role()),
+            None => None,
+        };
     }
 
     fn caller_name(&self) -> &str {

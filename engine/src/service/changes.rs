@@ -63,7 +63,19 @@ impl Client {
         group: GroupId,
         after: Option<Cursor>,
     ) -> Result<Vec<(Change, Cursor)>, ChangesError> {
+        // The stream of one group goes on after a split, whichever directory this client has last read.
+        self.forget_directory();
         self.changes_after(group, after, CHANGES_MAX)
+    }
+
+    /// Returns the present number of groups, which includes those that splits have added to the layout's.
+    ///
+    /// # Errors
+    /// Fails if group 0 does not answer.
+    pub fn group_count(&mut self) -> Result<u64, ClientError> {
+        let count = self.listing()?.published.groups();
+        self.forget_directory();
+        Ok(count)
     }
 }
 

@@ -203,9 +203,10 @@ impl LedgerClient {
     /// Returns a client that shares these connections and acts for `caller`, whose rights then
     /// apply. A cluster with TLS accepts this only with a node's certificate, which
     /// [`Server::client`](crate::Server::client) uses. A gateway accepts it only from its own
-    /// process.
+    /// process. A name without a role, such as `cards`, stands for the client `client/cards`.
     #[must_use]
     pub fn acting_for(self, caller: Option<Caller>) -> Self {
+        let caller = caller.map(Caller::with_role);
         Self { caller, ..self }
     }
 

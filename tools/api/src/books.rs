@@ -265,6 +265,13 @@ impl History {
         Ok(history)
     }
 
+    /// Returns whether the account still has the change up to which a statement reaches. A restore may have removed it.
+    pub(crate) async fn continues(&self, cursor: &StatementCursor) -> Result<bool> {
+        Ok(cursor.until == self.until
+            || cursor.until < self.until
+                && self.booked_at(cursor.until).await?.changed == cursor.until)
+    }
+
     async fn booked_at(&self, time: u64) -> Result<BalanceAt> {
         let moment = Moment {
             account_id: self.account.id,

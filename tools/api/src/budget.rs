@@ -40,7 +40,7 @@ pub(crate) type Destinations = BTreeSet<Destination>;
 struct Taken {
     by_all: usize,
     by_party: BTreeMap<Party, usize>,
-    by_destinations: BTreeMap<Destinations, usize>,
+    by_destinations: BTreeMap<(Option<Party>, Destinations), usize>,
 }
 
 /// A part of a budget, which is returned when it is dropped.
@@ -48,7 +48,7 @@ struct Taken {
 pub(crate) struct Share {
     budget: Arc<Budget>,
     party: Option<Party>,
-    destinations: Option<Destinations>,
+    destinations: Option<(Option<Party>, Destinations)>,
     amount: usize,
 }
 
@@ -69,8 +69,9 @@ impl Budget {
         self.take_for(holder, amount, None)
     }
 
-    /// Reserves a share for a write. The writes to one set of destinations may together hold no more of
-    /// the budget than they leave free, so a stalled destination leaves room for writes to others.
+    /// Reserves a share for a write. One party's writes to one set of destinations may together hold no
+    /// more of the budget than they leave free. Writes that wait thus leave room for other destinations,
+    /// and for other parties.
     pub(crate) fn take_for(
         self: &Arc<Self>,
         holder: Option<Holder>,
@@ -81,6 +82,7 @@ impl Budget {
             Holder::Client(name) => Party::Client(name),
             _ => Party::Others,
         });
+        let destinations = destinations.map(|all| (party, all));
         let mut taken = self.taken();
         let own = party.map(|party| taken.by_party.get(&party).copied().unwrap_or(0) + amount);
         let alike = destinations
@@ -161,4 +163,20 @@ fn writes_that_wait_leave_room_for_other_destinations() {
     assert_eq!(waiting.each_ref().map(Vec::len), [500, 250, 125]);
     drop(waiting);
     assert!(budget.taken().by_destinations.is_empty());
+}
+
+#[test]
+fn writes_that_wait_leave_room_for_other_clients_in_the_same_group() {
+    let budget = Budget::new(1_000, "it is full");
+    let fill = |name| {
+        let client = Label::new(name).map(Holder::Client);
+        let group = || Some(Destinations::from([Destination::Group(0)]));
+        Vec::from_iter(std::iter::from_fn(|| {
+            budget.take_for(client, 1, group()).ok()
+        }))
+    };
+    assert_eq!(
+        ["app", "shop"].map(fill).each_ref().map(Vec::len),
+        [500, 250]
+    );
 }

@@ -112,10 +112,10 @@ impl Handler {
             stop.clone().after(REQUEST_GRACE).await;
             Err(stopped(&request))
         };
-        let mut timing = Timing::begin();
+        let mut timing = Timing::begin(&request, &self.front_ends);
         let served = Arc::clone(&self).serve(&caller, &request, &mut body, &mut timing);
         let served = served.or(given_up).await;
-        timing.end(&request, &self.front_ends);
+        drop(timing);
         let mut response = match served {
             Ok(response) => response,
             Err(problem) => refuse(problem, &request, &mut body).await,
@@ -135,7 +135,7 @@ impl Handler {
         caller: &Caller,
         request: &Parts,
         body: &mut Incoming,
-        timing: &mut Timing,
+        timing: &mut Timing<'_>,
     ) -> Result<Response, Problem> {
         if let Some(file) = page::file(request) {
             return Ok(file);

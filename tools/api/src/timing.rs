@@ -6,16 +6,21 @@ use hyper::http::request::Parts;
 
 use crate::routes::{Form, Route};
 
-/// The times of a request in progress.
-pub(crate) struct Timing {
+/// The times of a request in progress. They are recorded when this is dropped, so a request counts even if
+/// its client hangs up before the reply.
+pub(crate) struct Timing<'a> {
+    request: &'a Parts,
+    front_ends: &'a FrontEnds,
     stages: Stages,
     /// The request's route, once it is known.
     pub(crate) route: Option<&'static Route>,
 }
 
-impl Timing {
-    pub(crate) fn begin() -> Self {
+impl<'a> Timing<'a> {
+    pub(crate) fn begin(request: &'a Parts, front_ends: &'a FrontEnds) -> Self {
         Self {
+            request,
+            front_ends,
             stages: Stages::new("body", SystemClock.now()),
             route: None,
         }
@@ -25,21 +30,22 @@ impl Timing {
     pub(crate) fn has_body(&mut self) {
         self.stages.begin("cluster", SystemClock.now());
     }
+}
 
-    /// Records the request's times. Skips a request without a route, and a read of the stream of
-    /// changes, which waits on purpose.
-    pub(crate) fn end(self, request: &Parts, front_ends: &FrontEnds) {
+impl Drop for Timing<'_> {
+    /// Skips a request without a route, and a read of the stream of changes, which waits on purpose.
+    fn drop(&mut self) {
         let Some(route) = self.route else {
             return;
         };
         let kind = match route.form {
             Form::Changes => return,
-            Form::Write(..) => RequestKind::HttpWrite,
+            _ if route.writes() => RequestKind::HttpWrite,
             _ => RequestKind::HttpRead,
         };
         let mut timed = TimedRequest::new(kind, route.operation, self.stages, SystemClock.now());
-        timed.trace =
-            (request.headers.get("traceparent")).and_then(|header| trace_id(header.to_str().ok()?));
-        front_ends.record(timed);
+        timed.trace = (self.request.headers.get("traceparent"))
+            .and_then(|header| trace_id(header.to_str().ok()?));
+        self.front_ends.record(timed);
     }
 }

@@ -357,6 +357,17 @@ fn a_statement_by_value_date_adds_up_over_its_pages() {
     };
     assert_eq!(both("id"), ["4", "5", "1", "6"]);
     assert_eq!(both("balance"), ["2.00", "3.00", "4.00", "5.00"]);
+    // A cursor begins with the time of the account's last change, which a restore can remove.
+    let (owner, cursor) = first["cursor"]
+        .as_str()
+        .and_then(|it| it.rsplit_once('.'))
+        .expect("two parts");
+    let (until, rest) = cursor.split_once('-').expect("a time");
+    let until = u64::from_str_radix(until, 16).expect("a time");
+    for removed in [until - 1_000, until + 1] {
+        let line = format!("GET {march}&after={owner}.{removed:x}-{rest}");
+        assert_eq!(http.request(&line, "", "").0, 409);
+    }
     for (query, credits) in [
         ("by_value_date=true&timestamp=2020-03-01", "300"),
         ("by_value_date=true", "10500"),

@@ -16,6 +16,7 @@ use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 use ring::hmac;
 
+use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, Pending};
 
 /// Returns the secret from which the encryption key of an account's attachment is derived. Nobody can guess it, but it
@@ -120,7 +121,7 @@ impl LedgerClient {
         let key = |one: &Transfer| {
             DetailKey::new(Subject::Transfer, one.id.get(), one.ledger.get()).with_ending()
         };
-        self.details(transfers.iter().map(key), Some)
+        self.in_chosen_group(self.details(transfers.iter().map(key), Some))
     }
 
     /// Reads the attachments of accounts.
@@ -128,9 +129,17 @@ impl LedgerClient {
         let keys = ids
             .iter()
             .map(|id| DetailKey::new(Subject::Account, *id, 0));
-        self.details(keys, |found| {
+        self.in_chosen_group(self.details(keys, |found| {
             Some(found.attachment).filter(|bytes| !bytes.is_empty())
-        })
+        }))
+    }
+
+    /// Limits a read whose keys name no common ledger to the group of [`Self::reading_group_of`].
+    fn in_chosen_group<T>(&self, mut read: PendingDetails<T>) -> PendingDetails<T> {
+        if read.client.read_option == 0 && self.read_option != WITH_DUPLICATES {
+            read.client.read_option = self.read_option;
+        }
+        read
     }
 
     /// Reads the definitions of ledgers.

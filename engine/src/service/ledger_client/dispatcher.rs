@@ -14,6 +14,7 @@
 //!   has to wait is alone in its request. That call is then *held*, and is retried from time to time.
 //! - A slow read request is abandoned as soon as it holds up another call. Each of its calls is then
 //!   sent again in a request without a session.
+//! - Callers that share the client take turns with their reads.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
 
@@ -95,6 +96,8 @@ pub struct Dispatcher {
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
     /// True once a gateway of an earlier release has refused a read without a session.
     reads_need_session: bool,
+    /// The caller of the last request that was made from the queue.
+    last_caller: Option<Caller>,
     /// The last client id that was used. Each session and each request without one gets its own.
     identity: u128,
     /// The number of calls that have got their results since [`Self::take_answered`].
@@ -117,6 +120,7 @@ impl Dispatcher {
             sessionless: Sessionless::default(),
             originals: BTreeMap::new(),
             reads_need_session: false,
+            last_caller: None,
             identity,
             answered: 0,
             version: Arc::default(),
@@ -291,9 +295,24 @@ impl Dispatcher {
         }
     }
 
+    /// Lets another caller's read go first if the next read is that of the caller who has just had a turn.
+    fn take_turns(&mut self) {
+        let is_own = |call: &QueuedCall| call.caller == self.last_caller;
+        if self.last_caller.is_some()
+            && (self.queue.front()).is_some_and(|call| is_own(call) && !call.writes())
+            && let Some(at) = self.queue.iter().position(|call| !is_own(call))
+            && !self.queue[at].writes()
+        {
+            let other = self.queue.remove(at).expect("it was found");
+            self.queue.push_front(other);
+        }
+        self.last_caller = self.queue.front().and_then(|call| call.caller);
+    }
+
     /// Takes the next calls of one operation from the queue, as many as fit into one request and
     /// its reply.
     fn next_calls(&mut self) -> Vec<QueuedCall> {
+        self.take_turns();
         let mut calls: Vec<QueuedCall> = Vec::new();
         let (mut events, mut results) = (0, 0);
         while let Some(next) = self.queue.front() {

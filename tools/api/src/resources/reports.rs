@@ -59,6 +59,11 @@ impl Exchange {
             None => history.at(first.saturating_sub(1)).await?,
             Some(text) => parse_cursor(text, &owner)?,
         };
+        if !history.continues(&cursor).await? {
+            return Err(UNKNOWN_CURSOR.because(
+                "the ledger was restored to a time before this cursor; begin the statement again",
+            ));
+        }
         let opening = cursor.posted;
         let (transfers, sums): (Vec<_>, Vec<_>) = history
             .page(&mut cursor, last, limit)

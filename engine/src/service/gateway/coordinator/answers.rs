@@ -109,6 +109,12 @@ impl Coordinator {
             UNAWAITED if is_refused => return drop(self.sub_requests.remove(head.id)),
             _ => {}
         }
+        if head.status != Status::Ok
+            && let Some(request) = self.requests.all.get(&sub_request.in_flight)
+            && let Some(results) = request.withdrawn_whole(head.status, &self.sub_requests.routing)
+        {
+            return self.take_step(sub_request.in_flight, RequestStep::Reply(results), now, out);
+        }
         if !is_remote && (head.is_deferred() || self.has_to_wait(sub_request, head, &body)) {
             let is_held = head.status != Status::UnknownOperation;
             return self.wait_or_withdraw(head.id, is_held, now, out);

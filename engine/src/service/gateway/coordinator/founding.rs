@@ -1,7 +1,7 @@
 //! Holds back the writes that a new cluster cannot execute yet. The cluster is at format level 0
 //! until its founding nodes have met, and has no transactions until then.
 //!
-//! - A chain over several groups waits.
+//! - A chain over several groups waits, and so does a change of an attachment or of a ledger's definition.
 //! - New accounts wait only if another group already has one of their ids. Two clients that race for an
 //!   id can still both create it, which only a transaction could prevent.
 //! - A write waits by sending a query that group 0 answers only above format level 0. A cluster that
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ledger::account::Account;
-use ledger::instruction::operation::{CLOSE_TIME, LOOKUP_ACCOUNTS};
+use ledger::instruction::operation::{CLOSE_TIME, LOOKUP_ACCOUNTS, PUT_ATTACHMENTS};
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use zerocopy::FromBytes;
@@ -36,7 +36,7 @@ impl ClientRequest {
     pub(super) fn check_founding(&mut self, routing: &Routing) -> Option<RequestStep> {
         let (operation, groups) = (self.request.operation, routing.layout.groups);
         if (self.level).is_none_or(|level| raft::levels::Features::of(level).transactions)
-            || ![CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&operation)
+            || ![CREATE_ACCOUNTS, CREATE_TRANSFERS, PUT_ATTACHMENTS].contains(&operation)
             || std::mem::replace(&mut self.has_checked_founding, true)
         {
             return None;
@@ -45,7 +45,7 @@ impl ClientRequest {
             remote: routing.remote.as_ref(),
             ..Ledgers::local(&routing.directory)
         };
-        if route::may_cross(&self.body, ledgers) {
+        if operation == PUT_ATTACHMENTS || route::may_cross(&self.body, ledgers) {
             return Some(await_level());
         }
         let new = match operation == CREATE_ACCOUNTS && groups > 1 {

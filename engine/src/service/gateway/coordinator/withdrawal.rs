@@ -5,6 +5,8 @@
 //!
 //! - If a group's part of the request has to wait (is *held*), the part is *withdrawn*: it is returned
 //!   unexecuted, and the client sends its calls again separately.
+//! - A ledger client's own coordinator also withdraws a whole request that has to wait before its first
+//!   write, for a lookup in the object store or for the format level of a new cluster.
 //! - The coordinator does not start a chain over several groups. The client sends the chains of each call
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
@@ -15,6 +17,7 @@
 
 use bytes::Bytes;
 use ledger::status::CreateResult;
+use net::request::Status;
 use net::tigerbeetle::batches::{self, Batches};
 use raft::levels::Features;
 use transaction::mutants::{Mutant, is_planted};
@@ -65,17 +68,33 @@ impl ClientRequest {
     /// Returns the results that tell the client that a group's part was not executed, or `None` if
     /// the current phase has no parts.
     pub(super) fn withdrawn(&self, part: usize) -> Option<Bytes> {
-        let events = match &self.phase {
-            Phase::Whole => &self.body,
-            Phase::Spread(spread) => &spread.parts[part].body,
-            _ => return None,
+        match &self.phase {
+            Phase::Whole => Some(self.hand_back(&self.body)),
+            Phase::Spread(spread) => Some(self.hand_back(&spread.parts[part].body)),
+            _ => None,
+        }
+    }
+
+    /// Returns the results that withdraw the whole request, if a read that precedes its first write was told with
+    /// this status to wait. A gateway does not do that, because another gateway may have executed the request.
+    pub(super) fn withdrawn_whole(&self, status: Status, routing: &Routing) -> Option<Bytes> {
+        let waits = match self.phase {
+            Phase::Founding => status == Status::Unavailable,
+            Phase::Lookups(_) => status == Status::Busy,
+            _ => false,
         };
+        let is_only_copy = routing.own.is_none() && !self.has_written;
+        (waits && is_only_copy && self.request.parent == OF_LEDGER_CLIENT)
+            .then(|| self.hand_back(&self.body))
+    }
+
+    fn hand_back(&self, events: &[u8]) -> Bytes {
         let events = Batches::parse(events, self.shape().event_bytes).expect("it was checked");
         let counts = Vec::from_iter(events.counts().map(|count| count as u16));
         let result = CreateResult::new(0, WITHDRAWN);
         let mut results = result.as_bytes().repeat(events.counts().sum());
         batches::close(&mut results, 0, &counts, size_of::<CreateResult>());
-        Some(results.into())
+        results.into()
     }
 
     /// Returns how the request's chains over several groups are executed. Below format level 6, a

@@ -67,3 +67,18 @@ fn joined_reads_part_when_they_are_slow_unless_the_gateway_is_too_old() {
     assert_eq!(sent(&mut dispatcher, SLOW), [(LOOKUP_TRANSFERS, true)]);
     assert!(dispatcher.sweep(Time(2 * SLOW.0)).is_empty());
 }
+
+#[test]
+fn a_read_does_not_wait_behind_all_reads_of_another_caller() {
+    let (mut dispatcher, mut reads) = (with_sessions(), Vec::new());
+    let [busy, quiet] = ["client/busy", "client/quiet"].map(Caller::new);
+    for (id, caller) in (0_u128..).zip([busy, busy, busy, busy, busy, quiet]) {
+        let (mut call, read) = QueuedCall::new::<u8>(LOOKUP_TRANSFERS, id.to_le_bytes().to_vec());
+        (call.caller, call.calls_max) = (caller, 1);
+        dispatcher.take(call);
+        reads.push(read);
+    }
+    let requests = std::iter::from_fn(|| dispatcher.next_request(Time(0)));
+    let callers = Vec::from_iter(requests.map(|request| request.caller));
+    assert_eq!(callers, [busy, quiet, busy, busy]);
+}
