@@ -5,7 +5,7 @@ use engine::changes::Source;
 use engine::{ClientError, GroupId};
 use ledger::change::ChangesFilter;
 use ledger::instruction::operation::{GET_BALANCES_AT, GET_CHANGES, GET_LOST_ROWS};
-use ledger::lost_rows::{LossReport, LostRows};
+use ledger::lost_rows::LossReport;
 use ledger::period::Moment;
 use zerocopy::FromBytes;
 
@@ -30,14 +30,9 @@ impl<'a, S: Source> Remains<'a, S> {
 }
 
 fn accepted_rows(reply: &[u8]) -> Option<u64> {
-    let (report, records) = LossReport::read_from_prefix(reply).ok()?;
-    let records = <[LostRows]>::ref_from_bytes(records).ok()?.iter();
-    let accepted = records.take(report.accepted.get() as usize);
-    Some(
-        accepted
-            .map(|lost| ((lost.end - lost.first) * report.chapter_rows).get())
-            .sum(),
-    )
+    let report = LossReport::read_from_prefix(reply).ok()?.0;
+    let chapters = LossReport::accepted_in(reply).map(|lost| (lost.end - lost.first).get());
+    Some(chapters.sum::<u64>() * report.chapter_rows.get())
 }
 
 impl<S: Source> Source for Remains<'_, S> {

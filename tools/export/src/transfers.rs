@@ -1,7 +1,8 @@
 //! Exports a group's transfers and expiries, in files of one day and at most a million rows.
 //!
 //! The newest file is written again with the new rows until it is full, so that an export which
-//! follows the ledger leaves no small files.
+//! follows the ledger leaves no small files. That happens only while the source still gives the rows
+//! of that file. It does not after an accepted loss, or if the caller's rights have changed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -23,16 +24,18 @@ use crate::columns::{Column, ColumnKind};
 use crate::details::DetailsFile;
 use crate::error::ExportError;
 use crate::folder::{self, Folder, Footer};
+use crate::losses::Remains;
 
 const FILE_ROWS_MAX: u64 = 1_000_000;
 const PAGE: usize = CHANGES_MAX - 1;
 const DAY_NS: u64 = 86_400_000_000_000;
 
-/// The footer's keys for the cursor before the first row, the cursor of the last row, and the last
-/// row's time.
+/// The footer's keys for the cursor before the first row, the cursor of the last row, the last row's
+/// time, and the number of the group's rows that were lost when the file was written.
 const AFTER: &str = "quorate.after";
 const LAST: &str = "quorate.last";
 const TIME: &str = "quorate.time";
+const ROWS_LOST: &str = "quorate.rows_lost";
 
 const COLUMNS: &[Column<ChangeEvent>] = &[
     ("type", ColumnKind::Word(&TYPES), |row| row.kind.into()),
@@ -82,33 +85,42 @@ struct End {
     last: Option<Cursor>,
     time: u64,
     rows: u64,
+    rows_lost: u64,
+    /// The number of the file's first change, which is its name.
+    first: Option<u64>,
 }
 
 impl End {
     fn find(dir: &Path) -> Result<Self, ExportError> {
         for day in folder::newest_first(dir, "day=", "")? {
             if let Some(path) = folder::newest_first(&day, "0", ".parquet")?.first() {
-                let end = Self::of(&folder::footer(path)?);
+                let end = Self::of(&folder::footer(path)?, path);
                 return end.ok_or_else(|| ExportError::Foreign(path.clone()));
             }
         }
         Ok(Self::default())
     }
 
-    fn of(footer: &Footer) -> Option<Self> {
+    fn of(footer: &Footer, path: &Path) -> Option<Self> {
+        let rows_lost = footer.values.get(ROWS_LOST);
         let after = footer.values.get(AFTER).map(|text| text.parse());
         Some(Self {
             after: after.transpose().ok()?,
             last: Some(footer.values.get(LAST)?.parse().ok()?),
             time: footer.values.get(TIME)?.parse().ok()?,
             rows: footer.rows,
+            rows_lost: rows_lost.map_or(Some(0), |text| text.parse().ok())?,
+            first: path.file_stem()?.to_str()?.parse().ok(),
         })
     }
 
     fn values(&self) -> Vec<(&'static str, String)> {
         let cursors = [(AFTER, self.after), (LAST, self.last)].into_iter();
         let cursors = cursors.filter_map(|(key, cursor)| Some((key, cursor?.to_string())));
-        cursors.chain([(TIME, self.time.to_string())]).collect()
+        let numbers = [(TIME, self.time), (ROWS_LOST, self.rows_lost)];
+        cursors
+            .chain(numbers.map(|(key, number)| (key, number.to_string())))
+            .collect()
     }
 
     /// Returns true if the newest file can take a row of this time.
@@ -159,7 +171,7 @@ impl<S: Source> Rows<'_, S> {
 /// Exports the new rows of a group. Returns their number, and the time of the last exported row.
 pub(crate) fn update(
     folder: &Folder,
-    source: &mut impl Source,
+    source: &mut Remains<'_, impl Source>,
     group: GroupId,
     split_at: u64,
     progress: &dyn Fn(u64),
@@ -168,6 +180,7 @@ pub(crate) fn update(
     let (mut end, mut filter) = (End::find(&dir)?, QueryFilter::new_zeroed());
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Transfer> = source.records(group, QUERY_TRANSFERS, filter.as_bytes())?;
+    let rows_lost = source.rows_lost;
     let mut rows = Rows {
         source,
         group,
@@ -183,30 +196,58 @@ pub(crate) fn update(
         after: end.last,
         has_ended: false,
     };
-    let (exported, mut added) = (end.last.map_or(0, Cursor::next), 0);
-    if (rows.peek()?).is_some_and(|(next, _)| end.has_room(next.event.timestamp.get())) {
-        end.last = end.after;
+    let (mut added, mut replaced) = (0, None);
+    let fits = |(next, _): (Change, Cursor)| end.has_room(next.event.timestamp.get());
+    if rows.peek()?.is_some_and(fits) && end.rows_lost == rows_lost {
+        (replaced, end.last) = (Some(end), end.after);
         rows.seek(end.after);
     }
-    while let Some((first, _)) = rows.peek()? {
-        let (mut file, mut details) = (folder.begin(COLUMNS)?, DetailsFile::new(folder));
-        (end.after, end.rows) = (end.last, 0);
-        while let Some((row, cursor)) = rows.peek()?
-            && (end.rows == 0 || end.has_room(row.event.timestamp.get()))
-        {
-            rows.page.pop_front();
-            file.push(row.event)?;
-            let stored = rows.details.remove(&row.number.get());
-            details.push(row.event.transfer_id.get(), row.event.ledger.get(), stored)?;
-            (end.last, end.time, end.rows) =
-                (Some(cursor), row.event.timestamp.get(), end.rows + 1);
-            added += u64::from(row.number >= exported);
+    while rows.peek()?.is_some() {
+        end.rows_lost = rows_lost;
+        match write_file(folder, &mut rows, &mut end, replaced.as_ref())? {
+            true => added += end.rows - replaced.take().map_or(0, |old| old.rows),
+            false => {
+                end = replaced.take().expect("only a replacement is given up");
+                rows.seek(end.last);
+            }
         }
-        let instant = Timestamp::from_nanosecond(end.time.into()).expect("it has 63 bits");
-        let (day, number) = (Offset::UTC.to_datetime(instant).date(), first.number.get());
-        let name = format!("group={}/day={day}/{number:020}.parquet", group.0);
-        details.finish(&folder.path.join("transfer_details").join(&name))?;
-        file.finish(&folder.path.join("transfers").join(name), &end.values())?;
     }
     Ok((added, end.time))
+}
+
+/// Writes the file with the next rows, and moves `end` behind it. Returns false, and writes nothing, if
+/// the rows do not begin with those of the file that is to be `replaced`.
+fn write_file(
+    folder: &Folder,
+    rows: &mut Rows<'_, impl Source>,
+    end: &mut End,
+    replaced: Option<&End>,
+) -> Result<bool, ExportError> {
+    let (mut file, mut details) = (folder.begin(COLUMNS)?, DetailsFile::new(folder));
+    let exported = replaced.and_then(|old| old.last).map_or(0, Cursor::next);
+    let mut repeated = 0;
+    (end.after, end.rows, end.first) = (end.last, 0, None);
+    while let Some((row, cursor)) = rows.peek()?
+        && (end.rows == 0 || end.has_room(row.event.timestamp.get()))
+    {
+        rows.page.pop_front();
+        file.push(row.event)?;
+        let stored = rows.details.remove(&row.number.get());
+        details.push(row.event.transfer_id.get(), row.event.ledger.get(), stored)?;
+        (end.last, end.time, end.rows) = (Some(cursor), row.event.timestamp.get(), end.rows + 1);
+        end.first.get_or_insert(row.number.get());
+        repeated += u64::from(row.number < exported);
+    }
+    if replaced.is_some_and(|old| (old.first, old.rows) != (end.first, repeated)) {
+        return Ok(false);
+    }
+    let instant = Timestamp::from_nanosecond(end.time.into()).expect("it has 63 bits");
+    let (day, number) = (
+        Offset::UTC.to_datetime(instant).date(),
+        end.first.unwrap_or(0),
+    );
+    let name = format!("group={}/day={day}/{number:020}.parquet", rows.group.0);
+    details.finish(&folder.path.join("transfer_details").join(&name))?;
+    file.finish(&folder.path.join("transfers").join(name), &end.values())?;
+    Ok(true)
 }
