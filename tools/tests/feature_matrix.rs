@@ -9,12 +9,15 @@
 //! Evicted history needs two million transfers, so one ledger goes through all procedures in turn.
 #![expect(clippy::print_stderr, reason = "a failure needs the steps before it")]
 
+mod customers;
 mod deployment;
 mod details;
+mod disasters;
 mod features;
 mod interfaces;
 mod model;
 mod procedures;
+mod scenario;
 
 use std::path::PathBuf;
 
@@ -60,7 +63,7 @@ fn a_ledger_from_each_release_goes_through_random_sequences_of_procedures() {
         let founder = founders[seed as usize % founders.len()].clone();
         eprintln!("seed {seed}, founded by {founder:?}; repeat it with .ci/feature-matrix {seed}");
         let (mut bank, mut random) = (Bank::open(founder, seed), Dice::new(seed));
-        bank.has_many_buckets = true;
+        bank.later_buckets = Buckets::Some;
         for _ in 0..SEQUENCE_STEPS {
             bank.undergo(&PROCEDURES[random.below(PROCEDURES.len() as u64) as usize]);
         }
@@ -78,15 +81,34 @@ struct Bank {
     interfaces: Vec<Box<dyn Interface>>,
     /// The rows of [`FEATURES`] that the ledger has.
     features: Vec<usize>,
-    /// True if object stores after the first may be buckets too. Otherwise they are folders, which are
-    /// much faster than the test's bucket servers.
-    has_many_buckets: bool,
+    later_buckets: Buckets,
+    /// False if the ledger does without the feature "evicted history", which takes the longest.
+    has_long_history: bool,
+}
+
+/// Which of the object stores after the first are buckets. The others are folders, which are much
+/// faster than the test's bucket servers.
+enum Buckets {
+    None,
+    Some,
+    All,
 }
 
 impl Bank {
     /// Founds a ledger with the features of an older release and upgrades it, or founds it with
     /// this version. Afterwards it has all features.
     fn open(older: Option<PathBuf>, seed: u64) -> Self {
+        let mut bank = Self::found(older, seed);
+        bank.add_features();
+        if bank.deployment.release < Release::This {
+            bank.undergo(&procedures::UPGRADE);
+            bank.add_features();
+        }
+        bank
+    }
+
+    /// Starts the nodes of an empty ledger.
+    fn found(older: Option<PathBuf>, seed: u64) -> Self {
         let mut bank = Self {
             memory: Memory::default(),
             deployment: Deployment::found(older, seed),
@@ -94,15 +116,11 @@ impl Bank {
             random: Dice::new(!seed),
             interfaces: Vec::new(),
             features: Vec::new(),
-            has_many_buckets: false,
+            later_buckets: Buckets::None,
+            has_long_history: true,
         };
         if bank.deployment.release != Release::Second {
             bank.memory.reservations = 0.into();
-        }
-        bank.add_features();
-        if bank.deployment.release < Release::This {
-            bank.undergo(&procedures::UPGRADE);
-            bank.add_features();
         }
         bank
     }

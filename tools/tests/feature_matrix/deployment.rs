@@ -23,12 +23,15 @@ use crate::shell::Shell;
 /// The holders of certificates.
 pub(super) const SHOP: &str = "client-shop";
 pub(super) const TELLER: &str = "client-teller";
+pub(super) const WALLET: &str = "client-wallet";
 pub(super) const AUDITOR: &str = "auditor-books";
 pub(super) const OPERATOR: &str = "operator-admin";
 
 /// The cluster of the other region, and its account that the local region may debit.
 pub(super) const REMOTE: u64 = 1;
 pub(super) const SETTLEMENT_REMOTE: u128 = 100_001;
+/// The account of the other region that takes the debt of a payment which the local region has lost.
+pub(super) const SUSPENSE_REMOTE: u128 = 100_003;
 
 pub(super) const SITES: [&str; 3] = ["Chennai", "Pune", "Hyderabad"];
 pub(super) const KEYS: &str = "--keys file:home.keys";
@@ -79,6 +82,11 @@ impl Node {
             gateway,
             peering,
         }
+    }
+
+    /// Returns the name in the node's certificate.
+    pub(super) fn host(&self) -> String {
+        format!("node-{}.bank.example", self.id)
     }
 
     /// Registers a new session of TigerBeetle's protocol.
@@ -225,7 +233,7 @@ impl Deployment {
         self.run(&format!(
             "cert new --domain bank.example --cluster {cluster} --nodes 3 --out {out}"
         ));
-        for holder in [SHOP, TELLER, AUDITOR] {
+        for holder in [SHOP, TELLER, WALLET, AUDITOR] {
             self.run(&format!(
                 "cert add {} --out {out}",
                 holder.replace('-', " ")
@@ -255,6 +263,9 @@ impl Deployment {
             accounts_of: vec![("home".to_owned(), vec![SETTLEMENT_REMOTE])],
             ..MapEntry::default()
         };
+        if self.release == Release::This {
+            remote.suspense.push(SUSPENSE_REMOTE);
+        }
         local.ledgers.push(1..=999);
         remote.ledgers.push(1000..=1999);
         let map = map_text(&self.map_settings, &[local, remote]);

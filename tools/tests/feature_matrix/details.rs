@@ -165,8 +165,8 @@ pub(super) fn check_export(bank: &Bank, lake: &Path) {
             .map(|row| export::number(&row, "id")),
     );
     ids.sort_unstable();
-    assert_eq!(
-        ids,
-        Vec::from_iter(bank.memory.described.iter().map(|one| one.id.get()))
-    );
+    let mut expected = Vec::from_iter(bank.memory.described.iter().map(|one| one.id.get()));
+    expected.extend(bank.memory.customers.iter().flat_map(|all| &all.described));
+    expected.sort_unstable();
+    assert_eq!(ids, expected);
 }

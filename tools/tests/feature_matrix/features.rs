@@ -14,6 +14,7 @@ use ledger::transaction::{Answer, Context, Reserve, Resolve, State};
 use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::customers::Customers;
 use super::deployment::{
     AUDITOR, KEYS, OPERATOR, REMOTE, Release, SETTLEMENT_REMOTE, SHOP, SITES, TELLER,
 };
@@ -100,12 +101,18 @@ const SPENDER_CODE: u16 = 7;
 /// at each update.
 const HISTORY_BATCHES: usize = 250;
 const BATCH_ROWS: u128 = 8_000;
+/// A file of the export with fewer rows has none of the long history.
+const SMALL_FILE_ROWS: usize = 100_000;
 
 /// All that the features carry from one step to the next, besides the model.
 #[derive(Default)]
 pub(super) struct Memory {
     pub(super) source: Option<Source>,
     pub(super) export: Option<KillOnDrop>,
+    /// The customers of the scenario, whose transfers the bank's model lacks.
+    pub(super) customers: Option<Customers>,
+    /// The time to which the last procedure has restored the ledger, if that lost the customers' later payments.
+    pub(super) restored_to: Option<u64>,
     /// The group that has the ledger of euros. After a split, this is the newest group.
     pub(super) group_of_euros: u64,
     /// The number of the open transaction.
@@ -166,7 +173,7 @@ fn open_accounts(bank: &mut Bank) {
     bank.model.credit_limits.extend(limited.map(|id| (id, 0)));
 }
 
-fn pay_in_each_group(bank: &mut Bank) {
+pub(super) fn pay_in_each_group(bank: &mut Bank) {
     bank.pay((CASH, CUSTOMER), 100, Status::Created);
     bank.pay(SCHEME, 7, Status::Created);
 }
@@ -208,7 +215,7 @@ fn chain(bank: &mut Bank, first: (u128, u128), second: (u128, u128)) -> [Transfe
     ]
 }
 
-fn pay_across_groups(bank: &mut Bank) {
+pub(super) fn pay_across_groups(bank: &mut Bank) {
     for (payer, status) in [(CASH, Status::Created), (PENNILESS, Status::ExceedsCredits)] {
         let chain = chain(bank, SCHEME, (payer, MERCHANT));
         assert_eq!(bank.send(&chain), status);
@@ -244,9 +251,12 @@ fn open_remote_accounts(bank: &mut Bank) {
     bank.model.accounts.extend(ids.map(|id| (id, [0; 4])));
 }
 
+pub(super) fn remote_payment(bank: &mut Bank) -> [Transfer; 2] {
+    chain(bank, (CASH, SETTLEMENT), (SETTLEMENT_REMOTE, PAYEE_REMOTE))
+}
+
 fn pay_remote(bank: &mut Bank) {
-    let ids = [SETTLEMENT_REMOTE, PAYEE_REMOTE];
-    let payment = chain(bank, (CASH, SETTLEMENT), ids.into());
+    let (ids, payment) = ([SETTLEMENT_REMOTE, PAYEE_REMOTE], remote_payment(bank));
     assert_eq!(bank.send(&payment), Status::Created);
     let expected = BTreeMap::from(ids.map(|id| (id, bank.model.accounts[&id])));
     let mut caller = bank.deployment.remote.caller(REMOTE);
@@ -339,7 +349,7 @@ pub(super) fn put_rules(bank: &mut Bank) {
     );
     let all = "{ read = '*', pay = '*', open = '*', credit = '*', mark = '*', unmark = '*' }";
     let rules = format!(
-        "[clients]\nshop = {all}\nlocal = {all}\nteller = {{ read = [{POINTS}] }}\n\
+        "[clients]\nshop = {all}\nwallet = {all}\nlocal = {all}\nteller = {{ read = [{POINTS}] }}\n\
          [residency]\nsites = {SITES:?}\nstores = {stores:?}\nencrypted = true\n\
          [[rule]]\nname = 'yearly'\nwhen = {{ ledgers = [{EUROS}], debit_codes = [{SPENDER_CODE}] }}\n\
          total = {{ most = {most}, per = 'account', every = 'year', begins = '{begins}' }}\n\
@@ -420,7 +430,7 @@ fn stay_within_rights(bank: &mut Bank) {
 
 fn write_history(bank: &mut Bank) {
     let client = bank.deployment.ledger_client(SHOP);
-    for _ in 0..HISTORY_BATCHES {
+    for _ in (0..HISTORY_BATCHES).filter(|_| bank.has_long_history) {
         let first = bank.model.ids(BATCH_ROWS);
         let transfer = |id| {
             Transfer::new(id, EUROS, 1)
@@ -441,7 +451,7 @@ fn await_eviction(bank: &mut Bank) {
         .until("status", |_, status| {
             let nodes = status["nodes"].as_array().into_iter().flatten();
             let has_evicted = |node: &&Value| node["history"]["rows_elsewhere"].as_u64() > Some(0);
-            nodes.filter(has_evicted).count() >= SITES.len()
+            !bank.has_long_history || nodes.filter(has_evicted).count() >= SITES.len()
         });
 }
 
@@ -475,7 +485,10 @@ fn read_changes(bank: &mut Bank) {
         let lines: Vec<Value> = text.lines().map(parse).collect();
         if let Some((_, known)) = earlier {
             let new = transfers[known..].iter().filter(|one| one.ledger == ledger);
-            let is_transfer = |line: &&Value| line["type"].to_string().contains("phase");
+            // The stream is that of the whole group, which may have the customers' ledgers too.
+            let is_transfer = |line: &&Value| {
+                line["type"].to_string().contains("phase") && line["ledger"] == ledger
+            };
             let found = lines.iter().filter(is_transfer);
             let found = Vec::from_iter(found.map(|line| number(&line["transfer"]["id"])));
             assert_eq!(found, Vec::from_iter(new.map(|one| one.id.get())));
@@ -539,14 +552,16 @@ pub(super) fn check_exported_transfers(bank: &Bank, lake: &Path) {
     {
         let in_file = export::count_rows(file);
         count += in_file;
-        if in_file < BATCH_ROWS as usize {
+        if in_file < SMALL_FILE_ROWS {
             let fields = super::interfaces::ROW_FIELDS;
             let row = |row: export::Row| fields.map(|field| export::number(&row, field));
             rows.extend(export::rows_in(file).map(row));
         }
     }
     let model = &bank.model;
-    let known = model.local_transfers().count() + model.unsampled;
+    let customers = bank.memory.customers.iter();
+    let of_customers: usize = customers.map(|all| all.model.transfers.len()).sum();
+    let known = model.local_transfers().count() + model.unsampled + of_customers;
     let reservations = bank.memory.reservations.get_or_init(|| count - known);
     assert_eq!(count, known + reservations);
     for row in model.newer_than_history().map(row_of) {

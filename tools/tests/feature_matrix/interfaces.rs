@@ -75,18 +75,15 @@ pub(super) fn http_of(
     node: &Node,
     holder: &str,
 ) -> Http<StreamOwned<ClientConnection, TcpStream>> {
-    let (tls, host) = (
-        deployment.path(&deployment.certificates()),
-        format!("node-{}.bank.example", node.id),
-    );
-    crate::http::roles::connect_to(&host, node.http, &tls, Some(holder))
+    let tls = deployment.path(&deployment.certificates());
+    crate::http::roles::connect_to(&node.host(), node.http, &tls, Some(holder))
 }
 
 fn is_local(chain: &[Transfer]) -> bool {
     chain.iter().all(|one| one.ledger != DOLLARS)
 }
 
-fn deciding<'a>(statuses: impl IntoIterator<Item = &'a str>) -> String {
+pub(super) fn deciding<'a>(statuses: impl IntoIterator<Item = &'a str>) -> String {
     let mut statuses = statuses.into_iter();
     let status = statuses.find(|one| *one != "linked_event_failed");
     status.expect("a transfer decides the chain").to_owned()
@@ -143,7 +140,7 @@ fn balances_in(accounts: &Value) -> BTreeMap<u128, Balances> {
 }
 
 /// Returns a transfer as the API and the files of `transfer load` have it.
-fn to_json(transfer: &Transfer) -> Value {
+pub(super) fn to_json(transfer: &Transfer) -> Value {
     let flags = [
         (TransferFlags::LINKED, "linked"),
         (TransferFlags::PENDING, "pending"),

@@ -6,7 +6,6 @@ use std::path::Path;
 use engine::CreateTransferStatus as Status;
 use serde_json::Value;
 
-use super::Bank;
 use super::deployment::{
     AUDITOR, CORES_MAX, Deployment, KEYS, Node, OPERATOR, Release, SHOP, SITES, TELLER,
 };
@@ -15,6 +14,7 @@ use super::features::{
 };
 use super::interfaces::{Interface, list};
 use super::model::{EUROS, row_of};
+use super::{Bank, Buckets};
 use crate::ports::free_address;
 use crate::processes::{KillOnDrop, copy, eventually, files_below};
 use crate::shell::Shell;
@@ -81,7 +81,7 @@ fn restart_in_turn(deployment: &mut Deployment, state: &str) {
 }
 
 /// Gives each node a different number of cores, which it keeps until its folder is replaced.
-fn change_cores(bank: &mut Bank) {
+pub(super) fn change_cores(bank: &mut Bank) {
     let (first, deployment) = (
         bank.random.below(CORES_MAX.into()) as usize,
         &mut bank.deployment,
@@ -98,7 +98,7 @@ fn change_cores(bank: &mut Bank) {
 
 /// Splits the ledger that has all features off into a new group. Some empty ledgers go with it, fewer
 /// each time, so that the new group can be split again.
-fn split(bank: &mut Bank) {
+pub(super) fn split(bank: &mut Bank) {
     // A split waits for open transactions.
     void_the_transaction(bank);
     let (shell, group) = (
@@ -145,7 +145,7 @@ fn stop_cleanly(bank: &mut Bank) {
 }
 
 /// Destroys the old key as soon as the checks pass, and restarts the nodes, which had it in memory.
-fn rotate_keys(bank: &mut Bank) {
+pub(super) fn rotate_keys(bank: &mut Bank) {
     let deployment = &mut bank.deployment;
     deployment.run("keys new home.keys");
     let [all, newest] = ["home.keys", "newest.keys"].map(|name| deployment.path(name));
@@ -189,13 +189,11 @@ fn format_joining(deployment: &Deployment, at: usize) {
         node.folder, peer.listen, node.listen ));
 }
 
-/// Adds a second node at each site, so that every node has half of the groups. Checks everything in
-/// that state, and then removes the first three nodes.
-fn grow_and_shrink(bank: &mut Bank) {
-    let deployment = &mut bank.deployment;
-    let old = Vec::from_iter(deployment.nodes.iter().map(|node| node.id));
-    let mut new = Vec::new();
-    for (id, site) in (old.iter().max().expect("a node") + 1..).zip(SITES) {
+/// Starts a new node at each of these sites, and returns the nodes as `--add` takes them.
+pub(super) fn add_nodes(deployment: &mut Deployment, sites: &[&'static str]) -> Vec<String> {
+    let (known, mut new) = (deployment.nodes.len(), Vec::new());
+    let highest = deployment.nodes.iter().map(|node| node.id).max();
+    for (id, site) in (highest.expect("a node") + 1..).zip(sites) {
         deployment.run(&format!(
             "cert add node {id} --out {}",
             deployment.certificates()
@@ -205,10 +203,17 @@ fn grow_and_shrink(bank: &mut Bank) {
         deployment.nodes.push(node);
     }
     deployment.write_map();
-    for at in old.len()..deployment.nodes.len() {
+    for at in known..deployment.nodes.len() {
         format_joining(deployment, at);
         deployment.start(at, "");
     }
+    new
+}
+
+/// Adds a second node at each site, so that every node has half of the groups.
+pub(super) fn grow(bank: &mut Bank) {
+    let deployment = &mut bank.deployment;
+    let new = add_nodes(deployment, &SITES);
     let line = format!("members --copies 3 --add {} --timeout 2m", new.join(","));
     // The command is refused until the new nodes have started.
     let report = deployment
@@ -222,12 +227,15 @@ fn grow_and_shrink(bank: &mut Bank) {
             .is_some_and(|votes| (1..=groups.div_ceil(2)).contains(&votes))),
         "{report:#}"
     );
+}
+
+/// Checks everything on six nodes, and then removes the first three.
+fn grow_and_shrink(bank: &mut Bank) {
+    let old = Vec::from_iter(bank.deployment.nodes.iter().map(|node| node.id.to_string()));
+    grow(bank);
     bank.check_everything();
 
-    let (deployment, old) = (
-        &mut bank.deployment,
-        Vec::from_iter(old.iter().map(u32::to_string)),
-    );
+    let deployment = &mut bank.deployment;
     deployment
         .shell(OPERATOR)
         .text(&format!("members --remove {} --timeout 2m", old.join(",")));
@@ -277,7 +285,11 @@ fn delete_store(store: &str) {
 
 /// Makes a new store the nodes' store at their next start, and returns the old one.
 fn choose_a_new_store(bank: &mut Bank, may_be_bucket: bool) -> String {
-    let wants_bucket = may_be_bucket && bank.has_many_buckets && bank.random.one_in(3);
+    let wants_bucket = match bank.later_buckets {
+        Buckets::Some if may_be_bucket => bank.random.one_in(3),
+        Buckets::All => may_be_bucket,
+        _ => false,
+    };
     let new = bank.deployment.new_store(wants_bucket);
     std::mem::replace(&mut bank.deployment.store, new)
 }
@@ -287,7 +299,7 @@ fn delete_the_previous_store_when_healthy(deployment: &mut Deployment) {
     delete_store(&deployment.previous_store.take().expect("there is one"));
 }
 
-fn move_to_another_store(bank: &mut Bank) {
+pub(super) fn move_to_another_store(bank: &mut Bank) {
     move_to(bank, true);
 }
 
@@ -320,7 +332,7 @@ fn lose_objects(bank: &mut Bank) {
 }
 
 /// Makes a last payment, and returns its timestamp when the backup has it.
-fn await_backup(bank: &mut Bank) -> u64 {
+pub(super) fn await_backup(bank: &mut Bank) -> u64 {
     let mut caller = bank.deployment.nodes[0].caller(bank.deployment.cluster);
     let last = bank.model.transfer(CASH, CUSTOMER, 2);
     assert_eq!(
@@ -335,7 +347,7 @@ fn await_backup(bank: &mut Bank) -> u64 {
 
 /// Starts a restore for each node of the *successor*, the cluster that replaces the lost one, in a new
 /// folder.
-fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<KillOnDrop> {
+pub(super) fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<KillOnDrop> {
     let (store, cluster, nodes) = (
         &deployment.store,
         deployment.cluster + 1,
@@ -351,14 +363,14 @@ fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<KillOnDrop> {
     (1..=deployment.nodes.len()).map(spawn).collect()
 }
 
-fn await_success(processes: Vec<KillOnDrop>) {
+pub(super) fn await_success(processes: Vec<KillOnDrop>) {
     for mut process in processes {
         assert!(process.0.wait().expect("it is ours").success());
     }
 }
 
 /// Kills the nodes and deletes their disks. The export must be started again for the successor.
-fn lose_all_disks(bank: &mut Bank) {
+pub(super) fn lose_all_disks(bank: &mut Bank) {
     bank.memory.export = None;
     bank.deployment.kill_all();
     for node in &bank.deployment.nodes {
@@ -368,7 +380,7 @@ fn lose_all_disks(bank: &mut Bank) {
 
 /// Starts the restored folders with new certificates, a new map of regions and a new store, and
 /// reconciles the regions.
-fn start_successor(bank: &mut Bank, is_in_place: bool) {
+pub(super) fn start_successor(bank: &mut Bank, is_in_place: bool) {
     let (old, deployment) = (choose_a_new_store(bank, true), &mut bank.deployment);
     match is_in_place {
         true => deployment.previous_store = Some(old),
@@ -441,7 +453,7 @@ fn take_over(bank: &mut Bank) {
 }
 
 /// Renews every certificate of the running cluster, and waits until the shop's old one is refused.
-fn renew_certificates(bank: &mut Bank) {
+pub(super) fn renew_certificates(bank: &mut Bank) {
     let (deployment, tls) = (&bank.deployment, bank.deployment.certificates());
     let stolen = format!("stolen-{}", bank.model.ids(1));
     copy(deployment.path(&tls).join(SHOP), deployment.path(&stolen));

@@ -31,6 +31,13 @@ pub(crate) fn connect_to(
     tls: &Path,
     holder: Option<&str>,
 ) -> Http<StreamOwned<ClientConnection, TcpStream>> {
+    let host = host.to_owned().try_into().expect("a host name");
+    let connection = ClientConnection::new(client_config(tls, holder), host).expect("it is valid");
+    Http(BufReader::new(StreamOwned::new(connection, dial(api))))
+}
+
+/// Returns the TLS settings of a client that trusts the nodes, and shows the holder's certificate.
+pub(crate) fn client_config(tls: &Path, holder: Option<&str>) -> Arc<ClientConfig> {
     let read = |path: &Path| {
         let all = CertificateDer::pem_file_iter(path).expect("it exists");
         Vec::from_iter(all.map(|one| one.expect("it is PEM")))
@@ -52,9 +59,7 @@ pub(crate) fn connect_to(
                 .expect("they match")
         }
     };
-    let host = host.to_owned().try_into().expect("a host name");
-    let connection = ClientConnection::new(Arc::new(config), host).expect("it is valid");
-    Http(BufReader::new(StreamOwned::new(connection, dial(api))))
+    Arc::new(config)
 }
 
 #[test]

@@ -1,0 +1,62 @@
+//! The life of one bank, from an upgrade to the loss of its region, while its customers pay.
+
+use std::path::PathBuf;
+
+use super::customers::{Api, Customers};
+use super::disasters::{lose_a_site, lose_the_region};
+use super::procedures::{self, Procedure, UPGRADE};
+use super::{Bank, Buckets};
+use crate::skipping::skip;
+
+#[rustfmt::skip]
+const LIFE: &[Procedure] = &[
+    Procedure { name: "other numbers of cores",  run: procedures::change_cores },
+    Procedure { name: "a split",                 run: procedures::split },
+    Procedure { name: "six nodes",               run: procedures::grow },
+    Procedure { name: "a rotation of keys",      run: procedures::rotate_keys },
+    Procedure { name: "new certificates",        run: procedures::renew_certificates },
+    Procedure { name: "a move to another store", run: procedures::move_to_another_store },
+    Procedure { name: "the loss of a site",      run: lose_a_site },
+    Procedure { name: "the loss of the region",  run: lose_the_region },
+];
+
+/// `.ci/scenario` builds the release 30c56ba7, starts an S3 server, and runs this test.
+#[test]
+fn a_bank_with_years_of_history_is_upgraded_grows_and_outlives_its_region() {
+    let Some(founder) = std::env::var_os("QUORATE_FOUNDER").map(PathBuf::from) else {
+        return skip("QUORATE_FOUNDER", ".ci/scenario runs this test");
+    };
+    let mut bank = Bank::found(Some(founder), 70);
+    bank.later_buckets = Buckets::All;
+    bank.add_features();
+    bank.memory.customers = Some(Customers::open(&bank.deployment, 70));
+    undergo_while_paying(&mut bank, &UPGRADE);
+    bank.add_features();
+    LIFE.iter()
+        .for_each(|one| undergo_while_paying(&mut bank, one));
+}
+
+/// The short form has no upgrade and no evicted history.
+#[test]
+#[ignore = "slow"]
+fn a_young_bank_grows_and_outlives_its_region() {
+    let mut bank = Bank::found(None, 71);
+    bank.has_long_history = false;
+    bank.add_features();
+    bank.memory.customers = Some(Customers::open(&bank.deployment, 71));
+    LIFE.iter()
+        .for_each(|one| undergo_while_paying(&mut bank, one));
+}
+
+fn undergo_while_paying(bank: &mut Bank, procedure: &Procedure) {
+    let mut customers = bank.memory.customers.take().expect("they have accounts");
+    let api = Api::of(&bank.deployment);
+    customers.pay_during(api, || bank.step(procedure.name, procedure.run));
+    customers.settle(&bank.deployment, bank.memory.restored_to.take());
+    customers.compare(&bank.deployment);
+    bank.model.accounts.extend(&customers.model.accounts);
+    let count = customers.model.transfers.len();
+    eprintln!("  the customers have booked {count} transfers");
+    bank.memory.customers = Some(customers);
+    bank.check_everything();
+}
