@@ -2,8 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use engine::{Account, CreateTransferStatus, Durability, Freshness, LedgerClient, Transfer};
+use engine::{
+    Account, ClientError, CreateTransferStatus, Durability, Freshness, GroupId, LedgerClient,
+    Transfer,
+};
+use ledger::instruction::operation::CREATE_TRANSFERS;
+use net::request::Status;
 use serde_json::{Value, json};
+use zerocopy::IntoBytes;
 
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
 use crate::cluster::Cluster;
@@ -295,6 +301,41 @@ fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
             1
         );
     }
+}
+
+/// Group 0 goes back to before the split on both nodes, and further on the second, so it halts.
+#[test]
+fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
+    let mut cluster = Cluster::of(2).cores(2).flags("--awake-us=0").started();
+    let cores = [0, 1].map(|node| cluster.folder_of(node).join("core-000"));
+    let earlier = ["first", "second"].map(|name| cluster.path(name));
+    for (node, line) in [
+        (1, "account create 1 2 --ledger 7"),
+        (0, "cluster split --ledgers 7"),
+    ] {
+        cluster.remote().await_health();
+        cluster.stop(&[node]);
+        copy(&cores[node], &earlier[node]);
+        cluster.start(node, "");
+        cluster.remote().await_health();
+        cluster.remote().text(line);
+    }
+    cluster.stop(&[0, 1]);
+    for (core, earlier) in cores.iter().zip(earlier) {
+        std::fs::remove_dir_all(core).expect("it is ours");
+        std::fs::rename(earlier, core).expect("it was copied");
+    }
+    cluster.start(1, "");
+    cluster.start(0, "--accept-loss 0");
+    let payment = Transfer::new(1, 7, 1).between(1, 2).with_amount(5);
+    let mut client = cluster.client(1);
+    until("the old group refuses the payment for good", || {
+        let outcome = client.request(GroupId(0), CREATE_TRANSFERS, payment.as_bytes().to_vec());
+        let refusal = outcome.expect_err("the ledger has moved");
+        matches!(refusal, ClientError::Refused(Status::UnknownGroup))
+    });
+    let paid = results_of(client_of(&cluster).create_transfers(&[payment]));
+    assert!(paid[0].is_created());
 }
 
 /// Checks that the backup is intact and has no gap, and that it has the oldest chapter only once.

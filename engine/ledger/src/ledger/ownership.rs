@@ -13,7 +13,14 @@ use crate::records::directory::{Directory, Listing, Step};
 
 use crate::records::transfer::Transfer;
 
-const _: () = assert!(operation::REASSIGN == raft::ownership::SPLITTING_OPERATION);
+const _: () = assert!(matches!(
+    raft::ownership::OPERATIONS_OF_SPLIT,
+    [
+        operation::PROPOSE_REASSIGNMENT,
+        operation::RESOLVE,
+        operation::REASSIGN
+    ]
+));
 
 impl Ledger {
     pub(super) fn reassign(
@@ -124,5 +131,15 @@ impl Ownership for Ledger {
             .iter()
             .flat_map(|own| own.directory.splits())
             .collect()
+    }
+
+    fn parent(&self) -> Option<u64> {
+        let own = self.books.ownership.own.as_ref()?;
+        Some(own.directory.birth_of(self.group)?.from)
+    }
+
+    fn has_split_off(&self, child: u64) -> bool {
+        let own = self.books.ownership.own.as_ref();
+        own.is_some_and(|own| child < own.directory.groups())
     }
 }

@@ -177,10 +177,15 @@ impl Directory {
     /// Returns the time of the split that has made a group, or 0 for a founding group.
     #[must_use]
     pub fn born_at(&self, group: u64) -> u64 {
-        let birth = self
+        self.birth_of(group).map_or(0, |split| split.time)
+    }
+
+    /// Returns the split that has made a group, unless it is a founding group.
+    pub(crate) fn birth_of(&self, group: u64) -> Option<&Reassignment> {
+        let version = self
             .births
-            .get(group.wrapping_sub(self.founding_groups) as usize);
-        birth.map_or(0, |version| self.reassignments[*version as usize - 1].time)
+            .get(group.checked_sub(self.founding_groups)? as usize)?;
+        Some(&self.reassignments[*version as usize - 1])
     }
 
     /// Returns the ledgers that were reassigned to a group and are still there, in ascending order.

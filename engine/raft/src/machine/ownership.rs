@@ -10,6 +10,9 @@ const VERSIONED: u64 = 0xFFFF_D1EC;
 /// The only operation by which a state machine may split its group.
 pub const SPLITTING_OPERATION: u8 = 244;
 
+/// The operations that a split needs: its proposal, the end of the open transactions, and the split itself.
+pub const OPERATIONS_OF_SPLIT: [u8; 3] = [222, 205, SPLITTING_OPERATION];
+
 /// The most groups that splits may add to a cluster.
 pub const SPLITS_MAX: u64 = 4_096;
 
@@ -32,6 +35,12 @@ pub trait Ownership {
 
     /// Returns the splits that this group knows, which include its own origin and those of its ancestors.
     fn splits(&self) -> Vec<Split>;
+
+    /// Returns the group from which this one was split off, if any.
+    fn parent(&self) -> Option<u64>;
+
+    /// Returns whether this group has applied the split that made its child `child`.
+    fn has_split_off(&self, child: u64) -> bool;
 }
 
 /// The origin of a group that was split off another one, its *parent*.

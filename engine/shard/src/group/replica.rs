@@ -128,6 +128,8 @@ pub struct Replica<M> {
     /// The number of group splits that the replica had handled before the snapshot installation in
     /// progress. It is `None` if the replica may have lost votes.
     pub(crate) splits_before: Option<usize>,
+    /// The newest group that was split off this one, and is known to have had a leader.
+    pub(crate) newest_child: Option<u64>,
     /// The version of the ledger-to-group directory when its splits were last reported to the object
     /// store client.
     pub(crate) version_at_store: u32,
@@ -316,6 +318,7 @@ impl<M> Replica<M> {
             restores: 0,
             handed_down_at: Index(0),
             splits_before: None,
+            newest_child: None,
             version_at_store: 0,
             apply_ns: 0,
             request_ns: 0,

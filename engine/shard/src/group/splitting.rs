@@ -8,9 +8,10 @@
 //! new group. It therefore hands down nothing, and the new group's replica on that node starts as if
 //! its disk had been replaced.
 
+use raft::caller;
 use raft::config::Damage;
 use raft::ids::{EntryId, Index, Term};
-use raft::ownership::SPLITTING_OPERATION;
+use raft::ownership::{OPERATIONS_OF_SPLIT, SPLITTING_OPERATION};
 use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 
@@ -46,6 +47,25 @@ impl<M: StateMachine> Replica<M> {
     #[inline]
     pub(crate) fn heir(&self) -> Option<u64> {
         child_at(&self.machine, self.applied).filter(|_| self.handed_down_at != self.applied)
+    }
+
+    /// Returns whether a group that was split off this one is running, although this replica's state
+    /// lacks that split. A leader is in this state after an accepted loss, until the split is repeated.
+    #[inline]
+    pub(crate) fn lacks_split(&self) -> bool {
+        let lacks = |child| {
+            self.machine
+                .ownership()
+                .is_none_or(|own| !own.has_split_off(child))
+        };
+        self.newest_child.is_some_and(lacks)
+    }
+
+    /// Returns whether a write must wait for a split that the replica lacks. A payment in one of the
+    /// child's ledgers would vanish when the split is repeated, and a restore point would miss the child.
+    #[inline]
+    pub(crate) fn awaits_split(&self, operation: u8, payload: &[u8]) -> bool {
+        self.lacks_split() && !OPERATIONS_OF_SPLIT.contains(&caller::split(operation, payload).1)
     }
 
     /// Remembers which splits the replica has dealt with. Call it before a snapshot replaces its state.

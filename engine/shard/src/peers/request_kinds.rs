@@ -56,7 +56,7 @@ pub(crate) const ANNOUNCEMENTS: u8 = 36;
 pub(crate) const COMPLETE_COPY: u8 = 37;
 
 /// The request kind that reports how many groups the sender knows, in the field `group`, and how many of them
-/// have committed an entry, in the field `number`. It gets no reply.
+/// have committed an entry, in the field `number`. Its body names the parents of the groups that the sender leads. It gets no reply.
 pub(crate) const GROUPS: u8 = 38;
 
 /// The request kind that asks which object store the receiver has, or answers that question.

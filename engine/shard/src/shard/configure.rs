@@ -131,7 +131,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         make: impl FnMut(GroupId) -> M + 'static,
         splits: NodeSplits,
     ) {
-        self.splits.skipped = splits.skipped;
+        (self.splits.skipped, self.splits.children) = (splits.skipped, splits.children);
         self.background.snapshots.old.group_count = splits.group_count;
         self.copies.make_machine = Some(Box::new(make));
     }

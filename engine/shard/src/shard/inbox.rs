@@ -156,7 +156,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             GROUPS => {
                 self.copies.announcer.forget(connection);
                 self.splits
-                    .receive(shared, node, connection, &head, clock.now());
+                    .receive(shared, node, connection, &head, bulk, clock.now());
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {

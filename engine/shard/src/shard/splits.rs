@@ -9,19 +9,25 @@
 //! Peers report a new group only after it has committed an entry. A replica that is created from such a
 //! report cannot vote, so an earlier report could prevent the group's first election. The exception is
 //! a group in which an operator has accepted a loss of data.
+//!
+//! The leader of a new group also reports its parent, which takes no writes while it lacks that split.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use net::fetch::FetchHead;
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, Transport};
+use raft::effects::Role;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::Membership;
 use raft::ownership::SPLITS_MAX;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::context::{Context, Interfaces};
 use crate::group::manifest::{Manifest, manifest_name};
@@ -42,11 +48,25 @@ const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 /// Builds the replica of a new group from the founding configuration, an empty state machine and the inherited files.
 type Build<M> = fn(&Setup, &Membership, GroupId, M, Option<Manifest>, usize, Time) -> Replica<M>;
 
+/// For each parent group, its newest child that has had a leader.
+type Children = Arc<Mutex<BTreeMap<u64, u64>>>;
+
+/// A core's report to its peers.
+#[derive(Clone, PartialEq, Eq)]
+struct Report {
+    groups: u64,
+    /// The number of groups that have committed an entry.
+    running: u64,
+    /// The parent and the number of each split-off group that the core leads.
+    led: Vec<[U64; 2]>,
+}
+
 /// The knowledge about splits that the cores of a node share. Clones share their content.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct NodeSplits {
     pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
+    pub(super) children: Children,
     pub(super) group_count: Arc<AtomicU64>,
 }
 
@@ -56,15 +76,16 @@ pub(crate) struct Splits<M> {
     /// The new groups whose split entries this node skipped by installing a snapshot. All cores share
     /// the set, and each removes the groups that it runs.
     pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
+    /// All cores share this, because a parent and its child may run on different ones.
+    pub(super) children: Children,
     /// The groups that were added without files since the start, and have received nothing yet.
     empty: BTreeSet<u64>,
     /// One more than the highest group in which the operator has accepted a loss.
     pub(crate) accepted: u64,
     /// The number of groups that are known to have committed an entry, with the time at which that last rose.
     running: (u64, Time),
-    /// The counts of known groups and of running groups that were last sent on each connection to a
-    /// peer.
-    sent: FxHashMap<ConnectionId, (u64, u64)>,
+    /// The report that was last sent on each connection to a peer.
+    sent: FxHashMap<ConnectionId, Report>,
     /// The number of groups that the peer on each connection has reported.
     received: FxHashMap<ConnectionId, u64>,
 }
@@ -74,6 +95,7 @@ impl<M: StateMachine> Splits<M> {
         Self {
             build,
             skipped: Arc::default(),
+            children: Arc::default(),
             empty: BTreeSet::new(),
             accepted: 0,
             running: (0, Time(0)),
@@ -129,6 +151,11 @@ impl<M: StateMachine> Splits<M> {
             is_empty
         });
         self.report(context);
+        for (parent, child) in &*self.children.lock().unwrap_or_else(PoisonError::into_inner) {
+            if let Some(slot) = context.groups.slot_of(*parent) {
+                context.groups[slot].newest_child = Some(*child);
+            }
+        }
         context.groups.replicas.len() > before
     }
 
@@ -155,36 +182,47 @@ impl<M: StateMachine> Splits<M> {
 
     fn report<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
         let replicas = context.groups.replicas.iter().rev();
-        let mut later = replicas
-            .take_while(|one| one.group.0 >= context.cluster.founding_groups)
-            .peekable();
-        let Some(groups) = later.peek().map(|last| last.group.0 + 1) else {
+        let later = replicas.take_while(|one| one.group.0 >= context.cluster.founding_groups);
+        let Some(groups) = later.clone().next().map(|last| last.group.0 + 1) else {
             return;
         };
-        let running = later.find(|one| one.raft.commit() > FIRST_ENTRY.index || one.is_outside());
-        let report = (
+        let mut running =
+            later.filter(|one| one.raft.commit() > FIRST_ENTRY.index || one.is_outside());
+        let led = running
+            .clone()
+            .filter(|one| one.raft.role() == Role::Leader);
+        let led = led.filter_map(|one| Some([one.machine.ownership()?.parent()?, one.group.0]));
+        let report = Report {
             groups,
-            running.map_or(0, |one| one.group.0 + 1).max(self.accepted),
-        );
-        let head = FetchHead {
-            id: 0,
-            group: report.0,
-            number: report.1,
-            offset: 0,
-            bytes: 0,
-            kind: GROUPS,
+            running: (running.next().map_or(0, |one| one.group.0 + 1)).max(self.accepted),
+            led: led.map(|pair| pair.map(U64::new)).collect(),
         };
+        self.note_children(&report.led, groups);
         for connection in context
             .cluster
             .peers
             .iter()
             .filter_map(|peer| peer.connection)
         {
-            let frame = || Outgoing::bare(Kind::FETCH, &head.encode());
             if self.sent.get(&connection) != Some(&report)
-                && context.io.transport.send(connection, frame()).is_ok()
+                && context
+                    .io
+                    .transport
+                    .send(connection, report.frame())
+                    .is_ok()
             {
-                self.sent.insert(connection, report);
+                self.sent.insert(connection, report.clone());
+            }
+        }
+    }
+
+    /// Records pairs of a parent and a child that has a leader, among this many groups.
+    fn note_children(&self, pairs: &[[U64; 2]], groups: u64) {
+        let mut children = self.children.lock().unwrap_or_else(PoisonError::into_inner);
+        for [parent, child] in pairs.iter().map(|pair| pair.map(U64::get)) {
+            if parent < child && child < groups {
+                let newest = children.entry(parent).or_default();
+                *newest = child.max(*newest);
             }
         }
     }
@@ -197,9 +235,12 @@ impl<M: StateMachine> Splits<M> {
         node: NodeId,
         connection: ConnectionId,
         head: &FetchHead,
+        body: &[u8],
         now: Time,
     ) {
         let founding = shared.cluster.founding_groups;
+        let led = <[[U64; 2]]>::ref_from_bytes(body).unwrap_or_default();
+        self.note_children(led, founding + SPLITS_MAX);
         if head.number > self.running.0 && head.number <= founding + SPLITS_MAX {
             self.running = (head.number, now);
         }
@@ -218,6 +259,24 @@ impl<M: StateMachine> Splits<M> {
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.sent.remove(&connection);
         self.received.remove(&connection);
+    }
+}
+
+impl Report {
+    fn frame(&self) -> Outgoing {
+        let head = FetchHead {
+            id: 0,
+            group: self.groups,
+            number: self.running,
+            offset: 0,
+            bytes: 0,
+            kind: GROUPS,
+        };
+        Outgoing {
+            bulk_crc: crc32fast::hash(self.led.as_bytes()),
+            bulk: vec![Bytes::copy_from_slice(self.led.as_bytes())],
+            ..Outgoing::bare(Kind::FETCH, &head.encode())
+        }
     }
 }
 

@@ -184,6 +184,9 @@ fn queue<M: StateMachine>(
     if replica.raft.role() != Role::Leader {
         return Err(Status::NotLeader);
     }
+    if replica.awaits_split(request.head.operation, &request.payload) {
+        return Err(Status::Unavailable);
+    }
     if waiting.requests >= limits::WAITING_REQUESTS_MAX
         || waiting.bytes >= limits::WAITING_BYTES_MAX
     {

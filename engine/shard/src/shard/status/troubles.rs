@@ -34,6 +34,7 @@ const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, mov
     do that with the other nodes, and start this one with --accept-loss";
 const JOIN_AGAIN: &str = "stop this node, move its folder aside, format a new one with --join and --address, and start it with --lost-disk";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
+const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and the format level 6, and all other regions answer";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
     To try out copies, give each of them the addresses of all copies";
@@ -266,6 +267,16 @@ fn of_progress<M: StateMachine>(
             older.node
         );
         return Some(failure(kinds::LOSS_WAITS, text, None, UPGRADE_PEER));
+    }
+    if replica.raft.role() == Role::Leader && replica.lacks_split() {
+        let text =
+            format!("group {group}: writes wait until the group repeats a split that it has lost");
+        return Some(failure(
+            kinds::WRITES_STALL,
+            text,
+            since(stalled_at),
+            REPEAT_SPLIT,
+        ));
     }
     // A full log also stalls writes, but is reported as a separate trouble.
     let has_room = shard.metrics.condition.room == SpaceLeft::Enough;
