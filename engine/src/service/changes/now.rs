@@ -14,6 +14,9 @@ use super::position::{AccountCursor, InGroup};
 use super::{ChangesError, Cursor, Position, Source};
 use crate::client::Client;
 
+/// The period whose changes are read one by one when the end of the stream is sought.
+const FIRST_STEP_NS: u64 = 1_000_000;
+
 impl Position {
     /// Returns the position after everything that has happened so far.
     ///
@@ -52,6 +55,10 @@ fn end_of(
     // this group's stream. The stream may therefore extend to the time of the last split.
     let splits = directory.splits().filter(|split| split.parent == group.0);
     let until = splits.map(|split| split.time).fold(time, u64::max);
+    let time = late_change_within(time, until, |since| {
+        let change = first_change(client, group, since)?;
+        Ok(change.map(|one| one.event.timestamp.get()))
+    })?;
     Ok(InGroup {
         change: last_change(client, group, time, until)?,
         account: account.as_ref().map(AccountCursor::of),
@@ -59,22 +66,46 @@ fn end_of(
     })
 }
 
-/// Reads from the transfer with the timestamp `first`, and returns the cursor before the first transfer after `until`.
+/// Returns the timestamp of one of the last changes in `first..=last`, or else `first`. `next` gives the
+/// timestamp of the first change from a time on. The search goes backwards in growing steps, so that it
+/// seldom needs old history.
+fn late_change_within(
+    mut first: u64,
+    mut last: u64,
+    mut next: impl FnMut(u64) -> Result<Option<u64>, ChangesError>,
+) -> Result<u64, ChangesError> {
+    let mut step = FIRST_STEP_NS;
+    while last.saturating_sub(first) > FIRST_STEP_NS {
+        let since = last - step.min((last - first) / 2);
+        match next(since)?.filter(|time| (since..=last).contains(time)) {
+            Some(time) => first = time,
+            None => (last, step) = (since - 1, step.saturating_mul(4)),
+        }
+    }
+    Ok(first)
+}
+
+fn first_change(
+    client: &mut Client,
+    group: GroupId,
+    since: u64,
+) -> Result<Option<Change>, ChangesError> {
+    let filter = ChangesFilter {
+        timestamp_min: since.into(),
+        limit: 1.into(),
+        ..ChangesFilter::new_zeroed()
+    };
+    Ok(client.records(group, GET_CHANGES, filter.as_bytes())?.pop())
+}
+
+/// Reads from the change with the timestamp `first`, and returns the cursor before the first transfer after `until`.
 fn last_change(
     client: &mut Client,
     group: GroupId,
     first: u64,
     until: u64,
 ) -> Result<Option<Cursor>, ChangesError> {
-    let filter = ChangesFilter {
-        timestamp_min: first.into(),
-        limit: 1.into(),
-        ..ChangesFilter::new_zeroed()
-    };
-    let found = client
-        .records::<Change>(group, GET_CHANGES, filter.as_bytes())?
-        .pop();
-    let mut cursor = found
+    let mut cursor = first_change(client, group, first)?
         .filter(|one| first > 0 && one.event.timestamp == first)
         .map(|one| Cursor::of(&one, &one));
     let is_past = |(change, _): &(Change, Cursor)| {
@@ -92,4 +123,19 @@ fn last_change(
             return Ok(cursor);
         }
     }
+}
+
+#[test]
+fn the_last_change_before_a_split_is_found_without_reading_the_history() {
+    const SECOND: u64 = 1_000_000_000;
+    // The group makes a change in every second of a year, and is split a day later.
+    let (start, end) = (1_700_000_000 * SECOND, 1_731_536_000 * SECOND);
+    let mut asked = Vec::new();
+    let found = late_change_within(0, end + 86_400 * SECOND, |since| {
+        asked.push(since);
+        Ok(Some(since.max(start).next_multiple_of(SECOND)).filter(|time| *time <= end))
+    });
+    assert_eq!(found.ok(), Some(end));
+    assert!(asked.len() < 64 && asked.iter().all(|since| *since > end - 7 * 86_400 * SECOND));
+    assert_eq!(late_change_within(0, end, |_| Ok(None)).ok(), Some(0));
 }
