@@ -172,7 +172,9 @@ impl LedgerClient {
         Self::discovered(discovery.map_err(|error| LedgerClientError::NoNode(error.into_cause()))?)
     }
 
-    /// Creates a client for a known layout. It connects when the first call is made.
+    /// Creates a client for a known layout. It connects when the first call is made. The client does not
+    /// check the layout's number of groups, and a wrong one books transfers in groups where other clients do
+    /// not look for them. [`Self::connect`] learns that number from the nodes.
     ///
     /// # Errors
     /// Returns `Thread` if the worker thread cannot be started.

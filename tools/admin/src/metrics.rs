@@ -44,7 +44,7 @@ const METRICS: &[Metric] = &[
     ("quorate_requests_total", "outcome", "Requests answered, by outcome; other includes redirects", requests),
     ("quorate_requests_waiting", "", "Requests that wait to be appended to the log", |w, s| s.one(w.reading.counters.requests_waiting)),
     // The sample is omitted during startup, when the count rises from 0 to all past transfers.
-    ("quorate_transfers_total", "", "Transfers in the ledger; every node reports the total of the cluster", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
+    ("quorate_transfers_total", "", "Rows in the table of transfers, which also has expiries and spent ids; every node reports the total of the cluster", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
     ("quorate_ledger_ahead_seconds", "", "Time by which the ledger's latest timestamp is ahead of the clocks", |w, s| s.one(seconds(w.reading.counters.ledger_ahead_ns))),
     (HISTOGRAM, "stage,le", "Latency histogram of each stage; server_e2e covers a write in a core, and gateway_* and http_* cover whole requests", stages),
     ("quorate_core_busy_seconds_total", "core", "Time that each core has spent working", |w, s| s.cores(w, |core| core.busy_ns)),

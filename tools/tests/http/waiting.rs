@@ -45,7 +45,7 @@ fn requests_that_wait_for_the_founding_nodes_hold_up_no_plain_transfer() {
         let chain = json!([first, transfer(id + 1, 3, 4, 1, 2)]);
         let ledger = json!({ "name": "Euro", "currency": "EUR", "scale": 2 });
         for (route, body) in [("POST /v1/transfers", chain), ("PUT /v1/ledgers/1", ledger)] {
-            let line = format!("{route}?timeout_ms=100");
+            let line = format!("{route}?timeout_ms=1000");
             assert_eq!(http.request(&line, JSON, &body.to_string()).0, 504);
         }
     }

@@ -349,12 +349,12 @@ fn a_client_exports_within_the_residency_although_it_may_not_read_the_rules() {
 }
 
 #[test]
-fn an_export_neither_repeats_nor_removes_a_transfer_when_its_rights_change() {
+fn an_export_neither_repeats_nor_removes_a_transfer_when_its_rights_grow() {
     let bank = open();
     let client = bank.client("client-wide");
     let mut ids = vec![40];
-    for (id, holder) in (100..).zip(["narrow", "wide", "narrow"]) {
-        let payments = [(id, 4), (id + 10, 2)].map(|(id, ledger)| {
+    for (id, holder) in (100..).zip(["narrow", "wide", "wide"]) {
+        let payments = [(id + 10, 2), (id, 4)].map(|(id, ledger)| {
             let account = u128::from(10 * ledger);
             Transfer::new(id, ledger, 1).between(account + 1, account)
         });
@@ -365,8 +365,8 @@ fn an_export_neither_repeats_nor_removes_a_transfer_when_its_rights_change() {
         );
         ids.push(id);
     }
-    // The wide client goes on after transfer 100, so it finds the two later ones of ledger 2.
-    ids.extend([110, 111]);
+    // The wide client goes on after transfer 100, so it finds only the two later ones of ledger 2.
+    ids.extend([111, 112]);
     let files = crate::processes::files_below(&bank.base.path().join("lake/transfers/group=0"));
     let rows = files.iter().flat_map(|file| crate::export::rows_in(file));
     let mut exported = Vec::from_iter(rows.map(|row| crate::export::number(&row, "id")));

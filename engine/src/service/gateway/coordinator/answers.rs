@@ -29,6 +29,16 @@ const fn is_permanent(status: Status) -> bool {
     )
 }
 
+/// Returns the head of an answer with the plain number of its group, and without the log index of another
+/// region, which does not apply to this cluster.
+fn in_local_terms(head: &ReplyHead, is_remote: bool) -> ReplyHead {
+    ReplyHead {
+        index: if is_remote { 0 } else { head.index },
+        group: Demand::decode(head.group).map_or(head.group, |(_, group)| group),
+        ..*head
+    }
+}
+
 /// Returns whether a group has refused a read because it has another version of the directory. A node
 /// that names no leader merely lacks the group, and the next try goes to another node.
 fn has_other_version(head: &ReplyHead) -> bool {
@@ -80,19 +90,13 @@ impl Coordinator {
         if !is_remote && self.reads.take_answer(head, &body, sub_requests, now) {
             return;
         }
-        // Another region's leader ids and log indexes do not apply to this cluster.
-        let head = &ReplyHead {
-            index: if is_remote { 0 } else { head.index },
-            group: Demand::decode(head.group).map_or(head.group, |(_, group)| group),
-            ..*head
-        };
+        let head = &in_local_terms(head, is_remote);
         match &mut sub_requests.routing.remote {
             _ if !is_remote => sub_requests.routing.note_leader(head),
             Some(remote) if head.status == Status::Ok => remote.record_answer(from),
             _ => {}
         }
-        // Accept a region's answer only for its own groups, because it could guess the ids of other
-        // sub-requests.
+        // A region may answer only for its own groups, because it could guess other sub-requests' ids.
         let sub_request = self.sub_requests.all.get(&head.id);
         let Some(sub_request) = sub_request.filter(|one| address::cluster(one.group) == from)
         else {
