@@ -9,7 +9,7 @@ use net::client::ClientConnection;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
-use crate::processes::{create_accounts, limited, outcome, until};
+use crate::processes::{create_accounts, eventually_within, limited, outcome};
 
 #[test]
 fn the_port_only_reads_and_has_bounds() {
@@ -101,14 +101,15 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
     rustix::pipe::fcntl_setpipe_size(&writer, 4096).expect("a page");
     let node = Node::start_as(quorate(&[]), &cluster, 1, "#more", Some(writer.into()));
     node.shows("/ready", &["200 OK"]);
-    // Each reload writes two log lines.
+    // Each reload writes two log lines, and a busy machine needs minutes for enough reloads.
     node.reload("#more", "awake_us = 1");
-    until("lines are lost", || {
+    eventually_within(Duration::from_secs(600), || {
         for _ in 0..100 {
             kill_process(Pid::from_child(&node.child.0), Signal::HUP).expect("it is ours");
             std::thread::park_timeout(Duration::from_millis(2));
         }
-        node.metric("quorate_lines_dropped_total") > 0.0
+        let has_lost = node.metric("quorate_lines_dropped_total") > 0.0;
+        has_lost.then_some(()).ok_or("no line is lost".to_owned())
     });
     let mut payer = cluster.client(1);
     create_accounts(&mut payer);
