@@ -14,7 +14,7 @@ use raft::membership::Membership;
 use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
-use wal::archive::{Archive, FileKind, Name};
+use wal::archive::{Archive, Name};
 use wal::{Device, Lost, Opening, Options, OwnedRecord, ReadError, Visit, Wal};
 
 use super::OpenError;
@@ -383,11 +383,10 @@ fn snapshots<M: StateMachine>(
     has_read: &mut dyn FnMut(u64),
 ) -> Result<BTreeMap<GroupId, restoring::Restored<M>>, OpenError> {
     let files = later_groups::files_with_offers(archive)?;
-    let last = files
-        .iter()
-        .rfind(|(name, _)| name.kind == FileKind::Manifest);
+    // A split-off group may have chapters and no manifest, if its first fetch was interrupted.
+    let last = files.iter().map(|(name, _)| name.group).max();
     let mut found = BTreeMap::new();
-    for group in later_groups::up_to(setup, last.map_or(0, |(name, _)| name.group)) {
+    for group in later_groups::up_to(setup, last.unwrap_or(0)) {
         let names = files.iter().map(|(name, _)| *name);
         let of_group: Vec<Name> = names.filter(|name| name.group == group.0).collect();
         let make = &mut || machine(group);
