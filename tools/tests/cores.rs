@@ -66,8 +66,8 @@ fn node_with_a_chapter(flags: &str) -> Cluster {
     client
         .request(GroupId(1), operation::CREATE_ACCOUNTS, accounts)
         .expect("two accounts");
-    // The log records a commit with the next write, and a restart writes a chapter anew unless its rows are
-    // known to be committed. So the first request is repeated at the end.
+    // A restarted node keeps a chapter file only if its log shows that the chapter's transfers are committed.
+    // The commit index reaches the disk with the next log entry, so the test repeats one request at the end.
     for first in (1..70_000).step_by(7_000).chain([1]) {
         let body = transfers(first, 7_000).as_bytes().to_vec();
         client

@@ -303,7 +303,8 @@ fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
     }
 }
 
-/// Group 0 goes back to before the split on both nodes, and further on the second, so it halts.
+/// The test replaces group 0's files on both nodes with copies from before the split. The second node's copy
+/// is older than the first node remembers, so the group halts until the loss is accepted.
 #[test]
 fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
     let mut cluster = Cluster::of(2).cores(2).flags("--awake-us=0").started();
@@ -329,7 +330,7 @@ fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
     cluster.start(0, "--accept-loss 0");
     let payment = Transfer::new(1, 7, 1).between(1, 2).with_amount(5);
     let mut client = cluster.client(1);
-    until("the old group refuses the payment for good", || {
+    until("group 0 answers the payment with UnknownGroup", || {
         let outcome = client.request(GroupId(0), CREATE_TRANSFERS, payment.as_bytes().to_vec());
         let refusal = outcome.expect_err("the ledger has moved");
         matches!(refusal, ClientError::Refused(Status::UnknownGroup))

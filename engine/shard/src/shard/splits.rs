@@ -10,7 +10,8 @@
 //! report cannot vote, so an earlier report could prevent the group's first election. The exception is
 //! a group in which an operator has accepted a loss of data.
 //!
-//! The leader of a new group also reports its parent, which takes no writes while it lacks that split.
+//! The leader of a new group also tells its peers which group it was split from. If that parent group has
+//! lost the split's log entry, it refuses writes until it has repeated the split.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;

@@ -14,7 +14,7 @@ use super::position::{AccountCursor, InGroup};
 use super::{ChangesError, Cursor, Position, Source};
 use crate::client::Client;
 
-/// The period whose changes are read one by one when the end of the stream is sought.
+/// The first step of the backward search for the last change. The search ends when its range is this short.
 const FIRST_STEP_NS: u64 = 1_000_000;
 
 impl Position {

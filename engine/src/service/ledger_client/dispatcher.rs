@@ -295,7 +295,7 @@ impl Dispatcher {
         }
     }
 
-    /// Lets another caller's read go first if the next read is that of the caller who has just had a turn.
+    /// Moves another caller's read to the front of the queue, if one caller would otherwise be served twice in a row.
     fn take_turns(&mut self) {
         let is_own = |call: &QueuedCall| call.caller == self.last_caller;
         if self.last_caller.is_some()

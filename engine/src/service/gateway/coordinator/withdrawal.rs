@@ -75,8 +75,8 @@ impl ClientRequest {
         }
     }
 
-    /// Returns the results that withdraw the whole request, if a read that precedes its first write was told with
-    /// this status to wait. A gateway does not do that, because another gateway may have executed the request.
+    /// Returns results that hand the whole request back to the client, if it has written nothing yet and
+    /// `status` means that it must wait. A gateway never does that, because another may have executed the request.
     pub(super) fn withdrawn_whole(&self, status: Status, routing: &Routing) -> Option<Bytes> {
         let waits = match self.phase {
             Phase::Founding => status == Status::Unavailable,
