@@ -377,6 +377,22 @@ fn who_comes_to_the_wrong_place_is_told_which() {
 }
 
 #[test]
+fn a_wrong_number_of_groups_books_nothing_twice() {
+    let bank = Bank::open(Io::Threads, 1, 1, 3);
+    let node = engine::NodeAddress {
+        id: 1,
+        address: bank.addresses()[0],
+    };
+    let mistaken = engine::Layout::new(bank.cluster(), vec![node], 1, 1);
+    let mistaken = LedgerClient::new(mistaken).expect("a thread");
+    let (accounts, payment) = ([account(1, 2), account(2, 2)], [transfer(1, 2, 1, 2)]);
+    assert_eq!(create_accounts(&mistaken, &accounts), [CREATED; 2]);
+    assert_eq!(create(&mistaken, &payment), [CREATED]);
+    let exists = ledger::status::CreateTransferStatus::Exists.number();
+    assert_eq!(create(&bank.connect(), &payment), [exists]);
+}
+
+#[test]
 fn a_ledger_without_sessions_is_named_at_once() {
     let limits = ledger::limits::Limits {
         accounts_max: 100,

@@ -285,10 +285,11 @@ fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
 #[test]
 fn an_impossible_assignment_is_refused_with_its_cause_and_changes_nothing() {
     let mut cluster = founded(4);
-    let before = holders(&change(&cluster, "--copies 2"));
-    let absent = format!("--add 4={}", cluster.address(3));
+    // The client judges a durability by the cluster as it is then, and not as it was at the start.
     let client = LedgerClient::connect_by_name(CLUSTER, &[cluster.address(0).into()], None)
         .expect("a client");
+    let before = holders(&change(&cluster, "--copies 2"));
+    let absent = format!("--add 4={}", cluster.address(3));
     let demands = [
         Durability::Copies(2),
         Durability::Copies(3),

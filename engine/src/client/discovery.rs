@@ -34,6 +34,8 @@ pub struct Discovery {
     reported: Vec<(u32, Place)>,
     /// The number of nodes that have each group, if that is known to be fewer than all.
     pub(crate) copies: Option<u8>,
+    /// True if the number of groups is a caller's claim, which no node has confirmed.
+    pub(crate) is_assumed: bool,
 }
 
 /// The error for a cluster of which no node answers.
@@ -47,7 +49,7 @@ pub struct Undiscovered {
 
 /// A core's description of its cluster.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct ClusterAnswer {
+pub(crate) struct ClusterAnswer {
     nodes: Vec<u32>,
     /// The address of core 0 of each node; missing in answers of older versions.
     #[serde(default)]
@@ -56,7 +58,7 @@ pub(super) struct ClusterAnswer {
     #[serde(default)]
     places: Vec<String>,
     cores: u16,
-    groups_total: u64,
+    pub(crate) groups_total: u64,
     copies: Option<u8>,
 }
 
@@ -124,6 +126,7 @@ impl Discovery {
             given: endpoints.to_vec(),
             reported: best_answer.members(),
             copies: best_answer.copies,
+            is_assumed: false,
         })
     }
 
@@ -137,9 +140,21 @@ impl Discovery {
                 .collect(),
             reported: Vec::new(),
             copies: None,
+            is_assumed: false,
             layout,
             tls,
         }
+    }
+
+    /// Discovers the same cluster as it is now, at all addresses that are known for it.
+    pub(crate) fn again(&self) -> Result<Self, Undiscovered> {
+        let reported = self.reported.iter().map(|(_, endpoint)| endpoint);
+        let endpoints = Vec::from_iter(self.given.iter().chain(reported).cloned());
+        let found = Self::new(self.layout.cluster, &endpoints, self.tls.clone(), TIMEOUT)?;
+        Ok(Self {
+            given: self.given.clone(),
+            ..found
+        })
     }
 
     /// Returns the cluster's layout. A node is missing if no address is known for it.

@@ -38,7 +38,7 @@ const NODES_MAX: usize = 256;
 
 /// The result of querying one address.
 #[derive(Debug)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// A node has answered. The address is that of its core 0.
     Found(NodeAddress, ClusterAnswer),
     Failed(Place, ClientError),
@@ -129,7 +129,7 @@ impl Search {
     }
 
     /// Returns the next reply, or `None` if all addresses have replied or none does within `wait`.
-    pub(super) fn next(&mut self, wait: Duration) -> Option<Reply> {
+    pub(crate) fn next(&mut self, wait: Duration) -> Option<Reply> {
         while !self.waiting.is_empty() {
             let outcomes = self
                 .outcomes

@@ -30,6 +30,7 @@ mod details;
 #[doc(hidden)]
 pub mod dispatcher;
 mod gateways;
+mod layout_check;
 mod sessionless;
 mod signatures;
 mod slot;
@@ -172,14 +173,15 @@ impl LedgerClient {
         Self::discovered(discovery.map_err(|error| LedgerClientError::NoNode(error.into_cause()))?)
     }
 
-    /// Creates a client for a known layout. It connects when the first call is made. The client does not
-    /// check the layout's number of groups, and a wrong one books transfers in groups where other clients do
-    /// not look for them. [`Self::connect`] learns that number from the nodes.
+    /// Creates a client for a known layout. It connects when the first call is made. Calls wait until a
+    /// node has told the cluster's number of groups, which replaces the layout's.
     ///
     /// # Errors
     /// Returns `Thread` if the worker thread cannot be started.
     pub fn new(layout: Layout) -> Result<Self, LedgerClientError> {
-        Self::over(layout, None)
+        let mut discovery = Discovery::known(layout, None);
+        discovery.is_assumed = true;
+        Self::discovered(discovery)
     }
 
     pub(crate) fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::addresses::place::Place;
 use engine::clock::{NodeClock, SystemClock};
 use engine::gateway::route::group_of;
 use engine::ledger_client::choices::DemandError;
@@ -72,6 +71,15 @@ pub(crate) struct Clients {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // No code that may panic runs under these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn find(
+    all: &[(Class, Demand, LedgerClient)],
+    class: Class,
+    demand: Demand,
+) -> Option<LedgerClient> {
+    let found = all.iter().find(|one| (one.0, one.1) == (class, demand));
+    found.map(|(.., client)| client.clone())
 }
 
 pub(crate) fn unavailable(cause: impl ToString) -> Problem {
@@ -152,48 +160,41 @@ impl Clients {
     pub(crate) fn fresh(&self, class: Class, ms: u32) -> Result<LedgerClient, Problem> {
         let step = STALENESS_STEPS.into_iter().rfind(|step| *step <= ms);
         let freshness = step.map_or(Freshness::Quorum, Freshness::WithinMs);
-        let make = || self.plain(class).with_freshness(freshness);
-        (self.cached(class, Demand::Fresh(freshness), make)).map_err(unavailable)
+        let (demand, mut all) = (Demand::Fresh(freshness), lock(&self.demanding));
+        if let Some(client) = find(&all, class, demand) {
+            return Ok(client);
+        }
+        let client = (self.plain(class).with_freshness(freshness)).map_err(unavailable)?;
+        all.push((class, demand, client.clone()));
+        Ok(client)
     }
 
     /// Returns a client whose writes have this durability.
     pub(crate) async fn durable(&self, durability: Durability) -> Result<LedgerClient, Problem> {
         DemandError::check_copies(durability, self.front_ends.copies())
             .map_err(|error| IMPOSSIBLE.because(error.to_string()))?;
-        let from = |base: LedgerClient| {
-            let make = || base.with_durability(durability);
-            self.cached(Class::Write, Demand::Durable(durability), make)
-        };
-        if let Ok(client) = from(self.plain(Class::Write)) {
+        let demand = Demand::Durable(durability);
+        if let Some(client) = find(&lock(&self.demanding), Class::Write, demand) {
             return Ok(client);
         }
-        // Query the current members, because nodes may have joined since this one started.
         let _alone = self.discovery.lock().await;
-        let endpoints =
-            Vec::from_iter((self.layout.nodes.iter()).map(|node| Place::from(node.address)));
-        let (cluster, tls) = (self.layout.cluster, self.tls.clone());
-        let connect =
-            move || LedgerClient::connect_by_name(cluster, &endpoints, tls).map_err(unavailable);
-        from(blocking(connect).await?).map_err(|error| match error {
-            DemandError::Impossible { nodes, .. } => IMPOSSIBLE.because(format!(
-                "the cluster has only the nodes {nodes:?}; choose copies or copy_on among them"
-            )),
-            error => unavailable(error),
-        })
-    }
-
-    fn cached(
-        &self,
-        class: Class,
-        demand: Demand,
-        make: impl FnOnce() -> Result<LedgerClient, DemandError>,
-    ) -> Result<LedgerClient, DemandError> {
-        let mut all = lock(&self.demanding);
-        if let Some((.., client)) = all.iter().find(|one| (one.0, one.1) == (class, demand)) {
-            return Ok(client.clone());
+        if let Some(client) = find(&lock(&self.demanding), Class::Write, demand) {
+            return Ok(client);
         }
-        let client = make()?;
-        all.push((class, demand, client.clone()));
+        let plain = self.plain(Class::Write);
+        let make =
+            move || {
+                plain.with_durability(durability).map_err(|error| {
+                    match error {
+                DemandError::Impossible { nodes, .. } => IMPOSSIBLE.because(format!(
+                    "the cluster has only the nodes {nodes:?}; choose copies or copy_on among them"
+                )),
+                error => unavailable(error),
+            }
+                })
+            };
+        let client = blocking(make).await?;
+        lock(&self.demanding).push((Class::Write, demand, client.clone()));
         Ok(client)
     }
 

@@ -27,9 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 #[non_exhaustive]
 pub enum DemandError {
     /// The cluster has fewer nodes than the requested copies, or lacks the requested node.
-    #[error(
-        "{durability:?} cannot be met: choose among the nodes {nodes:?}, or connect again if more have joined"
-    )]
+    #[error("{durability:?} cannot be met: choose among the nodes {nodes:?}")]
     Impossible {
         /// The requested durability.
         durability: Durability,
@@ -111,7 +109,8 @@ impl LedgerClient {
     /// # Errors
     /// Returns `Gateways` or `Thread`.
     pub fn with_freshness(&self, freshness: Freshness) -> Result<Self, DemandError> {
-        let reader = self.demanding(Demand::Fresh(freshness))?;
+        let discovery = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
+        let reader = demanding(discovery, Demand::Fresh(freshness))?;
         Ok(Self {
             reader,
             ..self.clone()
@@ -122,27 +121,29 @@ impl LedgerClient {
     /// Writes wait while that is impossible, or while the leader runs a version without this
     /// option.
     ///
+    /// It blocks while it queries the cluster for its present nodes. If none answers within ten seconds,
+    /// it judges the durability by the nodes that this client knew when it was created.
+    ///
     /// # Errors
     /// Returns `Impossible`, `FewerCopies`, `Gateways` or `Thread`.
     pub fn with_durability(&self, durability: Durability) -> Result<Self, DemandError> {
-        DemandError::check_copies(durability, self.cluster.as_ref().and_then(|one| one.copies))?;
-        let worker = self.demanding(Demand::Durable(durability))?;
+        let known = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
+        let discovery = known.again().unwrap_or_else(|_| known.clone());
+        DemandError::check_copies(durability, discovery.copies)?;
+        let nodes = Vec::from_iter(discovery.layout.nodes.iter().map(|node| node.id));
+        if !durability.is_met_by(nodes.iter().copied()) {
+            return Err(DemandError::Impossible { durability, nodes });
+        }
         Ok(Self {
-            worker,
+            worker: demanding(&discovery, Demand::Durable(durability))?,
             ..self.clone()
         })
     }
+}
 
-    fn demanding(&self, demand: Demand) -> Result<Arc<Worker>, DemandError> {
-        let discovery = self.cluster.as_deref().ok_or(DemandError::Gateways)?;
-        let nodes: Vec<u32> = discovery.layout.nodes.iter().map(|node| node.id).collect();
-        if let Demand::Durable(durability) = demand
-            && !durability.is_met_by(nodes.iter().copied())
-        {
-            return Err(DemandError::Impossible { durability, nodes });
-        }
-        let route = Route::Demanding(Demands::new(demand, nodes.len(), discovery.layout.groups));
-        let worker = Worker::start(discovery, route);
-        worker.map(Arc::new).map_err(DemandError::Thread)
-    }
+fn demanding(discovery: &Discovery, demand: Demand) -> Result<Arc<Worker>, DemandError> {
+    let layout = &discovery.layout;
+    let route = Route::Demanding(Demands::new(demand, layout.nodes.len(), layout.groups));
+    let worker = Worker::start(discovery, route);
+    worker.map(Arc::new).map_err(DemandError::Thread)
 }

@@ -30,6 +30,7 @@ use crate::service::ledger_client::call::{Charge, QueuedCall};
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, SESSIONS, Way};
 use crate::service::ledger_client::gateways::Gateways;
+use crate::service::ledger_client::layout_check::LayoutCheck;
 use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX};
 
 const WAKER: Token = Token(usize::MAX);
@@ -222,6 +223,7 @@ struct Work {
     /// The search for nodes. It also keeps the certificate watcher alive, so that replaced
     /// certificates are reloaded.
     search: Search,
+    layout_check: Option<LayoutCheck>,
     /// The time at which the worker last looked for abandoned calls and late answers.
     swept_at: Time,
 }
@@ -243,6 +245,7 @@ impl Work {
             upstreams,
             route,
             cluster: layout.cluster.into(),
+            layout_check: (discovery.is_assumed).then(|| LayoutCheck::new(layout.clone())),
             coordinator: Coordinator::of_client(layout, Arc::<Counters>::default()),
             dispatcher,
             poll,
@@ -274,6 +277,9 @@ impl Work {
                 .into_iter()
                 .for_each(|call| self.dispatcher.take(call));
             self.sweep(now);
+            if !self.check_layout(now) {
+                continue;
+            }
             for id in self.upstreams.take_unsent(now) {
                 self.coordinator.unreachable(id, now);
             }
@@ -289,6 +295,24 @@ impl Work {
         }
         self.dispatcher.fail_all(|| LedgerClientError::Closed);
         close(&self.shared);
+    }
+
+    /// Returns whether the number of groups is known, and queries it if calls wait for it.
+    fn check_layout(&mut self, now: Time) -> bool {
+        if let Some(check) = &mut self.layout_check
+            && self.dispatcher.next_due().is_some()
+        {
+            match check.advance(&mut self.search, now) {
+                Ok(None) => {}
+                Ok(Some(layout)) => {
+                    self.coordinator = Coordinator::of_client(layout, Arc::default());
+                    self.coordinator.wall_is(SystemClock.wall());
+                    self.layout_check = None;
+                }
+                Err(refusal) => self.dispatcher.fail_all(|| no_node(refusal)),
+            }
+        }
+        self.layout_check.is_none()
     }
 
     /// Yields the CPU to the callers that have just got their results, for as long as they make new
@@ -375,6 +399,9 @@ impl Work {
         let due = self.dispatcher.next_due();
         if self.dispatcher.is_idle() && due.is_none() {
             return None;
+        }
+        if self.layout_check.is_some() {
+            return Some(LayoutCheck::PAUSE);
         }
         let due = self.coordinator.next_due().into_iter().chain(due).min();
         Some(due.map_or(LOOK, |due| {
