@@ -167,6 +167,18 @@ fn a_late_copy_of_a_change_with_a_version_does_not_undo_an_erasure() {
     assert_eq!(http.request(&format!("DELETE {path}"), JSON, "").0, 200);
     assert_eq!(describe(&mut http), 409);
     assert!(read(&mut http)["description"].is_null());
+
+    // The second erasure finds nothing to erase.
+    let version = read(&mut http)["attachment_version"].take();
+    let late = format!(
+        "PUT {path}?attachment_version={}",
+        version.as_str().expect("a number")
+    );
+    assert_eq!(http.request(&format!("DELETE {path}"), JSON, "").0, 200);
+    assert_eq!(
+        http.request(&late, JSON, r#"{"description":"Alice"}"#).0,
+        409
+    );
 }
 
 #[test]

@@ -78,7 +78,8 @@ impl Books {
 
     fn replace(&mut self, digest: &mut Digest, owner: &Transfer, own: &[Transfer], at: u64) -> S {
         let (id, ledger) = (owner.id.get(), owner.ledger.get());
-        let entry = self.account_details.of(id);
+        let mut entry = self.account_details.of(id);
+        let (version, demanded) = (entry.changed_at.get().max(1), owner.user_data_64.get());
         let is_lost =
             entry.position != 0 && self.transfers.is_lost(entry.position.get() as usize - 1);
         if !self.rules.allows(Right::Open, ledger) {
@@ -91,8 +92,13 @@ impl Books {
         {
             S::AccountNotFound
         } else if !is_lost && self.account_details.has(id, &pieces::decode(own).1) {
+            // The version advances even so, or a delayed change that demands it could still undo this one.
+            if demanded == version {
+                entry.changed_at.set(at);
+                self.account_details.put(entry);
+            }
             S::Exists
-        } else if ![0, entry.changed_at.get().max(1)].contains(&owner.user_data_64.get()) {
+        } else if ![0, version].contains(&demanded) {
             S::ExistsWithDifferentAttachment
         } else {
             self.attach_to_account(digest, id, own, at);
