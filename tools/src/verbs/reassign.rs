@@ -245,6 +245,29 @@ pub(super) fn settlement_ledgers(
     Ok(ledgers)
 }
 
+/// Describes a group that has no leader, or whose members are being changed.
+fn open_change(survey: &Survey<'_>) -> Option<String> {
+    let target = survey.target();
+    let first = survey.open(&target).into_iter().next();
+    first
+        .filter(|_| target.number > 0)
+        .map(|one| one.to_string())
+}
+
+/// Surveys the cluster, after a short wait for the elections that follow a restart.
+fn settled_survey(nodes: &Nodes, timeout: Duration) -> Result<Survey<'_>, Failure> {
+    const ELECTION: Duration = Duration::from_secs(5);
+    let began = SystemClock.now();
+    loop {
+        let survey = Survey::take(nodes)?;
+        let waited = Duration::from_nanos(SystemClock.now().since(began));
+        if open_change(&survey).is_none() || waited >= timeout.min(ELECTION) {
+            return Ok(survey);
+        }
+        polling::pause(PAUSE);
+    }
+}
+
 /// Returns the next version of the directory, or the reason why it cannot be proposed.
 fn next_version(
     nodes: &Nodes,
@@ -255,7 +278,7 @@ fn next_version(
     timeout: Duration,
 ) -> Result<Directory, Failure> {
     let refused = |cause: String| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
-    if let (1.., [open, ..]) = (survey.target().number, &survey.open(&survey.target())[..]) {
+    if let Some(open) = open_change(survey) {
         return Err(refused(format!(
             "a change of the members is under way, or a group has no leader ({open}); wait for it, or run its command again if that was interrupted"
         )));
@@ -284,7 +307,7 @@ pub(super) fn reassign(
     to: Option<u64>,
     timeout: Duration,
 ) -> Result<Listing, Failure> {
-    let survey = Survey::take(nodes)?;
+    let survey = settled_survey(nodes, timeout)?;
     check_cluster(&survey)?;
     let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
     let (mut client, began, mut accepted) = (nodes.client(timeout)?, SystemClock.now(), None);
