@@ -363,9 +363,11 @@ fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
             unanswered(error, arguments.nodes.addresses_text())
         }
         ExportError::Source(_) => {
-            let cause = "the folder has transfers that the ledger lacks";
+            let cause =
+                "the folder has transfers that the ledger lacks, or that this client may not read";
             Failure::new(&disk::READER_AHEAD, cause, location(&arguments.out)).with_fix(vec![
                 "if the ledger was restored, or the folder is another cluster's: export into an empty folder".to_owned(),
+                "if the rules have narrowed this client's rights: give it the former rights, or export into an empty folder".to_owned(),
                 "if the folder was exported from the nodes a moment ago: wait for the backup to catch up".to_owned(),
             ])
         }
