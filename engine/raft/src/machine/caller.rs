@@ -76,7 +76,7 @@ impl Caller {
         while at < name.len() && name[at] != b'/' {
             at += 1;
         }
-        if at < name.len() || matches!(name, b"local" | b"resolver" | b"peering") {
+        if at < name.len() || matches!(self, Self::LOCAL | Self::RESOLVER | Self::PEERING) {
             return self;
         }
         // A name that does not fit is in no certificate. It is dropped, which leaves a client without rights.
