@@ -24,7 +24,7 @@ pub(crate) struct Office {
 
 impl Office {
     /// Creates the approvers' keys in the folder of a cluster.
-    fn of(cluster: &Cluster) -> Self {
+    pub(crate) fn of(cluster: &Cluster) -> Self {
         let flags = format!("--addresses {}", cluster.at());
         Self::open(cluster.local().with(&flags), cluster.target.cluster)
     }

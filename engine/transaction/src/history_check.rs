@@ -9,6 +9,9 @@
 //! restore loses the end of the partner's log. Each round therefore queries the partner again for the
 //! *witness*, the confirmed payment that the partner posted last by its own timestamps. While the
 //! witness keeps its timestamp there, the partner still has all confirmed payments.
+//!
+//! A partner that has accepted the loss of old rows no longer knows the payments of that time, although
+//! its balances include them. Those payments are not checked.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +22,17 @@ use zerocopy::IntoBytes;
 
 use crate::regions::Regions;
 use crate::{Ask, address};
+
+/// The time by which a group may post a payment later than its partner, judged by their two clocks.
+const POST_DELAY_NS: u64 = 10_000_000_000;
+
+/// Returns whether the partner's record of a payment may be among the rows whose loss it has accepted.
+fn may_be_lost_row(payment: &PartnerPayment, answer: &Answer) -> bool {
+    let last_loss = answer.first_group.get();
+    answer.state.get() == State::Unknown as u32
+        && last_loss != 0
+        && payment.timestamp.get() <= last_loss.saturating_add(POST_DELAY_NS)
+}
 
 /// The check that remote groups (partners) still have one group's payments. Like the rest of the
 /// crate it does no I/O.
@@ -107,7 +121,10 @@ impl HistoryCheck {
         let went_back = inquiry.confirmed.is_some_and(|confirmed| {
             !is(&answers[0], State::Posted) || answers[0].timestamp.get() != confirmed.posted_at
         });
-        let all = || inquiry.payments.iter().zip(answers.iter());
+        let all = || {
+            let all = inquiry.payments.iter().zip(answers.iter());
+            all.filter(|(payment, answer)| !may_be_lost_row(payment, answer))
+        };
         // Only posted payments count as confirmed. A partner that was restored to the reserved state
         // may still void the payment.
         let posted = || all().take_while(|(_, answer)| is(answer, State::Posted));
@@ -144,24 +161,60 @@ mod tests {
     /// each payment's state and timestamp at the partner. Returns the payments that the round checked,
     /// and the one that it found missing.
     fn round(check: &mut HistoryCheck, there: [(State, u64); 3]) -> (Vec<u64>, Option<u64>) {
+        round_after_loss(check, there, 0)
+    }
+
+    /// Acts as `round`, with a partner that has accepted the loss of its rows until `last_loss`. The
+    /// payments are a minute apart.
+    fn round_after_loss(
+        check: &mut HistoryCheck,
+        there: [(State, u64); 3],
+        last_loss: u64,
+    ) -> (Vec<u64>, Option<u64>) {
+        const MINUTE: u64 = 60_000_000_000;
         let map = "[[region]]\nname = 'us'\ncluster = 2\nledgers = ['1..9']\npeering = ['us:1']";
         let map = Regions::parse(map.as_bytes()).expect("a valid map");
         let payments = [1, 2, 3].map(|at: u64| {
             let mut payment = PartnerPayment::default();
-            (payment.partner, payment.timestamp) = (address::of(2, 0).into(), at.into());
+            (payment.partner, payment.timestamp) = (address::of(2, 0).into(), (at * MINUTE).into());
             payment
         });
         let inquiry = check.inquiries(&payments, &map).remove(0);
-        let queried = Vec::from_iter(inquiry.payments.iter().map(|one| one.timestamp.get()));
+        let queried = Vec::from_iter(
+            inquiry
+                .payments
+                .iter()
+                .map(|one| one.timestamp.get() / MINUTE),
+        );
         let answers = queried.iter().map(|at| Answer {
             state: (there[*at as usize - 1].0 as u32).into(),
             timestamp: there[*at as usize - 1].1.into(),
+            first_group: (last_loss * MINUTE).into(),
             ..Answer::default()
         });
         let flag_request = check.answered(&inquiry, Vec::from_iter(answers).as_bytes());
         let missing = flag_request
             .map(|flag_request| PartnerPayment::read_from_bytes(&flag_request.body).expect("one"));
-        (queried, missing.map(|payment| payment.timestamp.get()))
+        (
+            queried,
+            missing.map(|payment| payment.timestamp.get() / MINUTE),
+        )
+    }
+
+    #[test]
+    fn only_the_payments_after_an_accepted_loss_can_be_missing() {
+        let mut check = HistoryCheck::new(1, 0);
+        let mut there = [
+            (State::Unknown, 0),
+            (State::Unknown, 0),
+            (State::Posted, 30),
+        ];
+        assert_eq!(
+            round_after_loss(&mut check, there, 2),
+            (vec![1, 2, 3], None)
+        );
+        there[2].0 = State::Unknown;
+        assert_eq!(round_after_loss(&mut check, there, 2), (vec![3], Some(3)));
     }
 
     #[test]

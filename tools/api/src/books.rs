@@ -19,6 +19,7 @@ use engine::{
 };
 use ledger::detail_lookup::DetailKey;
 use ledger::filter::AccountFilter;
+use ledger::limits::TIMESTAMP_MAX;
 use ledger::period::{BalanceAt, Moment};
 use ledger::pieces::Subject;
 use tables::attachment::Attachment;
@@ -79,6 +80,13 @@ pub async fn attachment_of(
 /// Returns the time at which an account's attachment last changed, or 1 if it never has. A replacement can demand it.
 pub(crate) fn attachment_version(stored: &StoredDetails) -> u64 {
     stored.timestamp.max(1)
+}
+
+/// Returns the time of the last row whose loss was accepted in the group of this ledger, if there is one.
+pub(crate) async fn last_loss(client: &LedgerClient, ledger: u32) -> Result<Option<u64>> {
+    let key = DetailKey::new(Subject::LastLoss, 0, ledger);
+    let found = client.details([key], |found| Some(found.timestamp));
+    Ok(found.await?.remove(0))
 }
 
 /// Returns all definitions of ledgers that the client may see, in the order of their numbers.
@@ -235,6 +243,8 @@ pub struct History {
     until: u64,
     /// The most nanoseconds by which a transfer's value date lies before its booking, and after it.
     spread: [u64; 2],
+    /// The time of the last row that the account's group has lost.
+    last_loss: Option<u64>,
 }
 
 impl History {
@@ -246,12 +256,13 @@ impl History {
     ) -> Result<Self> {
         let client = client.clone().reading_group_of(account.ledger.get());
         let mut history = Self {
+            last_loss: last_loss(&client, account.ledger.get()).await?,
             client,
             account: *account,
             until: 0,
             spread: [0; 2],
         };
-        history.until = history.booked_at(0).await?.changed.get();
+        history.until = history.booked_at(0).await?.1;
         // The spread is read second, so that it covers every transfer up to the end.
         let key = by_value_date
             .then(|| DetailKey::new(Subject::Account, account.id.get(), account.ledger.get()));
@@ -268,31 +279,52 @@ impl History {
     /// Returns whether the account still has the change up to which a statement reaches. A restore may have removed it.
     pub(crate) async fn continues(&self, cursor: &StatementCursor) -> Result<bool> {
         Ok(cursor.until == self.until
-            || cursor.until < self.until
-                && self.booked_at(cursor.until).await?.changed == cursor.until)
+            || cursor.until < self.until && self.booked_at(cursor.until).await?.1 == cursor.until)
     }
 
-    async fn booked_at(&self, time: u64) -> Result<BalanceAt> {
+    /// Returns the posted sums at a time, or now if it is 0, and the time of the account's last change until then.
+    ///
+    /// The row of that change may be lost. The sums then follow from the account's first transfer after the loss, and
+    /// the end of the loss stands for the time of the change.
+    async fn booked_at(&self, time: u64) -> Result<(Posted, u64)> {
+        let end = if time == 0 { u64::MAX } else { time };
+        let Some(last_loss) = self.last_loss.filter(|loss| *loss <= end) else {
+            return self.stored_sums(time).await;
+        };
+        let mut later = last_loss + 1..=TIMESTAMP_MAX;
+        match self.transfers(&mut later, 1).await?.pop() {
+            None => Ok((Posted::of(&self.account), last_loss)),
+            Some(first) if first.timestamp > end => {
+                let (mut posted, _) = self.stored_sums(first.timestamp.get()).await?;
+                posted.count(&self.account, &first, u128::wrapping_sub);
+                Ok((posted, last_loss))
+            }
+            Some(_) => self.stored_sums(time).await,
+        }
+    }
+
+    /// Acts as [`Self::booked_at`], but needs the row of the last change.
+    async fn stored_sums(&self, time: u64) -> Result<(Posted, u64)> {
         let moment = Moment {
             account_id: self.account.id,
             timestamp: time.into(),
             reserved: 0.into(),
         };
-        Ok(self
-            .client
-            .balances_at(&[moment])?
-            .await?
-            .pop()
-            .unwrap_or_else(BalanceAt::new_zeroed))
+        let found = self.client.balances_at(&[moment])?.await?.pop();
+        let found = found.unwrap_or_else(BalanceAt::new_zeroed);
+        let posted = Posted {
+            debits: found.debits_posted.get(),
+            credits: found.credits_posted.get(),
+        };
+        Ok((posted, found.changed.get()))
     }
 
-    /// Reads the next transfers that were booked in this period, each with its effective time. That is its value date
-    /// if it has one and the history is ordered by value date, and otherwise its booking time.
-    async fn read(
+    /// Reads the next transfers that were booked in this period, and shortens the period to the remaining ones.
+    async fn transfers(
         &self,
         period: &mut RangeInclusive<u64>,
         limit: usize,
-    ) -> Result<Vec<(u64, Transfer)>> {
+    ) -> Result<Vec<Transfer>> {
         let mut filter = AccountFilter {
             account_id: self.account.id,
             limit: (limit as u32).into(),
@@ -308,6 +340,17 @@ impl History {
             .get(limit - 1)
             .map_or(*period.end(), |last| last.timestamp.get())
             + 1..=*period.end();
+        Ok(page)
+    }
+
+    /// Reads the next transfers that were booked in this period, each with its effective time. That is its value date
+    /// if it has one and the history is ordered by value date, and otherwise its booking time.
+    async fn read(
+        &self,
+        period: &mut RangeInclusive<u64>,
+        limit: usize,
+    ) -> Result<Vec<(u64, Transfer)>> {
+        let page = self.transfers(period, limit).await?;
         let dated = if self.spread == [0; 2] {
             &[][..]
         } else {
@@ -350,11 +393,7 @@ impl History {
         if time == 0 {
             return Ok(cursor);
         }
-        let booked = self.booked_at(time.min(self.until)).await?;
-        cursor.posted = Posted {
-            debits: booked.debits_posted.get(),
-            credits: booked.credits_posted.get(),
-        };
+        (cursor.posted, _) = self.booked_at(time.min(self.until)).await?;
         let mut period = self.booked_around(time.saturating_add(1), time, self.until);
         while !period.is_empty() {
             for (counts_at, transfer) in self.read(&mut period, PAGE).await? {

@@ -1,5 +1,7 @@
 //! Reads the versions of the rules and the audit trail that a cluster has stored.
 
+use std::collections::BTreeSet;
+
 use engine::changes::Source;
 use engine::{ClientError, GroupId};
 use ledger::directory::Directory;
@@ -86,16 +88,6 @@ pub fn newest(source: &mut impl Source) -> Result<(RulesState, Option<Accepted>)
     Ok((state, version(source, 0, state.newest.get())?.1))
 }
 
-/// Returns the region's version in force, if it has one.
-///
-/// # Errors
-/// Fails if group 0 does not answer.
-#[doc(hidden)]
-pub fn in_force(source: &mut impl Source) -> Result<Option<Accepted>, ReadError> {
-    let (state, _) = version(source, 0, 0)?;
-    Ok(version(source, 0, state.in_force.get())?.1)
-}
-
 /// Returns what the region's rules demand of a copy of its data.
 ///
 /// # Errors
@@ -106,22 +98,51 @@ pub fn copy_demands(source: &mut impl Source) -> Result<CopyDemands, ReadError> 
     CopyDemands::decode(&reply).ok_or(ReadError::Malformed(0))
 }
 
-/// Returns the policy in force and then the one not yet in force, each only if group 0 has one.
+/// The rules that group 0 has in memory.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Active {
+    /// The numbers of the versions, and the hash of the newest.
+    pub state: RulesState,
+    /// The policy in force and then the one not yet in force, each only if there is one.
+    pub policies: Vec<Policy>,
+}
+
+impl Active {
+    /// Returns the policy in force.
+    #[must_use]
+    pub fn in_force(&self) -> Option<&Policy> {
+        self.policies.first().filter(|_| self.state.in_force > 0)
+    }
+}
+
+/// Returns the region's active rules. This needs no old history, so it works while the object store is away.
 ///
 /// # Errors
-/// Fails if the group does not answer.
+/// Fails if group 0 does not answer.
 #[doc(hidden)]
-pub fn current(source: &mut impl Source) -> Result<Vec<Policy>, ReadError> {
-    let ((state, _), mut policies) = (version(source, 0, 0)?, Vec::new());
-    let numbers = std::collections::BTreeSet::from([state.in_force.get(), state.newest.get()]);
-    for number in numbers.into_iter().filter(|number| *number > 0) {
-        policies.extend(
-            version(source, 0, number)?
-                .1
-                .map(|one| one.version.policy().clone()),
-        );
+pub fn active(source: &mut impl Source) -> Result<Active, ReadError> {
+    let body = RulesState::ACTIVE_POLICIES.to_le_bytes();
+    let reply = source.query(GroupId(0), GET_RULES, &body)?;
+    let (state, mut rest) =
+        RulesState::read_from_prefix(&reply).map_err(|_| ReadError::Malformed(0))?;
+    let mut policies = Vec::new();
+    while let Some((length, after)) = rest.split_first_chunk() {
+        let encoded;
+        (encoded, rest) = (after.split_at_checked(u32::from_le_bytes(*length) as usize))
+            .ok_or(ReadError::Malformed(0))?;
+        policies.push(Policy::decode(encoded).ok_or(ReadError::Malformed(0))?);
     }
-    Ok(policies)
+    if policies.is_empty() {
+        // A node of an earlier release gives a policy only with the record of its version.
+        let numbers = BTreeSet::from([state.in_force.get(), state.newest.get()]);
+        for number in numbers.into_iter().filter(|number| *number > 0) {
+            let (_, accepted) = version(source, 0, number)?;
+            policies.extend(accepted.map(|one| one.version.policy().clone()));
+        }
+    }
+    Ok(Active { state, policies })
 }
 
 /// A record of the audit trail that has been verified.

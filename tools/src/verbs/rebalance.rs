@@ -130,7 +130,7 @@ fn staying_ledgers(
 ) -> Result<BTreeSet<u32>, Failure> {
     let timeout = Duration::from_secs(30);
     let policies = rules_if_readable(
-        rulebook::stored::current(&mut nodes.client(timeout)?),
+        rulebook::stored::active(&mut nodes.client(timeout)?).map(|active| active.policies),
         nodes,
     )?;
     let shares_total = |ledger: &u32| {

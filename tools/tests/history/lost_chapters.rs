@@ -14,6 +14,7 @@ use crate::http::client::{Http, JSON};
 use crate::http::{flagged, transfer};
 use crate::ports::free_address;
 use crate::processes::{create_accounts, create_transfers, files_below, transfers, until};
+use crate::rules::Office;
 
 /// The chapter that is lost, and a transfer in it.
 const CHAPTER: u64 = 2;
@@ -182,4 +183,44 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
         http.get("/v1/accounts/1?details=true")["description"],
         "Till"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
+    let mut office = None;
+    let mut cluster = with_evicted_history(|cluster| {
+        let mut http = Http::of(cluster, 0);
+        let mut accounts = [3, 4].map(|id| json!({ "id": id, "ledger": 2, "code": id }));
+        accounts[0]["flags"] = json!(["debits_must_not_exceed_credits"]);
+        assert_eq!(http.write("/v1/accounts", &json!(accounts)), ["created"; 2]);
+        let limit = json!([{ "id": 1_u64 << 40, "account_id": 3, "ledger": 2, "amount": 20 }]);
+        assert_eq!(http.write("/v1/credit-limits", &limit), ["created"]);
+        assert_eq!(http.pay(&[transfer(1 << 41, 3, 4, 7, 2)]), ["created"]);
+        office.insert(Office::of(cluster)).put(1, "");
+    });
+    lose_chapter(&cluster, 0);
+    delete_the_first_segment(&cluster);
+    cluster
+        .start(0, "")
+        .says("chapter 0 of group 0 was not rebuilt");
+    let office = office.expect("it was opened");
+    office.put(2, "");
+    (cluster.remote()).ends("backup accept-loss --rows 65536", 0, &["given up"]);
+
+    let mut http = Http::of(&cluster, 0);
+    assert_eq!(http.get("/v1/accounts/3/available")["available"], "13");
+    assert_eq!(http.get("/v1/ledgers/2/trial-balance")["debit"], "7");
+    let now = http.get("/v1/transfers?reversed=true&limit=1")[0]["timestamp"].take();
+    let path = format!(
+        "/v1/accounts/4/statement?timestamp_min={}",
+        now.as_str().expect("a number")
+    );
+    let balances = |http: &mut Http| {
+        let page = http.get(&path);
+        ["opening_balance", "closing_balance"].map(|name| page[name].clone())
+    };
+    assert_eq!(balances(&mut http), ["7", "7"]);
+    assert_eq!(http.pay(&[transfer(1 << 42, 3, 4, 5, 2)]), ["created"]);
+    assert_eq!(balances(&mut http), ["7", "12"]);
 }

@@ -126,6 +126,10 @@ impl Transacting<'_> {
         let Some(record) = self.books.record_of(number) else {
             return match action {
                 0 | WITHDRAW => self.forbid(request),
+                TELL => Answer {
+                    first_group: (self.books.transfers.last_loss().unwrap_or(0)).into(),
+                    ..Answer::new(State::Unknown, self.at.first)
+                },
                 _ => Answer::new(State::Unknown, self.at.first),
             };
         };

@@ -3,7 +3,7 @@
 use zerocopy::IntoBytes;
 
 use crate::query::{ROW, cursor, known};
-use crate::records::credit_limit::CreditLimitFilter;
+use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
 use crate::records::limits::{LIMIT_VISITS_MAX, RESULTS_MAX};
 use crate::records::row::TransferRow;
 use crate::tables::books::Books;
@@ -12,11 +12,20 @@ use crate::tables::limit_table::NO_CHANGE;
 
 /// Begins `get_credit_limits`, which returns the newest change first.
 pub(crate) fn of_account(books: &Books, filter: &CreditLimitFilter) -> Box<dyn Cursor> {
+    let account = (books.accounts.find(filter.account_id.get())).map(|row| books.accounts.row(row));
+    let limit = account.and_then(|account| books.credit_limits.of(account));
+    if let Some(account) = account.filter(|_| filter.reserved == CreditLimitFilter::ONLY_AMOUNT) {
+        let in_force = CreditLimit {
+            account_id: filter.account_id,
+            amount: limit.map_or(0, |limit| limit.amount).into(),
+            ledger: account.ledger.into(),
+            ..CreditLimit::default()
+        };
+        return known(in_force.as_bytes().to_vec());
+    }
     let Some(period) = filter.period() else {
         return known(Vec::new());
     };
-    let row = books.accounts.find(filter.account_id.get());
-    let limit = row.and_then(|row| books.credit_limits.of(books.accounts.row(row)));
     let mut next = limit
         .map(|limit| TransferRow(limit.change))
         .filter(|row| row.0 != NO_CHANGE);

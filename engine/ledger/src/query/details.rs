@@ -128,11 +128,7 @@ impl Found {
                 Vec::new()
             }
             Subject::LastLoss => {
-                let losses = books.transfers.rows().old().losses.all();
-                found
-                    .part
-                    .timestamp
-                    .set(losses.map(|lost| lost.timestamp_last.get()).max()?);
+                found.part.timestamp.set(books.transfers.last_loss()?);
                 Vec::new()
             }
             Subject::Readable => permit

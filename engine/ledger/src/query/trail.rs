@@ -4,8 +4,10 @@
 use rules::trail::{Event, Head, Record};
 use zerocopy::IntoBytes;
 
-use crate::query::{ROW, SEARCH, cursor};
-use crate::records::regime::{KEYED_SUBJECTS, TRAIL_PAGE_BYTES, TrailFilter, refusal_key};
+use crate::query::{ROW, SEARCH, cursor, known};
+use crate::records::regime::{
+    KEYED_SUBJECTS, RulesState, TRAIL_PAGE_BYTES, TrailFilter, refusal_key,
+};
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
@@ -72,6 +74,14 @@ pub(crate) fn records(books: &Books, filter: &TrailFilter) -> Box<dyn Cursor> {
 /// Begins `get_rules`, which returns the state of the group's rules, and then the audit record of the
 /// oldest version whose number is at least `number`.
 pub(crate) fn version(books: &Books, number: u64) -> Box<dyn Cursor> {
+    if number == RulesState::ACTIVE_POLICIES {
+        let mut reply = books.rules.state().as_bytes().to_vec();
+        for policy in books.rules.editions().map(|one| one.policy().encode()) {
+            reply.extend((policy.len() as u32).to_le_bytes());
+            reply.extend(policy);
+        }
+        return known(reply);
+    }
     let mut state = Some(books.rules.state());
     let is_known = (1..=books.rules.state().newest.get()).contains(&number);
     let mut next = if is_known {

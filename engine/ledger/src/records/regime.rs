@@ -39,6 +39,14 @@ pub struct RulesState {
     pub trail_hash: Hash,
 }
 
+impl RulesState {
+    /// The body of `get_rules` that requests the policy in force and then the waiting one, each after its
+    /// length in four bytes. They are in memory, whereas the records of their versions may be in old history.
+    /// A node of an earlier release returns only the state.
+    #[doc(hidden)]
+    pub const ACTIVE_POLICIES: u64 = 1 << 63;
+}
+
 /// The body of `get_trail`, which returns records from the newest to the oldest.
 #[derive(
     Clone,

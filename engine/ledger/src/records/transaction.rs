@@ -385,7 +385,8 @@ pub struct Answer {
     pub timestamp: U64,
     /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
     /// `Posted` or `Void`, the fingerprint that the other groups need; see [`Resolve::reserved`].
-    /// Otherwise it is zero.
+    /// If the answer to a [`TELL`] is `Unknown`, the time of the last row whose loss the group has
+    /// accepted. Otherwise it is zero.
     pub first_group: U64,
 }
 

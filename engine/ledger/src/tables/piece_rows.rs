@@ -36,6 +36,12 @@ impl TransferTable {
         self.rows().old().end_of_loss(row).is_some()
     }
 
+    /// Returns the time of the last row whose loss an operator has accepted.
+    pub(crate) fn last_loss(&self) -> Option<u64> {
+        let losses = self.rows().old().losses.all();
+        losses.map(|lost| lost.timestamp_last.get()).max()
+    }
+
     /// Returns the terms and the attachment in the pieces that begin at this row.
     pub(crate) fn pieces_at(&self, first: usize) -> (Terms, Vec<u8>) {
         let (old, mut has_ended) = (self.rows().old(), false);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::{AccountFlags, Transfer};
+use engine::{Account, AccountFlags, Transfer};
 use ledger::credit_limit::CreditLimitFilter;
 use ledger::detail_lookup::DetailKey;
 use ledger::filter::QueryFilter;
@@ -113,19 +113,26 @@ impl Exchange {
         Ok(page)
     }
 
+    async fn credit_limit_of(&self, account: &Account) -> Result<u128, Problem> {
+        let client = self.reader.clone().reading_group_of(account.ledger.get());
+        // A node of an earlier release answers only the second filter.
+        for reserved in [CreditLimitFilter::ONLY_AMOUNT, 0] {
+            let filter = CreditLimitFilter {
+                account_id: account.id,
+                timestamp_max: 0.into(),
+                limit: 1.into(),
+                reserved: reserved.into(),
+            };
+            if let Some(in_force) = client.credit_limits(&filter)?.await?.first() {
+                return Ok(in_force.amount.get());
+            }
+        }
+        Ok(0)
+    }
+
     pub(super) async fn available(&self) -> Result<Value, Problem> {
         let account = self.account().await?;
-        let filter = CreditLimitFilter {
-            account_id: account.id,
-            limit: 1.into(),
-            ..CreditLimitFilter::new_zeroed()
-        };
-        let limit = self
-            .reader
-            .credit_limits(&filter)?
-            .await?
-            .first()
-            .map_or(0, |newest| newest.amount.get());
+        let limit = self.credit_limit_of(&account).await?;
         let (received, spent) = match account
             .flags()
             .has(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS)
@@ -176,12 +183,17 @@ impl Exchange {
             flags: QueryFilter::REVERSED.into(),
             ..QueryFilter::new_zeroed()
         };
+        // The search for the last transfer stops where rows are lost.
+        let is_reached = |loss: &u64| options.timestamp_max == 0 || options.timestamp_max > *loss;
+        let last_loss = books::last_loss(&client, options.ledger.get()).await?;
+        let last_loss = last_loss.filter(is_reached).unwrap_or(0);
+        filter.timestamp_min.set(last_loss + 1);
         // All balances are read as of one transfer, so they add up even while payments go on.
         let time = client
             .query_transfers(&filter)?
             .await?
             .first()
-            .map_or(0, |one| one.timestamp.get());
+            .map_or(last_loss, |one| one.timestamp.get());
         (
             filter.limit,
             filter.flags,

@@ -163,7 +163,7 @@ impl Exchange {
         };
         let mut last_loss = None;
         for ledger in note.local_ledgers() {
-            last_loss = last_loss.max(time_of(DetailKey::new(Subject::LastLoss, 0, ledger)).await?);
+            last_loss = last_loss.max(crate::books::last_loss(&self.reader, ledger).await?);
         }
         let Some(last_loss) = last_loss else {
             return Ok(false);

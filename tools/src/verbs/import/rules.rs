@@ -29,9 +29,9 @@ pub(super) struct RulesTrial {
 impl RulesTrial {
     pub(super) fn begin(arguments: &Arguments, known: u64) -> Result<Self, Failure> {
         let mut client = arguments.nodes.client(arguments.timeout)?;
-        let in_force = rules_if_readable(stored::in_force(&mut client), &arguments.nodes)?;
+        let active = rules_if_readable(stored::active(&mut client), &arguments.nodes)?;
         Ok(Self {
-            trying: in_force.map(|one| Trying::new(one.version.policy())),
+            trying: active.in_force().map(Trying::new),
             known,
             refused: None,
         })

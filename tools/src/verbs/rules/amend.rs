@@ -300,7 +300,8 @@ pub(super) fn count(arguments: &CountArguments, output: Output) -> Result<Answer
         )
     };
     let (mut client, _) = arguments.connection.open()?;
-    let policies = rules_if_readable(stored::current(&mut client), &arguments.connection.nodes)?;
+    let policies =
+        rules_if_readable(stored::active(&mut client), &arguments.connection.nodes)?.policies;
     check_counts(arguments.name.as_str(), &policies, &rows.all)?;
     let amendments = Vec::from_iter(rows.all.iter().map(one));
     send(

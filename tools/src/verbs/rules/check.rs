@@ -60,15 +60,21 @@ pub(super) struct Review {
 /// The versions that a file is compared with.
 #[derive(Clone, Copy)]
 struct Known<'a> {
-    newest: Option<&'a Version>,
+    /// The policy of the newest version, and the hash of that version.
+    newest: Option<(&'a Policy, [u8; 32])>,
+    /// The newest version with its signatures. It is needed only if the file is that version.
+    accepted: Option<&'a Version>,
     /// The policy in force. It differs from the newest one until that takes effect.
     in_force: Option<&'a Policy>,
 }
 
 impl<'a> Known<'a> {
     fn only(newest: Option<&'a Version>) -> Self {
-        let in_force = newest.map(Version::policy);
-        Self { newest, in_force }
+        Self {
+            newest: newest.map(|one| (one.policy(), one.hash())),
+            accepted: newest,
+            in_force: newest.map(Version::policy),
+        }
     }
 }
 
@@ -124,11 +130,15 @@ pub(super) fn review_in(
             .newest(),
     )
     .map_err(|error| mistake(path, error))?;
-    let (_, newest) = stored::newest(client).map_err(|error| connection.failure(error))?;
-    let in_force = stored::in_force(client).map_err(|error| connection.failure(error))?;
+    let active = stored::active(client).map_err(|error| connection.failure(error))?;
+    let hash = active.state.newest_hash;
+    // The version's record may be lost or out of reach. The file's own signatures are shown then.
+    let is_known = hash == file.version.hash();
+    let accepted = is_known.then(|| stored::newest(client).ok()?.1).flatten();
     let known = Known {
-        newest: newest.as_ref().map(|one| &one.version),
-        in_force: in_force.as_ref().map(|one| one.version.policy()),
+        newest: active.policies.last().map(|policy| (policy, hash)),
+        accepted: accepted.as_ref().map(|one| &one.version),
+        in_force: active.in_force(),
     };
     let has_tls = connection.nodes.contact()?.tls.is_some();
     review(file, path, known, Some(has_tls))
@@ -142,13 +152,18 @@ fn review(
     file: &File,
     path: &Path,
     Known {
-        newest: before,
+        newest,
+        accepted,
         in_force,
     }: Known<'_>,
     has_tls: Option<bool>,
 ) -> Result<Review, Failure> {
-    let (version, new, old) = (&file.version, file.policy(), before.map(|one| one.policy()));
-    let is_known = before.is_some_and(|one| one.hash() == version.hash());
+    let (version, new, old) = (
+        &file.version,
+        file.policy(),
+        newest.map(|(policy, _)| policy),
+    );
+    let is_known = newest.is_some_and(|(_, hash)| hash == version.hash());
     if let (false, Err(Rejection::Number(next))) = (is_known, version.follows(old)) {
         let cause = format!(
             "the file is version {}, but it differs from version {}, which is the newest",
@@ -190,7 +205,7 @@ fn review(
         differences_from_waiting: waiting
             .map_or_else(Vec::new, |one| differences::between(Some(one), new)),
         unproven,
-        signed_by: before
+        signed_by: accepted
             .filter(|_| is_known)
             .unwrap_or(version)
             .signers(&deciding.approvers),

@@ -136,8 +136,9 @@ pub(super) fn report(arguments: &ReportArguments, format: Format) -> Result<Answ
         start_of(date, &TimeZone::UTC) + 12 * HOUR,
     );
     let (mut client, groups) = connection.open()?;
-    let policies =
-        rulebook::stored::current(&mut client).map_err(|error| connection.failure(error))?;
+    let policies = stored::active(&mut client)
+        .map_err(|error| connection.failure(error))?
+        .policies;
     let end = policies.iter().map(|policy| day.end(policy)).max();
     if let Some(end) = end.filter(|end| *end > SystemClock.wall()) {
         log::warn!(
