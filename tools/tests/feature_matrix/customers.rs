@@ -47,8 +47,8 @@ pub(super) struct Customers {
 }
 
 struct Request {
-    /// The chains, each with the status that the model gives it.
-    chains: Vec<(Vec<Transfer>, Status)>,
+    /// The chains, each with the status that the model gives it, and those that a repetition may get.
+    chains: Vec<(Vec<Transfer>, Status, &'static [Status])>,
     body: String,
     /// The wall-clock time of the answer, or `None` while the outcome is unknown.
     answered_at: Option<u64>,
@@ -203,7 +203,13 @@ impl Customers {
                     self.holds.extend(is_hold.then_some(*transfer));
                 }
             }
-            judged.push((chain, status));
+            let repeated: &[Status] = match status {
+                Status::Created => &[Status::Exists],
+                _ if self.model.has_spent(&chain[0]) => &[Status::IdAlreadyFailed],
+                // Only the fee has failed, so a repetition judges the payment before it again.
+                _ => &[Status::IdAlreadyFailed, Status::ExceedsCredits],
+            };
+            judged.push((chain, status, repeated));
         }
         self.requests.push(Request {
             chains: judged,
@@ -259,14 +265,10 @@ impl Api {
         assert_eq!(code, 200, "{reply}");
         let statuses = column(&reply, "status");
         let mut statuses = statuses.iter().map(String::as_str);
-        for (chain, new) in &request.chains {
+        for (chain, new, repeated) in &request.chains {
             let answer = deciding(Vec::from_iter(statuses.by_ref().take(chain.len())));
-            let repeated = match new {
-                Status::Created => Status::Exists,
-                _ => Status::IdAlreadyFailed,
-            };
             let is_right = answer == new.name() && expected != Expected::Repeated
-                || answer == repeated.name() && expected != Expected::New;
+                || repeated.iter().any(|one| answer == one.name()) && expected != Expected::New;
             assert!(is_right, "{answer} for {expected:?} {new:?}: {chain:?}");
         }
         (self.connection, request.answered_at) = (Some(http), Some(SystemClock.wall()));

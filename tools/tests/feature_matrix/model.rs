@@ -90,6 +90,10 @@ impl Model {
         Status::Created
     }
 
+    pub(super) fn has_spent(&self, transfer: &Transfer) -> bool {
+        self.spent.contains(&transfer.id.get())
+    }
+
     fn find(&self, id: u128) -> Option<&Transfer> {
         self.transfers.iter().find(|one| one.id == id)
     }
