@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::{Account, AccountFlags, Transfer};
+use engine::{Account, AccountFlags, LedgerClient, Transfer};
 use ledger::credit_limit::CreditLimitFilter;
 use ledger::detail_lookup::DetailKey;
 use ledger::filter::QueryFilter;
@@ -39,6 +39,25 @@ fn trial_line(code: u16, account: Option<u128>, posted: Posted) -> Value {
         line["account_id"] = id.to_string().into();
     }
     line
+}
+
+/// Returns the timestamp of a ledger's last transfer until `end`, which is unlimited if it is 0. The search stops
+/// where rows are lost, and the end of the loss then stands for that timestamp.
+async fn last_booking(client: &LedgerClient, ledger: u32, end: u64) -> Result<u64, Problem> {
+    let last_loss = books::last_loss(client, ledger).await?;
+    let last_loss = last_loss
+        .filter(|loss| end == 0 || end > *loss)
+        .unwrap_or(0);
+    let filter = QueryFilter {
+        ledger: ledger.into(),
+        timestamp_min: (last_loss + 1).into(),
+        timestamp_max: end.into(),
+        limit: 1.into(),
+        flags: QueryFilter::REVERSED.into(),
+        ..QueryFilter::new_zeroed()
+    };
+    let found = client.query_transfers(&filter)?.await?;
+    Ok(found.first().map_or(last_loss, |one| one.timestamp.get()))
 }
 
 impl Exchange {
@@ -161,7 +180,7 @@ impl Exchange {
     }
 
     /// Returns a client for the group of a ledger, unless the sender may not read that ledger.
-    async fn reader_of(&self, ledger: u32) -> Result<engine::LedgerClient, Problem> {
+    async fn reader_of(&self, ledger: u32) -> Result<LedgerClient, Problem> {
         match self
             .reader
             .details([DetailKey::new(Subject::Readable, 0, ledger)], Some)
@@ -176,30 +195,15 @@ impl Exchange {
     pub(super) async fn trial_balance(&self) -> Result<Value, Problem> {
         let options = &self.admitted.parameters.options;
         let client = self.reader_of(options.ledger.get()).await?;
+        // All balances are read as of one transfer, so they add up even while payments go on.
+        let time = last_booking(&client, options.ledger.get(), options.timestamp_max.get()).await?;
         let mut filter = QueryFilter {
             ledger: options.ledger,
-            timestamp_max: options.timestamp_max,
-            limit: 1.into(),
-            flags: QueryFilter::REVERSED.into(),
+            timestamp_min: 1.into(),
+            timestamp_max: time.into(),
+            limit: (MOMENTS_MAX as u32).into(),
             ..QueryFilter::new_zeroed()
         };
-        // The search for the last transfer stops where rows are lost.
-        let is_reached = |loss: &u64| options.timestamp_max == 0 || options.timestamp_max > *loss;
-        let last_loss = books::last_loss(&client, options.ledger.get()).await?;
-        let last_loss = last_loss.filter(is_reached).unwrap_or(0);
-        filter.timestamp_min.set(last_loss + 1);
-        // All balances are read as of one transfer, so they add up even while payments go on.
-        let time = client
-            .query_transfers(&filter)?
-            .await?
-            .first()
-            .map_or(last_loss, |one| one.timestamp.get());
-        (
-            filter.limit,
-            filter.flags,
-            filter.timestamp_min,
-            filter.timestamp_max,
-        ) = ((MOMENTS_MAX as u32).into(), 0.into(), 1.into(), time.into());
         let (mut lines, mut total) = (BTreeMap::<_, Posted>::new(), Posted::default());
         while filter.timestamp_min <= time {
             let accounts = client.query_accounts(&filter)?.await?;
