@@ -182,18 +182,13 @@ impl Clients {
             return Ok(client);
         }
         let plain = self.plain(Class::Write);
-        let make =
-            move || {
-                plain.with_durability(durability).map_err(|error| {
-                    match error {
-                DemandError::Impossible { nodes, .. } => IMPOSSIBLE.because(format!(
-                    "the cluster has only the nodes {nodes:?}; choose copies or copy_on among them"
-                )),
-                error => unavailable(error),
-            }
-                })
-            };
-        let client = blocking(make).await?;
+        let made = blocking(move || Ok(plain.with_durability(durability))).await?;
+        let client = made.map_err(|error| match error {
+            DemandError::Impossible { nodes, .. } => IMPOSSIBLE.because(format!(
+                "the cluster has only the nodes {nodes:?}; choose copies or copy_on among them"
+            )),
+            error => unavailable(error),
+        })?;
         lock(&self.demanding).push((Class::Write, demand, client.clone()));
         Ok(client)
     }
