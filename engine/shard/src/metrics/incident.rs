@@ -27,12 +27,6 @@ pub enum Incident {
         /// The last entry that the replica knows to be committed.
         commit: Index,
     },
-    /// The replica has founded its group alone, although the group already existed on other nodes.
-    #[doc(hidden)]
-    Refounded {
-        /// The group.
-        group: GroupId,
-    },
     /// The node's data folder may be a copy that does not belong to the running cluster, so the
     /// node must not forward client requests.
     Withheld,
@@ -49,6 +43,12 @@ pub enum Incident {
     KeysDiffer {
         /// The peer with the other keys.
         peer: NodeId,
+    },
+    /// The replica has founded its group alone, although the group already existed on other nodes.
+    #[doc(hidden)]
+    Refounded {
+        /// The group.
+        group: GroupId,
     },
 }
 

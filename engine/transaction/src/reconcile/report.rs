@@ -15,6 +15,7 @@ pub struct Report {
     /// 5 or involve a cluster that has left the map of regions.
     pub unchecked: u64,
     /// The time before which no post was checked, because a region has accepted the loss of old rows.
+    #[doc(hidden)]
     pub lost_before: Option<u64>,
     /// The clusters that the checked payments name, but that the map of regions does not list, not even
     /// in `succeeds` or in `lost`. Any of those payments may be partial.
