@@ -47,6 +47,8 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// the total timeout if that is longer.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 4;
+/// How often a client in use asks for new nodes, which it needs once the known ones have gone.
+const REFRESH_NS: u64 = 3_000_000_000;
 /// How often a client that waits for a reply checks whether the node has moved.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -78,11 +80,15 @@ pub struct Client {
     search: Search,
     /// The time from which the current request is overdue.
     overdue_at: Time,
+    /// The time from which the next node that answers is asked for new nodes.
+    refresh_at: Time,
     caller: Option<Caller>,
     /// The directory, which says which group has each ledger, once the client has read it.
     directory: Option<ledger::directory::Directory>,
     /// True if a group has refused a request because it has a newer directory.
     is_outdated: bool,
+    /// The number of groups in the last directory, which the client keeps when it forgets that directory.
+    known_groups: u64,
 }
 
 impl Client {
@@ -100,6 +106,8 @@ impl Client {
         Self {
             search: discovery.search(),
             overdue_at: Time(0),
+            refresh_at: SystemClock.now().plus(REFRESH_NS),
+            known_groups: 0,
             caller: discovery.caller(),
             directory: None,
             is_outdated: false,
@@ -221,7 +229,10 @@ impl Client {
             let pause = self.leaders.record(group, node, outcome, &mut attempts);
             match reply {
                 Ok((reply, result)) => match reply.status {
-                    Status::Ok => return Ok(result),
+                    Status::Ok => {
+                        self.refresh_nodes(node);
+                        return Ok(result);
+                    }
                     status if is_passing(status) => last = ClientError::Unavailable(status),
                     status => {
                         self.is_outdated |=
@@ -294,6 +305,24 @@ impl Client {
         is_known
     }
 
+    fn refresh_nodes(&mut self, node: NodeId) {
+        let now = SystemClock.now();
+        if let Some(address) = self
+            .layout
+            .address_of(node, 0)
+            .filter(|_| now >= self.refresh_at)
+        {
+            self.refresh_at = now.plus(REFRESH_NS);
+            let others = self
+                .layout
+                .nodes
+                .iter()
+                .map(|other| other.id)
+                .filter(|id| *id != node.0);
+            self.search.look_for_new_nodes(address, others.collect());
+        }
+    }
+
     /// Searches for the nodes if the current request is overdue, and adopts what has been found.
     fn follow_nodes(&mut self) {
         let now = SystemClock.now();
@@ -328,7 +357,7 @@ impl Client {
         let core = self.core_of(node, head.group);
         let address = self.layout.address_of(node, core);
         let timeout = left(deadline)?.min(Duration::from_nanos(self.attempt_nanos()));
-        let mut connection = self.take_connection(node, core, timeout)?;
+        let mut connection = self.take_connection(node, core, timeout.min(search::TIMEOUT))?;
         connection.set_timeout(left(deadline)?);
         connection.queue_for(
             self.caller_name(),

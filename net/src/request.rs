@@ -246,7 +246,7 @@ impl ReplyHead {
     pub const DEFERRED: u64 = 1;
 
     /// Returns whether a write was refused only because one of its events needs old transfers that are
-    /// not stored on the node. Other writes would be accepted.
+    /// not stored on the node, or copies at more sites than are alive. Other writes would be accepted.
     pub fn is_deferred(&self) -> bool {
         (self.status, self.index) == (Status::Busy, Self::DEFERRED)
     }

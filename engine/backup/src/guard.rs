@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::task::Poll;
 
-use cold::store::{Busy, Ended, ObjectStore, StoreError, Task};
+use cold::store::{Busy, Ended, ObjectStore, Outcome, StoreError, Task};
 
 use crate::error::ObjectError;
 use crate::identity::{Expectation, Found, Verdict};
@@ -31,17 +31,45 @@ struct SharedStore<S> {
     objects: S,
     /// The answers for the guard's owner.
     ended: Vec<Ended>,
+    traffic: Traffic,
+}
+
+/// The requests that have passed a guard, and the bytes of the objects in them and in their answers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Traffic {
+    pub(crate) requests: u64,
+    pub(crate) sent_bytes: u64,
+    pub(crate) received_bytes: u64,
+}
+
+impl<S: ObjectStore> SharedStore<S> {
+    fn send(&mut self, token: u64, task: Task) -> Result<(), Busy> {
+        let (requests, bytes) = match &task {
+            Task::NewKey | Task::OpenKey(_) => (0, 0),
+            Task::Create { pieces, .. } | Task::Part { pieces, .. } => {
+                (1, pieces.iter().map(|piece| piece.len() as u64).sum())
+            }
+            _ => (1, 0),
+        };
+        self.objects.submit(token, task)?;
+        self.traffic.requests += requests;
+        self.traffic.sent_bytes += bytes;
+        Ok(())
+    }
 }
 
 impl<S: ObjectStore> ObjectStore for SharedStore<S> {
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
-        self.objects.submit(2 * token + 1, task)
+        self.send(2 * token + 1, task)
     }
 
     fn poll(&mut self, ended: &mut Vec<Ended>) {
         let mut all = Vec::new();
         self.objects.poll(&mut all);
         for Ended { token, result } in all {
+            if let Ok(Outcome::Bytes(bytes)) = &result {
+                self.traffic.received_bytes += bytes.len() as u64;
+            }
             let queue = if token % 2 == 1 {
                 &mut *ended
             } else {
@@ -105,9 +133,16 @@ impl<S: ObjectStore> Guard<S> {
     /// cluster.
     #[must_use]
     pub fn new(objects: S, is_encrypted: bool, expectation: Expectation) -> Self {
-        let ended = Vec::new();
+        let (ended, traffic) = Default::default();
         Self {
-            runner: Runner::new(SharedStore { objects, ended }, is_encrypted),
+            runner: Runner::new(
+                SharedStore {
+                    objects,
+                    ended,
+                    traffic,
+                },
+                is_encrypted,
+            ),
             expectation,
             check: None,
             checked: None,
@@ -126,6 +161,10 @@ impl<S: ObjectStore> Guard<S> {
     /// Returns the object store.
     pub const fn objects(&mut self) -> &mut S {
         &mut self.runner.objects().objects
+    }
+
+    pub(crate) const fn traffic(&mut self) -> Traffic {
+        self.runner.objects().traffic
     }
 
     /// Returns whether the guard has queued answers, for which the store will not wake the owner.
@@ -204,7 +243,7 @@ impl<S: ObjectStore> Guard<S> {
             }
         }
         while let Some((token, task)) = self.released.front().cloned()
-            && self.objects().submit(2 * token, task).is_ok()
+            && self.runner.objects().send(2 * token, task).is_ok()
         {
             self.released.pop_front();
         }
@@ -214,12 +253,12 @@ impl<S: ObjectStore> Guard<S> {
 impl<S: ObjectStore> ObjectStore for Guard<S> {
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
         if matches!(task, Task::NewKey | Task::OpenKey(_)) || !self.expectation.has_cluster() {
-            return self.objects().submit(2 * token, task);
+            return self.runner.objects().send(2 * token, task);
         } else if !self.has_verdict_for(&task) {
             self.held.push((token, task));
             self.check_now();
         } else if let Some(task) = self.screen(token, task) {
-            self.objects().submit(2 * token, task)?;
+            self.runner.objects().send(2 * token, task)?;
         }
         Ok(())
     }

@@ -163,8 +163,6 @@ pub struct Uploader<S> {
     last_error: String,
     failed: u64,
     retentions_failed: u64,
-    /// The bytes of old history that were read.
-    old_bytes: u64,
     /// The monotonic time of the last turn, and its Unix time in seconds.
     now: u64,
     second: u64,
@@ -215,7 +213,6 @@ impl<S: ObjectStore> Uploader<S> {
             last_error: String::new(),
             failed: 0,
             retentions_failed: 0,
-            old_bytes: 0,
             now: 0,
             second: 0,
             is_ready: false,
@@ -419,14 +416,14 @@ impl<S: ObjectStore> Uploader<S> {
 
     /// Returns the counters since the uploader was created.
     pub fn counts(&mut self) -> StoreCounts {
-        let (counts, procedures) = (self.scheduler().counts(), &self.store.port);
+        let (counts, traffic) = (self.scheduler().counts(), self.guard().traffic());
         let (tier, maintenance) = (&counts.tier, &counts.chores);
         StoreCounts {
-            requests: tier.tasks + procedures.submitted(),
+            requests: traffic.requests,
             repeated: tier.repeated,
             failed: tier.failed + self.failed,
-            uploaded_bytes: tier.uploaded_bytes + procedures.created_bytes(),
-            downloaded_bytes: tier.downloaded_bytes + self.old_bytes,
+            uploaded_bytes: traffic.sent_bytes,
+            downloaded_bytes: traffic.received_bytes,
             cache_hits: counts.reader.hits,
             cache_misses: counts.reader.misses,
             cache_bytes: counts.cached_bytes,

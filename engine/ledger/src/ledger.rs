@@ -769,9 +769,16 @@ impl StateMachine for Ledger {
 
     fn tables(&self, each: &mut dyn FnMut(TableFill)) {
         let (used, most) = (self.books.capacity().used, self.grown());
+        // The rows from before a split count in the parent group alone, so that a sum over the groups has each row once.
+        let inherited = self.books.ownership.inherited;
+        let [used_own, most_own] = [used, most].map(|rows| {
+            rows.transfers
+                .get()
+                .saturating_sub(inherited.transfers + inherited.spent)
+        });
         let tables = [
             ("accounts", used.accounts, most.accounts),
-            ("transfers", used.transfers, most.transfers),
+            ("transfers", used_own.into(), most_own.into()),
             ("pending transfers", used.pendings, most.pendings),
         ];
         let tables = tables.map(|(name, used, most)| TableFill {
@@ -801,6 +808,10 @@ impl StateMachine for Ledger {
 
     fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
         self.apply_by(Some(caller), command, reply);
+    }
+
+    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
+        self.sites_of_request(operation, payload)
     }
 
     fn take_sites(&mut self) -> u8 {

@@ -206,10 +206,12 @@ impl Bank {
         (open.before, open.limit) = (u64::MAX.into(), limit);
         match operation {
             op::LOOKUP_ACCOUNTS => many(400, |bank| bank.account().as_bytes().to_vec()),
-            op::LOOKUP_TRANSFERS | op::FIND_USED_IDS => many(30, |bank| {
-                let id = (bank.ids + 60).saturating_sub(bank.below(200));
-                u128::from(id).as_bytes().to_vec()
-            }),
+            op::LOOKUP_TRANSFERS | op::LOOKUP_LOCAL_TRANSFERS | op::FIND_USED_IDS => {
+                many(30, |bank| {
+                    let id = (bank.ids + 60).saturating_sub(bank.below(200));
+                    u128::from(id).as_bytes().to_vec()
+                })
+            }
             op::GET_BALANCES_AT => many(8, |bank| {
                 let mut instant = Moment::new_zeroed();
                 instant.account_id = bank.account().into();

@@ -562,6 +562,20 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         );
     }
 
+    /// Only the requests of sessions are deferred, because only a session is shared with other calls.
+    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
+        let (caller, operation, payload) = self.split(operation, payload);
+        let expected = || {
+            let (once, batches, _) = self.once(operation, payload)?;
+            let events = Batches::parse(batches, once.event_bytes).ok()?.elements();
+            Some(
+                self.inner
+                    .expected_sites(NAMED, &caller?.name(once.inner, events)),
+            )
+        };
+        expected().unwrap_or(0)
+    }
+
     fn take_sites(&mut self) -> u8 {
         // A rule may demand copies at several sites before the reply. For a retry it is unknown which
         // rules the original request matched, so demand the most sites that any rule does. The original

@@ -109,6 +109,7 @@ impl Client {
             reply => Listing::decode(&reply?).ok_or(ClientError::Refused(Status::Malformed))?,
         };
         (self.directory, self.is_outdated) = (Some(listing.published.clone()), false);
+        self.known_groups = listing.published.groups();
         Ok(listing)
     }
 
@@ -122,8 +123,6 @@ impl Client {
 
     /// Returns whether a group was split off another, so that some nodes may not know it yet.
     pub(super) fn is_later_group(&self, group: u64) -> bool {
-        self.directory
-            .as_ref()
-            .is_some_and(|it| (it.founding_groups()..it.groups()).contains(&group))
+        (self.layout.groups..self.known_groups).contains(&group)
     }
 }

@@ -14,7 +14,7 @@ use raft::caller::Caller;
 use serde::Deserialize;
 
 use crate::client::nanos;
-use crate::client::search::{Reply, Search, TIMEOUT};
+use crate::client::search::{Reply, ReportedNodes, Search, TIMEOUT};
 use crate::config::clock::SystemClock;
 use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
@@ -30,8 +30,7 @@ pub struct Discovery {
     pub(crate) tls: Option<Tls>,
     /// The addresses and host names that the caller has given.
     given: Vec<Place>,
-    /// The address or host name of each node, as the cluster has reported it.
-    reported: Vec<(u32, Place)>,
+    reported: ReportedNodes,
     /// The number of nodes that have each group, if that is known to be fewer than all.
     pub(crate) copies: Option<u8>,
     /// True if the number of groups is a caller's claim, which no node has confirmed.
@@ -124,7 +123,7 @@ impl Discovery {
             ),
             tls,
             given: endpoints.to_vec(),
-            reported: best_answer.members(),
+            reported: ReportedNodes::of(best_answer.members()),
             copies: best_answer.copies,
             is_assumed: false,
         })
@@ -138,7 +137,7 @@ impl Discovery {
                 .iter()
                 .map(|node| node.address.into())
                 .collect(),
-            reported: Vec::new(),
+            reported: ReportedNodes::default(),
             copies: None,
             is_assumed: false,
             layout,
@@ -148,11 +147,11 @@ impl Discovery {
 
     /// Discovers the same cluster as it is now, at all addresses that are known for it.
     pub(crate) fn again(&self) -> Result<Self, Undiscovered> {
-        let reported = self.reported.iter().map(|(_, endpoint)| endpoint);
-        let endpoints = Vec::from_iter(self.given.iter().chain(reported).cloned());
+        let endpoints = [self.given.clone(), self.reported.endpoints()].concat();
         let found = Self::new(self.layout.cluster, &endpoints, self.tls.clone(), TIMEOUT)?;
         Ok(Self {
             given: self.given.clone(),
+            reported: self.reported.clone(),
             ..found
         })
     }

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use net::client::ClientError;
@@ -46,6 +46,35 @@ pub(crate) enum Reply {
 
 type Outcome = (Place, Result<(NodeAddress, ClusterAnswer), ClientError>);
 
+/// The address or host name of each node, as the cluster has reported it. Clones share their content, so that a client
+/// that is idle knows of the nodes that a related one has learned of.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportedNodes(Arc<Mutex<BTreeMap<u32, Place>>>);
+
+impl ReportedNodes {
+    pub(super) fn of(nodes: Vec<(u32, Place)>) -> Self {
+        Self(Arc::new(Mutex::new(
+            nodes.into_iter().take(NODES_MAX).collect(),
+        )))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Place>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn endpoints(&self) -> Vec<Place> {
+        self.lock().values().cloned().collect()
+    }
+
+    /// Records where a node is. Returns false if too many nodes are known.
+    fn set(&self, id: u32, endpoint: Place) -> bool {
+        let mut nodes = self.lock();
+        let has_room = nodes.len() < NODES_MAX || nodes.contains_key(&id);
+        nodes.extend(has_room.then_some((id, endpoint)));
+        has_room
+    }
+}
+
 /// The addresses at which one client looks for nodes, and the state of its current round.
 #[derive(Debug)]
 pub(crate) struct Search {
@@ -53,7 +82,7 @@ pub(crate) struct Search {
     pub(super) tls: Option<Tls>,
     timeout: Duration,
     given: Vec<Place>,
-    reported: BTreeMap<u32, Place>,
+    reported: ReportedNodes,
     /// True if reported IP addresses are queried too. The first discovery accepts them unchecked,
     /// so that it does not wait for nodes that are down.
     verifies_addresses: bool,
@@ -82,7 +111,7 @@ impl Search {
             tls,
             timeout,
             given,
-            reported: BTreeMap::new(),
+            reported: ReportedNodes::default(),
             verifies_addresses: false,
             queried: Vec::new(),
             waiting: Vec::new(),
@@ -95,8 +124,8 @@ impl Search {
     }
 
     /// Prepares the search for a running client, with the addresses that the cluster has reported.
-    pub(super) fn knowing(mut self, reported: Vec<(u32, Place)>) -> Self {
-        self.reported.extend(reported.into_iter().take(NODES_MAX));
+    pub(super) fn knowing(mut self, reported: ReportedNodes) -> Self {
+        self.reported = reported;
         self.verifies_addresses = true;
         self
     }
@@ -113,9 +142,24 @@ impl Search {
         self.next_round = now.plus(self.pause_ns);
         self.queried.clone_from(&self.waiting);
         self.found_as_given.clear();
-        let endpoints = self.given.iter().chain(self.reported.values());
-        for endpoint in endpoints.cloned().collect::<Vec<_>>() {
+        for endpoint in [self.given.clone(), self.reported.endpoints()].concat() {
             self.query(endpoint);
+        }
+    }
+
+    /// Records a node that the client has learned of in another way. A known node keeps its host name.
+    pub(crate) fn note(&self, id: u32, address: SocketAddr) {
+        if !self.reported.lock().contains_key(&id) {
+            self.reported.set(id, address.into());
+        }
+    }
+
+    /// Queries only the node at this address, and then the nodes that it names. The `others` keep their addresses.
+    pub(super) fn look_for_new_nodes(&mut self, address: SocketAddr, others: BTreeSet<u32>) {
+        if self.waiting.is_empty() {
+            (self.queried, self.found_as_given) = (self.reported.endpoints(), others);
+            self.queried.retain(|known| *known != address.into());
+            self.query(address.into());
         }
     }
 
@@ -155,10 +199,9 @@ impl Search {
     /// Remembers the addresses that an answer names, and queries those that are new to this round.
     fn follow(&mut self, answer: &ClusterAnswer) {
         for (id, endpoint) in answer.members() {
-            if self.reported.len() == NODES_MAX && !self.reported.contains_key(&id) {
+            if !self.reported.set(id, endpoint.clone()) {
                 continue;
             }
-            self.reported.insert(id, endpoint.clone());
             let is_trusted = endpoint.fixed().is_some() && !self.verifies_addresses;
             if !is_trusted && !self.found_as_given.contains(&id) {
                 self.query(endpoint);

@@ -175,44 +175,72 @@ pub trait Source {
         after: Option<Cursor>,
         most: usize,
     ) -> Result<Vec<(Change, Cursor)>, ChangesError> {
-        let mut read = |number: u64, limit: usize| {
-            let mut filter = ChangesFilter::new_zeroed();
-            (filter.number_min, filter.limit) = (number.into(), (limit as u32).into());
-            let mut quick = filter;
-            quick.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
-            match self.records::<Change>(group, GET_CHANGES, quick.as_bytes())? {
-                // A node of an earlier release does not know `WITHOUT_PLACEHOLDERS` and returns nothing, so an empty
-                // reply is checked by asking again without that option.
-                none if none.is_empty() => self.records(group, GET_CHANGES, filter.as_bytes()),
-                page => Ok(page),
-            }
-        };
-        let (most, mut anchor) = (most.min(CHANGES_MAX), None);
-        let (mut next, mut unverified) = (after.map_or(0, |after| after.next() - 1), after);
-        let mut changes = Vec::new();
-        loop {
-            // Ask for one more change than is wanted, because the first may be the one that the cursor points at, or a
-            // placeholder for an internal row.
-            let limit = CHANGES_MAX.min(most + 1);
-            let page = read(next, limit)?;
-            let mut rest = &page[..];
-            if let Some(after) = unverified.take() {
-                let found = rest
-                    .split_off_first()
-                    .ok_or(ChangesError::UnknownCursor(after))?;
-                let verified =
-                    after.verify(found, |number| read(number, 1).map(|mut one| one.pop()))?;
-                anchor = Some(verified.ok_or(ChangesError::UnknownCursor(after))?);
-            }
-            let wanted = rest.iter().filter(|change| !change.event.is_placeholder());
-            let wanted = wanted.take(most - changes.len());
-            changes.extend(wanted.map(|change| (*change, Cursor::advance(&mut anchor, change))));
-            match page.last() {
-                Some(last) if page.len() == limit && changes.len() < most.min(CHANGES_MAX - 1) => {
-                    next = last.number.get() + 1
-                }
-                _ => return Ok(changes),
+        Ok(read_changes(self, group, after, most)?.0)
+    }
+}
+
+/// Reads one reply of `get_changes` without placeholders, except for the first change and for bookmarks.
+fn read_reply(
+    source: &mut (impl Source + ?Sized),
+    group: GroupId,
+    number: u64,
+    limit: usize,
+) -> Result<Vec<Change>, ClientError> {
+    let mut filter = ChangesFilter::new_zeroed();
+    (filter.number_min, filter.limit) = (number.into(), (limit as u32).into());
+    let mut quick = filter;
+    quick.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
+    match source.records::<Change>(group, GET_CHANGES, quick.as_bytes())? {
+        // A node of an earlier release does not know `WITHOUT_PLACEHOLDERS` and returns nothing, so an empty
+        // reply is checked by asking again without that option.
+        none if none.is_empty() => source.records(group, GET_CHANGES, filter.as_bytes()),
+        page => Ok(page),
+    }
+}
+
+/// Changes with their cursors, and the cursor of the last bookmark if one follows them.
+type ChangesRead = (Vec<(Change, Cursor)>, Option<Cursor>);
+
+/// Acts as [`Source::changes_after`], and also returns how far the rows after the last change were skipped.
+fn read_changes(
+    source: &mut (impl Source + ?Sized),
+    group: GroupId,
+    after: Option<Cursor>,
+    most: usize,
+) -> Result<ChangesRead, ChangesError> {
+    let mut read = |number, limit| read_reply(source, group, number, limit);
+    let (most, mut anchor) = (most.min(CHANGES_MAX), None);
+    let (mut next, mut unverified) = (after.map_or(0, |after| after.next() - 1), after);
+    let (mut changes, mut bookmark) = (Vec::new(), None);
+    loop {
+        // Ask for one more change than is wanted, because the first may be the one that the cursor points at, or a
+        // placeholder for an internal row.
+        let limit = CHANGES_MAX.min(most + 1);
+        let page = read(next, limit)?;
+        let mut rest = &page[..];
+        if let Some(after) = unverified.take() {
+            let found = rest
+                .split_off_first()
+                .ok_or(ChangesError::UnknownCursor(after))?;
+            let verified =
+                after.verify(found, |number| read(number, 1).map(|mut one| one.pop()))?;
+            anchor = Some(verified.ok_or(ChangesError::UnknownCursor(after))?);
+        }
+        for change in rest {
+            if changes.len() == most {
+                return Ok((changes, None));
+            } else if change.is_bookmark() {
+                bookmark = Some(Cursor::of(change, change));
+            } else if !change.event.is_placeholder() {
+                changes.push((*change, Cursor::advance(&mut anchor, change)));
+                bookmark = None;
             }
         }
+        next = match page.last() {
+            _ if changes.len() >= most.min(CHANGES_MAX - 1) => return Ok((changes, bookmark)),
+            Some(last) if last.is_bookmark() && last.number > next => last.number.get(),
+            Some(last) if page.len() == limit => last.number.get() + 1,
+            _ => return Ok((changes, bookmark)),
+        };
     }
 }

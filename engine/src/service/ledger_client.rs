@@ -281,6 +281,25 @@ impl LedgerClient {
         self.submit(operation::LOOKUP_TRANSFERS, &little_endian(ids))
     }
 
+    /// Looks up the transfers that posts or voids name, in all groups. The old history is searched only for the
+    /// ids that are not found without it, so an open pending transfer is found while the object store is away.
+    ///
+    /// # Errors
+    /// Fails if a lookup does.
+    #[doc(hidden)]
+    pub async fn lookup_holds(&self, ids: &[u128]) -> Result<Vec<Transfer>, LedgerClientError> {
+        let client = self.clone().with_duplicates();
+        let mut found: Vec<Transfer> = client
+            .submit(operation::LOOKUP_LOCAL_TRANSFERS, &little_endian(ids))?
+            .await?;
+        let known = std::collections::BTreeSet::from_iter(found.iter().map(|one| one.id.get()));
+        let rest = Vec::from_iter(ids.iter().copied().filter(|id| !known.contains(id)));
+        if !rest.is_empty() {
+            found.extend(client.lookup_transfers(&rest)?.await?);
+        }
+        Ok(found)
+    }
+
     /// Returns an account's transfers that match the filter, in order of time.
     ///
     /// # Errors

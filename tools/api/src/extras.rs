@@ -125,13 +125,7 @@ pub(crate) async fn ledgers(
     );
     let stored = match ids[..] {
         [] => Vec::new(),
-        _ => client
-            .clone()
-            .with_duplicates()
-            .lookup_transfers(&ids)
-            .map_err(unsent)?
-            .await
-            .map_err(unsent)?,
+        _ => client.lookup_holds(&ids).await.map_err(unsent)?,
     };
     // If several pending transfers have the same id, the map keeps the last one inserted. The lists are reversed so
     // that this is the one stored in the group with the lowest number.

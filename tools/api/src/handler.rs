@@ -148,6 +148,7 @@ impl Handler {
         let Some((route, variable)) = routes.find_map(|one| Some((one, one.matches(path)?))) else {
             return self.without_route(method, path);
         };
+        timing.route = Some(route);
         let holder = caller.holder_with_new_keys().await?;
         check_rights(holder, route)?;
         let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
@@ -158,7 +159,6 @@ impl Handler {
             holder,
             deadline: Instant::now() + request_timeout,
         };
-        timing.route = Some(route);
         let (list, details) = match &route.form {
             Form::Write(element, _) | Form::Lookup(element, _) => {
                 let budget = if route.writes() {
@@ -167,7 +167,7 @@ impl Handler {
                     &self.reads
                 };
                 let (text, _shares) = admitted.receive(caller, budget, request, body).await?;
-                self.parse(&admitted, element, &text).await?
+                self.parse(&admitted, element, text).await?
             }
             Form::Resource(resource)
                 if resource.has_body() || route.writes() && !body.is_end_stream() =>
@@ -304,7 +304,7 @@ impl Handler {
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
         if !options.is_plain() {
-            text = self.adorn_results(admitted, &events, &text).await?;
+            text = self.adorn_results(admitted, events, text).await?;
         }
         text.push(b'\n');
         Ok(response::json(text, share))

@@ -189,6 +189,8 @@ impl Api {
     /// Starts a thread with a runtime of its own, which runs until the API is dropped.
     fn spawn(&mut self, number: u16) -> io::Result<Handle> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
+        // The memory budgets bound the number of these threads. A lower limit would let waiting reads delay writes.
+        builder.max_blocking_threads(limits::BLOCKING_THREADS_MAX);
         let runtime = builder.enable_all().thread_name("http-blocking").build()?;
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
         let serve = move || {

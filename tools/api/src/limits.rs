@@ -16,6 +16,12 @@ pub(crate) const ROWS_MAX: usize = 8189;
 /// The most rows that a connection's own thread writes as JSON. Encoding a longer reply on that thread
 /// would delay payments.
 pub(crate) const INLINE_ROWS_MAX: usize = 256;
+/// Likewise, the most rows with details, whose attachments take up to a millisecond each.
+pub(crate) const INLINE_DETAILED_ROWS_MAX: usize = 4;
+/// The most bytes of a body that a connection's own thread parses.
+pub(crate) const INLINE_BODY_BYTES_MAX: usize = 32 << 10;
+/// The most further threads of a connection's thread, which is more than the budgets admit requests.
+pub(crate) const BLOCKING_THREADS_MAX: usize = 4 * WRITE_MEMORY_BYTES_MAX / REQUEST_BYTES;
 
 /// The memory limit for all reads, and also for all writes to one set of groups or regions.
 pub(crate) const MEMORY_BYTES_MAX: usize = 128 << 20;

@@ -25,6 +25,7 @@ use serde_json::value::RawValue;
 use tables::notation::derived_id;
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::reading::Reversal;
 use crate::decode::{self, Parsed};
 use crate::extras::{self, Given};
 use crate::handler::outcome_unknown;
@@ -283,12 +284,7 @@ impl Exchange {
             .iter_mut()
             .filter(|leg| leg.flags().has(TransferFlags::RESOLVING))
         {
-            let holds = self
-                .reader
-                .clone()
-                .with_duplicates()
-                .lookup_transfers(&[leg.pending_id.get()])?
-                .await?;
+            let holds = self.reader.lookup_holds(&[leg.pending_id.get()]).await?;
             let Some(hold) = holds.iter().find(|hold| hold.ledger == leg.ledger) else {
                 continue;
             };
@@ -459,7 +455,25 @@ impl Exchange {
         };
         let (first_leg, legs) = (legs[0].0, legs.iter().rev().map(opposite).collect());
         let attempt = self.admitted.parameters.options.attempt.get() as usize;
-        let refused = self.refused_reversals(&first_leg).await?;
+        let (refused, reversal) = self.reversal(id, &note, &first_leg).await?;
+        if reversal == Reversal::Unknown {
+            return Err(CONFLICT.because(
+                "a reversal of this transaction may be among the rows that the cluster has lost; compare the \
+                 balances with your own records, and book the opposite legs as a new transaction if it is missing",
+            ));
+        }
+        // An earlier attempt whose refusal is lost would be executed again, and could be booked too.
+        if reversal == Reversal::Booked
+            && attempt < refused
+            && self
+                .refusal(reversal_id(&first_leg, attempt))
+                .await?
+                .is_none()
+        {
+            return Err(
+                CONFLICT.because(format!("the transaction was reversed by attempt {refused}"))
+            );
+        }
         if attempt > refused {
             return Err(CONFLICT.because(format!(
                 "attempt is {attempt}, but attempt {refused} has not been refused; give  attempt={refused}"

@@ -94,6 +94,9 @@ pub struct Log {
     pub verified: u64,
     /// The checkpoint to keep for the next time.
     pub checkpoint: Checkpoint,
+    /// The groups whose older records are lost. Only their records after the loss were verified.
+    #[doc(hidden)]
+    pub cut_groups: Vec<u64>,
 }
 
 /// Returns a current timestamp such that all future audit records and transfers of all groups get a
@@ -129,9 +132,10 @@ pub fn log(
     let (then, mut lines) = (since.map_or(0, |since| since.time), Vec::new());
     let (mut new, mut verified, now) = (0, 0, now.max(then));
     let [mut newest_now, mut newest_then] = [(); 2].map(|()| vec![None; groups as usize]);
+    let mut cut_groups = Vec::new();
     for group in 0..groups {
         let mut own = Vec::new();
-        stored::trail(source, group, |record| {
+        let read = stored::trail(source, group, |record| {
             let is_own = record.time > directory.born_at(group);
             verified += u64::from(is_own);
             for (time, newest) in [(now, &mut newest_now), (then, &mut newest_then)] {
@@ -144,7 +148,8 @@ pub fn log(
                     own.push(record);
                 }
             }
-        })?;
+        });
+        cut_groups.extend(stored::is_cut(read)?.then_some(group));
         lines.extend(own.into_iter().rev());
         lines.sort_by_key(|record| record.time);
         lines.drain(..lines.len().saturating_sub(most));
@@ -158,7 +163,11 @@ pub fn log(
         );
     }
     if since.is_some_and(|since| since != Checkpoint::of(then, &newest_then)) {
-        return Err(ReadError::NotTheCheckpoint(moment(then)));
+        let lacks_record = |group: &&u64| newest_then.get(**group as usize) == Some(&None);
+        return Err(match cut_groups.iter().find(lacks_record) {
+            Some(group) => ReadError::Lost(*group),
+            None => ReadError::NotTheCheckpoint(moment(then)),
+        });
     }
     let mut versions = explanation::Versions::default();
     let lines = lines
@@ -170,6 +179,7 @@ pub fn log(
         new,
         verified,
         checkpoint: Checkpoint::of(now, &newest_now),
+        cut_groups,
     })
 }
 
@@ -189,7 +199,16 @@ fn line(
         ),
         Event::Restore(restore) => ("restore", restored(restore)),
         Event::Change(change) => changed(&client, change),
-        Event::Refusal(_) => ("refusal", versions.explain(source, &record)?.summary()),
+        Event::Refusal(refusal) => (
+            "refusal",
+            match versions.explain(source, &record) {
+                Err(ReadError::Lost(_)) => format!(
+                    "event {} of {client} was refused under version {version}, whose record is lost",
+                    refusal.facts.id
+                ),
+                explained => explained?.summary(),
+            },
+        ),
         Event::Outgoing {
             transfer,
             is_posted,

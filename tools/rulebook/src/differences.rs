@@ -110,6 +110,7 @@ fn of_totals(old: &Policy, new: &Policy) -> Vec<String> {
         let (name, matching) = (&rule.name, |one: &Rule| (one.is_outgoing, one.when.clone(), one.unless.clone()));
         match old.rules.iter().find(|earlier| rule.continues(earlier)) {
             None => Some(format!("The total of rule {name:?} begins at zero. `quorate rules try --counts` writes what customers have used so far.")),
+            Some(earlier) if !earlier.customer_ledgers().overlaps(&rule.customer_ledgers()) => Some(format!("The total of rule {name:?} has other ledgers than before. Unless they are in the same group as the earlier ones, it begins at zero. `quorate cluster assign` shows the groups.")),
             Some(earlier) if matching(earlier) != matching(rule) => Some(format!("The total of rule {name:?} keeps the sums that were made under its earlier conditions. `quorate rules try --counts` writes what they lack.")),
             Some(_) => None,
         }

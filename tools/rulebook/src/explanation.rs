@@ -11,11 +11,11 @@ use ledger::instruction::operation::GET_REFUSALS;
 use ledger::status::{AmendmentStatus, PutStatus};
 use rules::facts::Facts;
 use rules::judge::Cause;
-use rules::policy::Rule;
+use rules::policy::{Policy, Rule};
 use rules::trail::{Event, Record, Refusal, Subject};
 use serde::Serialize;
 
-use crate::stored::{self, Accepted, ReadError, Recorded};
+use crate::stored::{self, ReadError, Recorded};
 use crate::words::{self, grouped, joined, moment};
 
 const SEARCHED_RECORDS_MAX: u64 = 10_000;
@@ -112,11 +112,14 @@ impl Explanation {
             .rule_text
             .as_ref()
             .map_or_else(String::new, |text| format!("  {text}\n"));
+        let approval = match &self.approved_by[..] {
+            [] => "whose record is lost".to_owned(),
+            names => format!("approved by {}", joined(names, "and")),
+        };
         format!(
-            "{event} {id} of {client} was refused at {} and answered {status}\n  {}, approved by {}\n  {cause}\n{rule}",
+            "{event} {id} of {client} was refused at {} and answered {status}\n  {}, {approval}\n  {cause}\n{rule}",
             moment(self.time),
             self.ground(),
-            joined(&self.approved_by, "and"),
         )
     }
 }
@@ -185,9 +188,26 @@ fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
 
 /// A cache of the versions of the rules that explanations have needed so far.
 #[derive(Default)]
-pub(crate) struct Versions(BTreeMap<u64, Accepted>);
+pub(crate) struct Versions(BTreeMap<u64, (Policy, Vec<String>)>);
 
 impl Versions {
+    /// Reads the policy and the approvers of a record's version. If that version's record is lost, the policy may still be
+    /// in memory, but the approvers are unknown.
+    fn read(
+        source: &mut impl Source,
+        record: &Recorded,
+    ) -> Result<(Policy, Vec<String>), ReadError> {
+        match stored::version(source, record.group, record.version) {
+            Ok((_, Some(one))) => Ok((one.version.policy().clone(), one.approved_by)),
+            Ok((_, None)) => Err(ReadError::Malformed(record.group)),
+            Err(lost @ ReadError::Lost(_)) => {
+                let policy = stored::policies(source)?.remove(&record.version);
+                Ok((policy.ok_or(lost)?, Vec::new()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     pub(crate) fn explain(
         &mut self,
         source: &mut impl Source,
@@ -197,22 +217,13 @@ impl Versions {
         let Event::Refusal(refusal) = &record.entry.event else {
             return Err(malformed());
         };
-        let accepted = match self.0.entry(record.version) {
+        let (policy, approved_by) = match self.0.entry(record.version) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(slot) => slot.insert(
-                stored::version(source, record.group, record.version)?
-                    .1
-                    .ok_or_else(malformed)?,
-            ),
+            Entry::Vacant(slot) => slot.insert(Self::read(source, record)?),
         };
-        let rule = refusal.rule.map(|at| {
-            accepted
-                .version
-                .policy()
-                .rules
-                .get(usize::from(at))
-                .ok_or_else(malformed)
-        });
+        let rule = refusal
+            .rule
+            .map(|at| policy.rules.get(usize::from(at)).ok_or_else(malformed));
         let (rule, facts, (event, status)) = (rule.transpose()?, &refusal.facts, names(refusal));
         let total = match (refusal.cause, rule.and_then(|rule| rule.total)) {
             (Cause::Total { used }, Some(total)) => Some(Figures {
@@ -235,7 +246,7 @@ impl Versions {
             credit_account_id: facts.credit.id.to_string(),
             amount: facts.amount.to_string(),
             version: record.version.to_string(),
-            approved_by: accepted.approved_by.clone(),
+            approved_by: approved_by.clone(),
             rule: rule.map(|rule| rule.name.clone()),
             rule_text: rule.map(words::rule),
             cause: cause(refusal.cause, rule, facts, record.time),
@@ -269,11 +280,16 @@ pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explan
     }
     for group in 0..if found.is_empty() { groups } else { 0 } {
         let mut newest = None;
-        stored::newest_records(source, group, SEARCHED_RECORDS_MAX, |record| {
-            if matches!(&record.entry.event, Event::Refusal(one) if one.facts.id == id) {
-                newest.get_or_insert(record);
-            }
-        })?;
+        stored::is_cut(stored::newest_records(
+            source,
+            group,
+            SEARCHED_RECORDS_MAX,
+            |record| {
+                if matches!(&record.entry.event, Event::Refusal(one) if one.facts.id == id) {
+                    newest.get_or_insert(record);
+                }
+            },
+        ))?;
         if let Some(record) = newest.filter(|record| seen.insert(record.hash)) {
             found.push(versions.explain(source, &record)?);
         }

@@ -7,8 +7,10 @@ use std::ops::Range;
 use engine::changes::Source;
 use engine::{Change, ChangeKind, GroupId};
 use ledger::change::{ChangeEvent, ChangedAccount, ChangesFilter};
+use ledger::detail_lookup::DetailKey;
 use ledger::instruction::operation::GET_CHANGES;
 use ledger::limits::CHANGES_MAX;
+use ledger::pieces;
 use rules::facts::{Facts, Party};
 use rules::trail::{Event, Subject};
 use zerocopy::{FromZeros, IntoBytes};
@@ -44,7 +46,56 @@ struct Follower<'a> {
     version: u64,
 }
 
-impl Follower<'_> {
+/// Stands for a version of the rules that was in force until one of the audit records that follow a loss.
+const UNKNOWN_VERSION: u64 = u64::MAX;
+
+impl<'a> Follower<'a> {
+    /// Reads the audit records that matter for the transfers within these times.
+    fn read(
+        source: &mut impl Source,
+        group: u64,
+        times: &Range<u64>,
+        names: &'a [String],
+        needs_marks: bool,
+    ) -> Result<Self, ReadError> {
+        let in_force = stored::version(source, group, 0)?.0.in_force.get();
+        let (mut records, mut version) = (VecDeque::new(), 0);
+        let read = stored::trail(source, group, |record| {
+            let is_needed = match &record.entry.event {
+                Event::Switch { .. } => true,
+                Event::Change(change) => matches!(
+                    change.subject,
+                    Subject::Mark | Subject::Unmark | Subject::MarkOwner | Subject::UnmarkOwner
+                ),
+                Event::Outgoing { is_posted, .. } => *is_posted && times.contains(&record.time),
+                _ => false,
+            };
+            if is_needed {
+                records.push_front(record);
+            }
+        });
+        if stored::is_cut(read)? {
+            let key = DetailKey::new(pieces::Subject::LastLoss, 0, 0);
+            let loss = source.details(GroupId(group), vec![key])?.remove(0);
+            if needs_marks || loss.is_none_or(|loss| times.start <= loss.timestamp) {
+                return Err(ReadError::Lost(group));
+            }
+            let has_switched =
+                (records.iter()).any(|one| matches!(one.entry.event, Event::Switch { .. }));
+            version = if has_switched {
+                UNKNOWN_VERSION
+            } else {
+                in_force
+            };
+        }
+        Ok(Self {
+            records,
+            names,
+            marks: BTreeMap::new(),
+            version,
+        })
+    }
+
     /// Applies the audit records up to the change with this number, and passes their outgoing
     /// transfers to `each`. Timestamps cannot order records and changes, because an imported
     /// transfer has an old timestamp.
@@ -143,11 +194,15 @@ impl Happening {
 
 /// Passes the transfers of a group within these times to `each`, in order of time. A mark's index
 /// in `marks` is its bit in an account's marks.
+///
+/// If the group has lost audit records, only the times after the loss can be replayed, and only by a caller who does not
+/// depend on the marks (`needs_marks`). A transfer has the version [`UNKNOWN_VERSION`] if the switch to it is lost.
 pub(crate) fn replay(
     source: &mut impl Source,
     group: u64,
     times: Range<u64>,
     marks: &[String],
+    needs_marks: bool,
     mut each: impl FnMut(&Happening),
 ) -> Result<(), ReadError> {
     // A rule's running sum continues across a split of the group, so a ledger's whole past is replayed
@@ -161,27 +216,7 @@ pub(crate) fn replay(
             each(one)
         }
     };
-    let mut records = VecDeque::new();
-    stored::trail(source, group, |record| {
-        let is_needed = match &record.entry.event {
-            Event::Switch { .. } => true,
-            Event::Change(change) => matches!(
-                change.subject,
-                Subject::Mark | Subject::Unmark | Subject::MarkOwner | Subject::UnmarkOwner
-            ),
-            Event::Outgoing { is_posted, .. } => *is_posted && times.contains(&record.time),
-            _ => false,
-        };
-        if is_needed {
-            records.push_front(record);
-        }
-    })?;
-    let mut follower = Follower {
-        records,
-        names: marks,
-        marks: BTreeMap::new(),
-        version: 0,
-    };
+    let mut follower = Follower::read(source, group, &times, marks, needs_marks)?;
     let mut filter = ChangesFilter::new_zeroed();
     (filter.timestamp_min, filter.limit) = (times.start.into(), (CHANGES_MAX as u32).into());
     filter.reserved[0] = directory

@@ -3,13 +3,13 @@
 //! Only money that has moved counts: single-phase transfers, posts, and outgoing transfers that were
 //! posted. Each is judged by the version that was in force at its time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use engine::changes::Source;
 use rules::calendar::Every;
 use rules::judge::Judge;
-use rules::policy::{Policy, Report, Total};
+use rules::policy::{Policy, Report, Rule, Total};
 use serde::Serialize;
 
 use crate::past::{self, Happening, TransferStep};
@@ -136,18 +136,81 @@ pub struct Item {
     pub time_ns: u64,
 }
 
-/// Returns a rule evaluator for each version, and the names of the marks in all of them.
-fn judges(source: &mut impl Source) -> Result<(BTreeMap<u64, Judge>, Vec<String>), ReadError> {
-    let (mut judges, mut marks, mut next) = (BTreeMap::new(), Vec::new(), 1);
-    while let (_, Some(accepted)) = stored::version(source, 0, next)? {
-        let policy = accepted.version.policy().clone();
-        policy.add_marks(&mut marks);
-        next = policy.version.max(next) + 1;
-        if policy.rules.iter().any(|rule| rule.report.is_some()) {
-            judges.insert(policy.version, Judge::new(policy, &marks));
+/// The rule evaluators of the versions that report anything.
+struct Judges {
+    by_version: BTreeMap<u64, Judge>,
+    /// The names of the marks in all versions.
+    marks: Vec<String>,
+    /// The versions that report nothing, and 0, which stands for the time without rules.
+    silent: BTreeSet<u64>,
+}
+
+impl Judges {
+    fn read(source: &mut impl Source) -> Result<Self, ReadError> {
+        let (mut by_version, mut marks, mut silent) =
+            (BTreeMap::new(), Vec::new(), BTreeSet::from([0]));
+        for (version, policy) in stored::policies(source)? {
+            policy.add_marks(&mut marks);
+            if policy.rules.iter().any(|rule| rule.report.is_some()) {
+                by_version.insert(version, Judge::new(policy, &marks));
+            } else {
+                silent.insert(version);
+            }
+        }
+        Ok(Self {
+            by_version,
+            marks,
+            silent,
+        })
+    }
+
+    fn reporting_rules(&self) -> impl Iterator<Item = &Rule> {
+        let rules = self
+            .by_version
+            .values()
+            .flat_map(|judge| &judge.policy().rules);
+        rules.filter(|rule| rule.report.is_some())
+    }
+
+    /// Returns the times of the transfers that can count towards a day's report.
+    fn times_of(&self, day: &Day) -> Range<u64> {
+        let mut times = day.times.clone();
+        for rule in self.reporting_rules() {
+            if let Some(Report::Above(total)) = &rule.report {
+                let summed = day.summed(total);
+                times = times.start.min(summed.start)..times.end.max(summed.end);
+            }
+        }
+        times
+    }
+
+    /// Passes the transfers that can count towards a day's report to `each`, with the evaluators of their versions.
+    fn replay(
+        &self,
+        source: &mut impl Source,
+        group: u64,
+        day: &Day,
+        mut each: impl FnMut(&Judge, &Happening),
+    ) -> Result<(), ReadError> {
+        let needs_marks = (self.reporting_rules().flat_map(Rule::conditions))
+            .any(|all| !all.debit_marks.is_empty() || !all.credit_marks.is_empty());
+        let mut lacks_version = false;
+        past::replay(
+            source,
+            group,
+            self.times_of(day),
+            &self.marks,
+            needs_marks,
+            |one| match self.by_version.get(&one.version) {
+                Some(judge) => each(judge, one),
+                None => lacks_version |= !self.silent.contains(&one.version),
+            },
+        )?;
+        match lacks_version {
+            true => Err(ReadError::Lost(group)),
+            false => Ok(()),
         }
     }
-    Ok((judges, marks))
 }
 
 /// Returns what must be reported for a day in a cluster with this many groups, ordered by rule and time.
@@ -155,20 +218,12 @@ fn judges(source: &mut impl Source) -> Result<(BTreeMap<u64, Judge>, Vec<String>
 /// # Errors
 /// Fails if a group cannot be read.
 pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>, ReadError> {
-    let (judges, marks) = judges(source)?;
-    let mut times = day.times.clone();
-    for rule in judges.values().flat_map(|judge| &judge.policy().rules) {
-        if let Some(Report::Above(total)) = &rule.report {
-            let summed = day.summed(total);
-            times = times.start.min(summed.start)..times.end.max(summed.end);
-        }
-    }
+    let judges = Judges::read(source)?;
     let (mut items, mut sums) = (Vec::new(), BTreeMap::<_, Sum>::new());
-    let mut take = |one: &Happening| {
-        let has_moved = !one.facts.is_pending && !matches!(one.step, TransferStep::Ended(_));
-        let Some(judge) = judges.get(&one.version).filter(|_| has_moved) else {
+    let mut take = |judge: &Judge, one: &Happening| {
+        if one.facts.is_pending || matches!(one.step, TransferStep::Ended(_)) {
             return;
-        };
+        }
         let (rules, facts) = (judge.policy().rules.iter().enumerate(), &one.facts);
         for (_, rule) in
             rules.filter(|(at, rule)| rule.report.is_some() && judge.matches(*at, None, facts))
@@ -189,7 +244,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
                     let length = rolling_length(total);
                     let sum = sums
                         .entry((
-                            &rule.name,
+                            rule.name.clone(),
                             (total.sum.per as u8, total.sum.of.name(), length.is_some()),
                             key,
                         ))
@@ -211,10 +266,15 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
             }
         }
     };
-    for group in
-        (0..crate::stored::directory(source, groups)?.groups()).filter(|_| !judges.is_empty())
-    {
-        past::replay(source, group, times.clone(), &marks, &mut take)?;
+    // The versions have consecutive numbers, so without a gap none is lost.
+    let is_silent = judges.by_version.is_empty()
+        && judges
+            .silent
+            .iter()
+            .copied()
+            .eq(0..judges.silent.len() as u64);
+    for group in (0..stored::directory(source, groups)?.groups()).filter(|_| !is_silent) {
+        judges.replay(source, group, day, &mut take)?;
     }
     items.extend(sums.into_values().filter_map(|sum| sum.reported(day)));
     items.sort_by(|one, other| (&one.rule, one.time_ns).cmp(&(&other.rule, other.time_ns)));

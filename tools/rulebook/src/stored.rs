@@ -1,12 +1,12 @@
 //! Reads the versions of the rules and the audit trail that a cluster has stored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::changes::Source;
 use engine::{ClientError, GroupId};
 use ledger::directory::Directory;
 use ledger::instruction::operation::{GET_RESIDENCY, GET_RULES, GET_TRAIL};
-use ledger::regime::{RulesState, TrailFilter};
+use ledger::regime::{RECORD_LOST, RulesState, TrailFilter};
 use rules::policy::Policy;
 use rules::residency::CopyDemands;
 use rules::trail::{Entry, Event, Hash, Record};
@@ -29,6 +29,10 @@ pub enum ReadError {
     /// A group has given an answer that this release of the program cannot read.
     #[error("the answer of group {0} is malformed; use the version that the nodes run")]
     Malformed(u64),
+    /// The answer needs an audit record that is among the rows whose loss this group has accepted.
+    #[error("this needs audit records that were among the old rows which group {0} has lost")]
+    #[doc(hidden)]
+    Lost(u64),
 }
 
 /// A version that a group has accepted.
@@ -68,6 +72,9 @@ pub fn version(
     number: u64,
 ) -> Result<(RulesState, Option<Accepted>), ReadError> {
     let reply = source.query(GroupId(group), GET_RULES, &number.to_le_bytes())?;
+    if reply == RECORD_LOST {
+        return Err(ReadError::Lost(group));
+    }
     let (state, mut rest) =
         RulesState::read_from_prefix(&reply).map_err(|_| ReadError::Malformed(group))?;
     let accepted = Record::take(&mut rest).map(|record| Accepted::of(record.entry()?.event));
@@ -180,7 +187,7 @@ impl Recorded {
 /// that each has the hash that its successor stores.
 ///
 /// # Errors
-/// Returns `Tampered` at the first record whose hash differs.
+/// Returns `Tampered` at the first record whose hash differs, and `Lost` at the first that is lost.
 pub fn trail(
     source: &mut impl Source,
     group: u64,
@@ -204,6 +211,9 @@ pub(crate) fn newest_records(
             GET_TRAIL,
             TrailFilter::from_position(position).as_bytes(),
         )?;
+        if reply == RECORD_LOST {
+            return Err(ReadError::Lost(group));
+        }
         let mut rest = &reply[..];
         loop {
             let record = Record::take(&mut rest).filter(|record| record.hash() == expected);
@@ -217,6 +227,42 @@ pub(crate) fn newest_records(
         }
     }
     Ok(())
+}
+
+/// Returns whether a read of the trail has ended at a lost record. That is no failure for a caller who can do with the
+/// newer records.
+pub(crate) fn is_cut(read: Result<(), ReadError>) -> Result<bool, ReadError> {
+    match read {
+        Err(ReadError::Lost(_)) => Ok(true),
+        read => read.map(|()| false),
+    }
+}
+
+/// Returns the policies of all versions. After an accepted loss, it returns those that group 0 has in memory or
+/// in the records that follow the loss.
+pub(crate) fn policies(source: &mut impl Source) -> Result<BTreeMap<u64, Policy>, ReadError> {
+    let (mut all, mut next) = (BTreeMap::new(), 1);
+    let mut keep = |policy: &Policy| all.insert(policy.version, policy.clone());
+    loop {
+        match version(source, 0, next) {
+            Ok((_, Some(accepted))) => {
+                keep(accepted.version.policy());
+                next = accepted.version.policy().version.max(next) + 1;
+            }
+            Ok((_, None)) => return Ok(all),
+            Err(ReadError::Lost(_)) => break,
+            Err(error) => return Err(error),
+        }
+    }
+    for policy in active(source)?.policies {
+        keep(&policy);
+    }
+    is_cut(trail(source, 0, |record| {
+        if let Some(accepted) = Accepted::of(record.entry.event) {
+            keep(accepted.version.policy());
+        }
+    }))?;
+    Ok(all)
 }
 
 /// Returns the cluster's directory, which assigns ledgers to groups. `groups` is the number of groups

@@ -307,6 +307,7 @@ pub fn run(
             group,
             start.unwrap_or(times.start)..times.end,
             &marks,
+            !marks.is_empty(),
             |one| {
                 let has_begun = one.time >= times.start;
                 trial.tried += u64::from(has_begun && !matches!(one.step, TransferStep::Ended(_)));

@@ -139,6 +139,11 @@ impl Connection {
             error @ ReadError::Malformed(_) => {
                 Failure::new(&cluster::RULES_UNREADABLE, error.to_string(), location)
             }
+            error @ ReadError::Lost(_) => {
+                let fix = "ask about a time or a version after the loss, or leave out a checkpoint from before it";
+                Failure::new(&cluster::NOT_RECORDED, error.to_string(), location)
+                    .with_fix(vec![fix.to_owned()])
+            }
             error => Failure::new(&cluster::TRAIL_TAMPERED, error.to_string(), location),
         }
     }

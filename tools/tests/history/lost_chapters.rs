@@ -205,8 +205,20 @@ fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
         .start(0, "")
         .says("chapter 0 of group 0 was not rebuilt");
     let office = office.expect("it was opened");
-    office.put(2, "");
+    office.put(
+        2,
+        "[[rule]]\nname = \"large\"\nwhen = { amount_above = 10 }\nrefuse = true\n",
+    );
     (cluster.remote()).ends("backup accept-loss --rows 65536", 0, &["given up"]);
+
+    office.expect(
+        "transfer make --id 99999999999 --debit 3 --credit 4 --amount 11",
+        1,
+        "",
+    );
+    office.expect("rules why 99999999999", 0, "large");
+    office.expect("rules log", 0, "neither shown nor verified");
+    office.expect("rules show 1", 1, "has lost");
 
     let mut http = Http::of(&cluster, 0);
     assert_eq!(http.get("/v1/accounts/3/available")["available"], "13");

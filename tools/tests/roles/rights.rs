@@ -120,7 +120,9 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
         .with_amount(1);
     let write = |bytes: &[u8]| (bytes.to_vec(), false);
     match row.number {
-        LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => (HIDDEN.to_le_bytes().to_vec(), true),
+        LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS | LOOKUP_LOCAL_TRANSFERS => {
+            (HIDDEN.to_le_bytes().to_vec(), true)
+        }
         LOOKUP_DETAILS => (
             [pieces::Subject::Account, pieces::Subject::Transfer]
                 .map(|of| DetailKey::new(of, HIDDEN, 0))

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use engine::CreateTransferStatus::Created;
 use engine::{GroupId, Transfer};
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use zerocopy::IntoBytes;
@@ -11,8 +12,8 @@ use super::Office;
 use super::border::has_bytes;
 use crate::cluster::Cluster;
 use crate::processes::{
-    CLUSTER, TIMEOUT, create_accounts, create_transfers, files_below, large_transfers, transfers,
-    until,
+    CLUSTER, TIMEOUT, create_accounts, create_transfers, files_below, large_transfers, results_of,
+    transfers, until,
 };
 
 const INDIA: &str = "[residency]\nsites = ['Chennai', 'Pune', 'Hyderabad']\n";
@@ -191,6 +192,24 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
     payer.set_patience(TIMEOUT);
     create_transfers(&mut payer, &transfers(12, 1));
     office.await_trouble("demands copies at 3 sites and 2 are alive");
+
+    // More large payments wait than a ledger client has sessions.
+    let client = engine::LedgerClient::connect(CLUSTER, &[cluster.address(0)]).expect("it is up");
+    let pay = |id, amount| {
+        let transfer = Transfer::new(id, 1, 1).between(1, 2).with_amount(amount);
+        client.create_transfers(&[transfer])
+    };
+    let waiting = Vec::from_iter((100..120).map(|id| {
+        let large = pay(id, 101);
+        assert_eq!(
+            results_of(pay(id + 100, 1))[0].transfer_status(),
+            Some(Created)
+        );
+        large
+    }));
     cluster.start(2, "--location Hyderabad");
     create_transfers(&mut payer, &[large]);
+    for large in waiting {
+        assert_eq!(results_of(large)[0].transfer_status(), Some(Created));
+    }
 }

@@ -34,8 +34,6 @@ pub struct StorePort {
 pub(crate) struct PortState {
     /// A request that the store was too busy to accept.
     refused: Option<(u64, Task)>,
-    submitted: u64,
-    created_bytes: u64,
     /// The random number for the next backoff. Without one, it is derived from the time.
     pub(crate) jitter: Option<u64>,
     /// The consecutive failures of the latest request.
@@ -100,20 +98,7 @@ impl StorePort {
                 state.refused = Some((token, task));
                 break;
             }
-            state.submitted += 1;
         }
-    }
-
-    /// Returns the number of requests that the store has accepted, including retries.
-    #[must_use]
-    pub fn submitted(&self) -> u64 {
-        self.state.lock().submitted
-    }
-
-    /// Returns the total size of the objects that single requests have created.
-    #[must_use]
-    pub fn created_bytes(&self) -> u64 {
-        self.state.lock().created_bytes
     }
 
     /// Performs one request, and repeats it with backoff while it fails temporarily.
@@ -132,10 +117,6 @@ impl StorePort {
                         (state.failures, state.retried) = (failures, Some(error));
                     }
                     result => {
-                        if let (Task::Create { pieces, .. }, Ok(_)) = (&task, &result) {
-                            state.created_bytes +=
-                                pieces.iter().map(Bytes::len).sum::<usize>() as u64;
-                        }
                         state.failures = 0;
                         return result;
                     }

@@ -111,8 +111,7 @@ impl<S: ObjectStore> Uploader<S> {
         result: Result<Vec<u8>, ObjectError>,
     ) {
         match &result {
-            Ok(bytes) => self.old_bytes += bytes.len() as u64,
-            Err(ObjectError::Missing(_)) => {}
+            Ok(_) | Err(ObjectError::Missing(_)) => {}
             Err(error) => {
                 self.trouble = Some(format!(
                     "the old history of group {group} cannot be read: {error}"

@@ -404,7 +404,7 @@ impl Books {
         Some(self.accounts.row(self.accounts.find(id)?))
     }
 
-    pub(super) fn open_pending(&self, id: u128) -> Option<Transfer> {
+    pub(crate) fn open_pending(&self, id: u128) -> Option<Transfer> {
         let slot = self.pendings.find(id, self.hasher.hash(id))?;
         Some(self.pendings.reservation(slot).transfer)
     }

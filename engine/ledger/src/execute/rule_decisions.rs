@@ -18,7 +18,7 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::pieces;
 use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
-use crate::records::transaction::{Answer, Context, State, hash_of, reservation_id};
+use crate::records::transaction::{Answer, Context, MOVED, State, hash_of, reservation_id};
 use crate::records::transfer::Transfer;
 use crate::tables::active_rules::{ActiveRules, RuleDecision};
 use crate::tables::books::Books;
@@ -279,7 +279,7 @@ impl Transacting<'_> {
 
     /// Runs one request about a transaction, and sets to how many sites (such as data centres) the log
     /// entry must be replicated before a positive answer is sent. That is the number which the rules
-    /// demand for the intent or, without an intent, the highest that any rule demands.
+    /// demand for the transaction or, if the group no longer knows that, the highest that any rule demands.
     #[inline]
     pub(super) fn with_sites(
         &mut self,
@@ -301,13 +301,21 @@ impl Transacting<'_> {
             )
         };
         let (earlier, before) = (self.books.rules.sites, of_intent(self.books));
+        let is_new = self.books.rules.sites_max() > 0
+            && before.is_none()
+            && self.books.record_of(number).is_none();
         let answer = run(self);
-        self.books.rules.sites = earlier;
+        let judged = std::mem::replace(&mut self.books.rules.sites, earlier);
         let state = State::from_number(answer.state.get());
         let has_happened = answer.status == CreateTransferStatus::Exists.number();
         match before.or(of_intent(self.books)) {
             _ if !(has_happened || matches!(state, Some(State::Reserved | State::Posted))) => {}
             Some(sites) => self.books.rules.sites = earlier.max(sites),
+            // The last agent has judged and posted its events without an intent.
+            None if is_new && state == Some(State::Posted) => {
+                self.books.rules.sites = earlier.max(judged)
+            }
+            None if answer.status == MOVED => {}
             None => self.books.rules.demand_all_sites(),
         }
         answer

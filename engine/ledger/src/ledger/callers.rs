@@ -35,6 +35,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
     match read {
         Read::LookupAccounts(_)
         | Read::LookupTransfers(_)
+        | Read::LookupLocalTransfers(_)
         | Read::LookupDetails(_)
         | Read::GetOpenHolds(_)
         | Read::GetAccountTransfers(_)

@@ -72,6 +72,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::LookupDetails(keys), _) => keys.len(),
         (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
+        (Read::LookupLocalTransfers(ids), _) => ids.len(),
         (Read::FindUsedIds(ids) | Read::CheckAccountIds(ids), _) => ids.len(),
         (
             Read::GetPartnerPayments(())
@@ -147,6 +148,7 @@ impl Ledger {
             Read::LookupDetails(_) => details::lookup(permit, self.group == 0),
             Read::GetOpenHolds(filter) => holds::open(books, **filter),
             Read::LookupTransfers(_) => transfers::lookup(books, permit),
+            Read::LookupLocalTransfers(_) => transfers::lookup_local(books, permit),
             Read::GetAccountTransfers(filter) => transfers::of_account(books, filter),
             Read::GetAccountBalances(filter) => transfers::balances(books, filter),
             Read::QueryAccounts(filter) => accounts::query(books, filter, permit),

@@ -4,10 +4,54 @@
 
 use std::net::IpAddr;
 
+use raft::caller::{self, Caller};
 use raft::residency::Residency;
+use zerocopy::FromBytes;
 
+use crate::instruction::operation::CREATE_TRANSFERS;
 use crate::ledger::Ledger;
+use crate::records::pieces::is_piece;
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::Edition;
+
+impl Ledger {
+    /// Estimates how many sites the reply to a request would wait for.
+    pub(super) fn sites_of_request(&self, operation: u8, payload: &[u8]) -> u8 {
+        let (Some(caller), CREATE_TRANSFERS, events) = caller::split(operation, payload) else {
+            return 0;
+        };
+        let events = <[Transfer]>::ref_from_bytes(events)
+            .unwrap_or_default()
+            .iter();
+        let sites = events
+            .filter(|event| !is_piece(event))
+            .filter_map(|event| self.sites_of_event(&caller, event));
+        sites.max().unwrap_or(0)
+    }
+
+    /// Returns the most sites that a rule demands for an event. It ignores the earlier events of the request, and old history.
+    fn sites_of_event(&self, caller: &Caller, event: &Transfer) -> Option<u8> {
+        let (books, flags) = (&self.books, event.flags());
+        if books.transfers.find_mapped(event.id.get()).is_some() {
+            return Some(books.rules.sites_max());
+        }
+        let transfer = match flags.has(TransferFlags::RESOLVING) {
+            false => *event,
+            true if flags.has(TransferFlags::VOID_PENDING_TRANSFER) => return None,
+            true => books.open_pending(event.pending_id.get())?,
+        };
+        let [debit, credit] = [transfer.debit_account_id, transfer.credit_account_id]
+            .map(|id| books.accounts.find(id.get()));
+        let (facts, judge) = (
+            books.facts(&transfer, debit?, credit?),
+            &books.rules.in_force.as_ref()?.judge,
+        );
+        let rules = judge.policy().rules.iter().enumerate();
+        let matching =
+            rules.filter(|(at, rule)| rule.sites > 0 && judge.matches(*at, Some(caller), &facts));
+        matching.map(|(_, rule)| rule.sites).max()
+    }
+}
 
 impl Residency for Ledger {
     fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool {

@@ -170,6 +170,9 @@ macro_rules! operation_table {
                 /// Returns the open pending transfers of one account.
                 196 GET_OPEN_HOLDS GetOpenHolds (AccountFilter) => (Transfer)
                     {open_holds, quorate_open_holds} by [Client Auditor];
+                /// Returns those of the transfers with the given ids that need no old history to be found.
+                197 LOOKUP_LOCAL_TRANSFERS LookupLocalTransfers [U128; EVENTS_MAX] => (Transfer) {}
+                    by [Client Auditor];
             }
         }
     };

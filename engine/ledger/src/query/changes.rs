@@ -6,6 +6,8 @@
 //! - The stream of a group that was split off another begins after the rows that it has inherited.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
+use std::ops::Range;
+
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::chapter::balances::{Both, Side};
@@ -18,11 +20,12 @@ use crate::records::change::{
 };
 use crate::records::filter::Period;
 use crate::records::limits::{CHANGE_EVENTS_MAX, CHANGES_MAX, TIMESTAMP_MAX};
+use crate::records::pieces::PIECES_MAX;
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
-use crate::tables::cursors::Cursor;
+use crate::tables::cursors::{Cursor, Slice};
 
 /// Begins `get_change_events`, which returns the changes within the filter's time range, oldest
 /// first.
@@ -59,14 +62,16 @@ pub(crate) fn of_period(
     })
 }
 
-/// A run of consecutive placeholders (internal rows in the change stream) is cached once it has `LONG_RUN` rows. The
-/// cache is cleared when it holds more than `RUNS_MAX` runs.
+/// A run of rows that a reader is not shown is long once it has `LONG_RUN` rows. A long run gives the reader a bookmark,
+/// and is cached if all its rows are placeholders. The cache is cleared when it holds more than `RUNS_MAX` runs.
 const LONG_RUN: usize = 256;
 const RUNS_MAX: usize = 1_024;
+/// The length at which a run ends the reply with a bookmark, so that the request does not time out.
+const RUN_ROWS_MAX: usize = 1 << 16;
 
 /// Returns the row at which a scan continues after the placeholder at `row`, whose run begins at `first`. For a long
-/// run, it skips to the cached end. A reader's cursor never points into a run, so without the cache every poll would
-/// scan the whole run again.
+/// run, it skips to the cached end. A reader of one group keeps no bookmark, and without the cache it would scan the
+/// whole run again at every poll.
 fn skip_placeholder(books: &Books, first: usize, row: usize) -> usize {
     if row - first < LONG_RUN {
         return row + 1;
@@ -81,21 +86,40 @@ fn skip_placeholder(books: &Books, first: usize, row: usize) -> usize {
 }
 
 fn numbered(books: &Books, row: TransferRow, event: &EventRow) -> Change {
-    Change {
-        number: row.0.into(),
-        reserved: u64::from(event.is_detailed()).into(),
-        event: match is_placeholder(event) {
-            true => ChangeEvent {
-                kind: ChangeKind::Spent as u8,
-                ..ChangeEvent::new_zeroed()
-            },
-            false => change(books, row),
+    match is_placeholder(event) {
+        true => Change::placeholder(row.0),
+        false => Change {
+            number: row.0.into(),
+            reserved: u64::from(event.is_detailed()).into(),
+            event: change(books, row),
         },
     }
 }
 
 fn is_placeholder(event: &EventRow) -> bool {
     event.ends_intent() || event.is_hidden()
+}
+
+/// Returns the bookmark of a row that has a time of its own. The other rows repeat the time of the row before them.
+/// There is none below level 6, because the next leader might not know it.
+fn bookmark(books: &Books, row: usize) -> Option<Change> {
+    books.features.details.then_some(())?;
+    let event = books.transfers.event(TransferRow::new(row));
+    let time = match event.kind() {
+        RowKind::Transfer | RowKind::Expiry => event.fields().timestamp.get(),
+        RowKind::Spent if event.begins_trail_record() => {
+            books.transfers.trail_head(row as u64 + 1)?.time.get()
+        }
+        RowKind::Spent => event.as_trail_key()?.1,
+    };
+    Some(Change::bookmark(row as u64, time))
+}
+
+/// Returns the last bookmark of these rows, if it is near their end.
+fn last_bookmark(books: &Books, rows: Range<usize>) -> Option<Change> {
+    let near = rows.rev().take(2 * PIECES_MAX);
+    near.take_while(|row| !books.transfers.is_lost(*row))
+        .find_map(|row| bookmark(books, row))
 }
 
 /// Begins `get_changes`, which returns the changes from the filter's sequence number and timestamp
@@ -108,58 +132,111 @@ pub(crate) fn from_number(
     if !filter.is_sound() {
         return known(Vec::new());
     }
-    let since = Period {
-        first: filter.timestamp_min.get(),
-        last: TIMESTAMP_MAX,
-    };
-    let by_time = books.transfers.range_within(since).start;
     let first = if filter.has_inherited_rows() {
         0
     } else {
         books.ownership.inherited.rows
     };
+    if filter.reserved[0] == ChangesFilter::LAST_BOOKMARK {
+        let found = last_bookmark(books, first as usize..books.transfers.len());
+        return known(found.as_slice().as_bytes().to_vec());
+    }
+    let since = Period {
+        first: filter.timestamp_min.get(),
+        last: TIMESTAMP_MAX,
+    };
+    let by_time = books.transfers.range_within(since).start;
     let by_number = usize::try_from(filter.number_min.get().max(first)).unwrap_or(usize::MAX);
-    let mut left = CHANGES_MAX.min(filter.limit.get() as usize);
-    let mut rows = by_time.max(by_number)..books.transfers.len();
-    let skips_lost_rows = filter.skips_lost_rows();
-    let skips_placeholders =
-        filter.reserved[0] == ChangesFilter::WITHOUT_PLACEHOLDERS || !permit.shows_all();
-    let (start, mut run) = (rows.start, None);
-    cursor(move |slice| {
+    let start = by_time.max(by_number);
+    let wants_bookmarks = filter.reserved[0] == ChangesFilter::WITHOUT_PLACEHOLDERS;
+    let mut scan = Scan {
+        rows: start..books.transfers.len(),
+        start,
+        left: CHANGES_MAX.min(filter.limit.get() as usize),
+        skips_lost_rows: filter.skips_lost_rows(),
+        skips_placeholders: wants_bookmarks || !permit.shows_all(),
+        wants_bookmarks,
+        placeholders_from: None,
+        unshown_from: start,
+        permit,
+    };
+    cursor(move |slice| scan.advance(slice))
+}
+
+/// The progress of one `get_changes`.
+#[derive(Clone)]
+struct Scan {
+    /// The rows that are still to be read, and the first row of the whole scan.
+    rows: Range<usize>,
+    start: usize,
+    /// The number of changes that the reply may still take.
+    left: usize,
+    skips_lost_rows: bool,
+    skips_placeholders: bool,
+    wants_bookmarks: bool,
+    /// The first row of the present run of skipped placeholders.
+    placeholders_from: Option<usize>,
+    /// The row after the last one that is in the reply.
+    unshown_from: usize,
+    permit: Permit,
+}
+
+impl Scan {
+    fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
         let old = slice.books.transfers.rows().old();
-        let end_of_loss = |row| skips_lost_rows.then(|| old.end_of_loss(row))?;
-        while left > 0
-            && let Some(row) = rows.next()
+        while self.left > 0
+            && let Some(row) = self.rows.next()
         {
-            if let Some(end) = end_of_loss(row) {
-                (rows.start, run) = (end, None);
+            if let Some(end) = old.end_of_loss(row).filter(|_| self.skips_lost_rows) {
+                (self.rows.start, self.placeholders_from) = (end, None);
                 continue;
             }
-            let row = TransferRow::new(row);
-            let event = slice.books.transfers.event(row);
-            let (is_internal, number) = (is_placeholder(&event), row.0 as usize);
-            run = run
-                .or(Some(number))
-                .filter(|_| is_internal && skips_placeholders && number > start);
-            // Spent ids and internal rows belong to no ledger, so only a caller who may read all
-            // ledgers sees them.
-            let is_shown = match event.fields().ledger.get() {
-                ledger @ 1.. if !is_internal => permit.shows(ledger),
-                _ => permit.shows_all(),
-            };
-            if let Some(first) = run {
-                rows.start = skip_placeholder(slice.books, first, number);
-            } else if is_shown {
-                let numbered = numbered(slice.books, row, &event);
-                slice.reply.extend_from_slice(numbered.as_bytes());
-                left -= 1;
+            if let Some(change) = self.read(slice.books, row) {
+                slice.reply.extend_from_slice(change.as_bytes());
+                (self.left, self.unshown_from) = (self.left - 1, row + 1);
+            } else if let Some(bookmark) = self.final_bookmark(slice.books, row) {
+                slice.reply.extend_from_slice(bookmark.as_bytes());
+                self.left = 0;
             }
             if !(slice.spend)(ROW) {
                 return false;
             }
         }
         true
-    })
+    }
+
+    /// Returns what the reader is shown of a row.
+    fn read(&mut self, books: &Books, row: usize) -> Option<Change> {
+        let event = books.transfers.event(TransferRow::new(row));
+        let is_internal = is_placeholder(&event);
+        self.placeholders_from = (self.placeholders_from.or(Some(row)))
+            .filter(|_| is_internal && self.skips_placeholders && row > self.start);
+        if let Some(first) = self.placeholders_from {
+            self.rows.start = skip_placeholder(books, first, row).min(self.rows.end);
+            return None;
+        }
+        // Spent ids and internal rows belong to no ledger, so only a caller who may read all
+        // ledgers sees them.
+        let is_shown = match event.fields().ledger.get() {
+            ledger @ 1.. if !is_internal => self.permit.shows(ledger),
+            _ => self.permit.shows_all(),
+        };
+        // The reader's cursor may rest at the first row.
+        let is_at_cursor = self.wants_bookmarks && row == self.start && (is_internal || !is_shown);
+        let at_cursor = is_at_cursor.then(|| bookmark(books, row)).flatten();
+        at_cursor.or_else(|| is_shown.then(|| numbered(books, TransferRow::new(row), &event)))
+    }
+
+    /// Returns the bookmark with which the reply ends after this skipped row, if it ends there.
+    fn final_bookmark(&self, books: &Books, row: usize) -> Option<Change> {
+        let run = self.unshown_from..self.rows.start;
+        match self.rows.is_empty() {
+            _ if !self.wants_bookmarks || run.len() < LONG_RUN => None,
+            true => last_bookmark(books, run),
+            false if run.len() < RUN_ROWS_MAX => None,
+            false => bookmark(books, row),
+        }
+    }
 }
 
 fn change(books: &Books, row: TransferRow) -> ChangeEvent {

@@ -6,7 +6,7 @@ use zerocopy::IntoBytes;
 
 use crate::query::{ROW, SEARCH, cursor, known};
 use crate::records::regime::{
-    KEYED_SUBJECTS, RulesState, TRAIL_PAGE_BYTES, TrailFilter, refusal_key,
+    KEYED_SUBJECTS, RECORD_LOST, RulesState, TRAIL_PAGE_BYTES, TrailFilter, refusal_key,
 };
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
@@ -56,9 +56,15 @@ pub(crate) fn records(books: &Books, filter: &TrailFilter) -> Box<dyn Cursor> {
             if copying.as_mut().is_some_and(|one| !one.advance(slice)) {
                 return false;
             }
+            let length = slice.reply.len();
+            if slice.books.transfers.is_trail_record_lost(next) {
+                if length == 0 {
+                    slice.reply.extend_from_slice(RECORD_LOST);
+                }
+                return true;
+            }
             // Only a record with a version of the rules can exceed the page size, and it gets a
             // reply of its own.
-            let length = slice.reply.len();
             let fits = |one: &Copying| {
                 length == 0 || length + one.head.bytes.get() as usize <= TRAIL_PAGE_BYTES
             };
@@ -91,10 +97,11 @@ pub(crate) fn version(books: &Books, number: u64) -> Box<dyn Cursor> {
     };
     let mut found = None::<Copying>;
     cursor(move |slice| {
-        slice
-            .reply
-            .extend_from_slice(state.take().as_slice().as_bytes());
         while next != 0 {
+            if slice.books.transfers.is_trail_record_lost(next) {
+                slice.reply.extend_from_slice(RECORD_LOST);
+                return true;
+            }
             found = Copying::of(slice.books, next);
             let earlier = found.as_ref().filter(|one| one.head.version > number);
             next = earlier.map_or(0, |one| one.head.previous_version.get());
@@ -102,6 +109,9 @@ pub(crate) fn version(books: &Books, number: u64) -> Box<dyn Cursor> {
                 return false;
             }
         }
+        slice
+            .reply
+            .extend_from_slice(state.take().as_slice().as_bytes());
         found.as_mut().is_none_or(|one| one.advance(slice))
     })
 }
@@ -114,7 +124,7 @@ pub(crate) fn refusals(books: &Books, id: u128) -> Box<dyn Cursor> {
             let table = &slice.books.transfers;
             let position = table.row_of(refusal_key(*subject, id)).map(|row| row.0 + 2);
             if let Some(head) = position
-                .filter(|at| *at <= end)
+                .filter(|at| *at <= end && !table.is_trail_record_lost(*at))
                 .and_then(|at| table.trail_head(at))
             {
                 let mut bytes = Vec::new();

@@ -17,7 +17,7 @@ use crate::records::account::AccountFlags;
 use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
 use crate::records::limits::RESULTS_MAX;
 use crate::records::row::TransferRow;
-use crate::records::transfer::Transfer;
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
@@ -26,13 +26,7 @@ use crate::tables::cursors::Cursor;
 pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let end = books.transfers.len();
     crate::query::each_id(move |books, id| {
-        // Showing these ids leaks nothing. Any client can detect a spent id (ledger 0) by sending
-        // it, and a client that may pay in a ledger can detect a transfer's id in the same way.
-        let is_shown = |ledger| {
-            ledger == 0
-                || permit.shows(ledger)
-                || permit.allows(Right::Pay, ledger) && permit.is_own(ledger)
-        };
+        let is_shown = |ledger| shows_ids(&permit, ledger);
         if let Some((_, hold)) = old_open_pending(books, id) {
             return is_shown(hold.ledger.get()).then_some(U128::new(id));
         }
@@ -43,6 +37,34 @@ pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
                     .event_of(id)
                     .is_some_and(|row| is_shown(row.fields().ledger.get())));
         is_used.then_some(U128::new(id))
+    })
+}
+
+/// Returns whether a caller may learn which ids a ledger has used. Any client can detect a spent id (ledger 0)
+/// by sending it, and a client that may pay in a ledger can detect a transfer's id in the same way.
+fn shows_ids(permit: &Permit, ledger: u32) -> bool {
+    ledger == 0
+        || permit.shows(ledger)
+        || permit.allows(Right::Pay, ledger) && permit.is_own(ledger)
+}
+
+/// Begins `lookup_local_transfers`, which finds the open pending transfers and the transfers above the horizon. A
+/// caller who may pay in a ledger but not read it gets only the id, the ledger and the flag `pending`.
+pub(crate) fn lookup_local(books: &Books, permit: Permit) -> Box<dyn Cursor> {
+    let end = books.transfers.len();
+    crate::query::each_id(move |books, id| {
+        let (_, transfer) = old_open_pending(books, id).or_else(|| {
+            let local = books.transfers.rows().old().rows()..end;
+            let row = books.transfers.find_mapped(id)?;
+            local.contains(&(row.0 as usize)).then_some(())?;
+            Some((row, transfer_in(&books.transfers.event(row))?))
+        })?;
+        let ledger = transfer.ledger.get();
+        if permit.shows(ledger) {
+            return Some(transfer);
+        }
+        let flags = TransferFlags(transfer.flags().0 & TransferFlags::PENDING.0);
+        shows_ids(&permit, ledger).then(|| Transfer::new(id, ledger, 0).with_flags(flags))
     })
 }
 

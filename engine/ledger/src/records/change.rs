@@ -231,10 +231,16 @@ impl ChangesFilter {
     #[doc(hidden)]
     pub const WITH_INHERITED_ROWS: u8 = 2;
 
-    /// Set the first reserved byte to this value to skip all placeholders after the first change. A node of an earlier
-    /// release answers such a filter with an empty reply.
+    /// Set the first reserved byte to this value to skip all placeholders after the first change, and to get a
+    /// [bookmark](Change::bookmark) after a long run of skipped rows. The reply ends with that bookmark, even if more
+    /// changes follow. A node of an earlier release answers such a filter with an empty reply.
     #[doc(hidden)]
     pub const WITHOUT_PLACEHOLDERS: u8 = 3;
+
+    /// Set the first reserved byte to this value to get only a bookmark near the end of the stream. The reply is empty if
+    /// none of the last rows can be one, or if the node runs an earlier release.
+    #[doc(hidden)]
+    pub const LAST_BOOKMARK: u8 = 4;
 
     pub(crate) const fn has_inherited_rows(&self) -> bool {
         self.reserved[0] == Self::WITH_INHERITED_ROWS
@@ -247,7 +253,7 @@ impl ChangesFilter {
     pub(crate) fn is_sound(&self) -> bool {
         let (none, reserved) = (
             0.into(),
-            &self.reserved[usize::from(self.reserved[0] <= Self::WITHOUT_PLACEHOLDERS)..],
+            &self.reserved[usize::from(self.reserved[0] <= Self::LAST_BOOKMARK)..],
         );
         Period::of_filter(self.timestamp_min, none, self.limit, reserved).is_some()
     }
@@ -277,5 +283,33 @@ impl Change {
     #[must_use]
     pub const fn has_details(&self) -> bool {
         self.reserved.get() & 1 == 1
+    }
+
+    /// Returns a *bookmark*, which is a placeholder at which a cursor can rest. A reader thus gets past the rows that it is
+    /// not shown, and need not scan them at every poll. `time` is the row's own time, which no row with this number has
+    /// after a restore.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn bookmark(number: u64, time: u64) -> Self {
+        let mut bookmark = Self::placeholder(number);
+        let check = xxhash_rust::xxh3::xxh3_64_with_seed(&time.to_le_bytes(), number);
+        bookmark.event.transfer_user_data_64.set(check | 1);
+        bookmark
+    }
+
+    /// Returns whether this is a [bookmark](Self::bookmark).
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn is_bookmark(&self) -> bool {
+        self.event.is_placeholder() && self.event.transfer_user_data_64.get() != 0
+    }
+
+    /// Returns the change that stands for an internal row.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn placeholder(number: u64) -> Self {
+        let mut placeholder = <Self as zerocopy::FromZeros>::new_zeroed();
+        (placeholder.number, placeholder.event.kind) = (number.into(), ChangeKind::Spent as u8);
+        placeholder
     }
 }

@@ -47,6 +47,11 @@ impl RulesState {
     pub const ACTIVE_POLICIES: u64 = 1 << 63;
 }
 
+/// The whole reply to `get_rules` or `get_trail` if the requested record is among the rows whose loss an operator
+/// has accepted. A client of an earlier release rejects it as malformed, and so gives no false answer.
+#[doc(hidden)]
+pub const RECORD_LOST: &[u8] = &[0];
+
 /// The body of `get_trail`, which returns records from the newest to the oldest.
 #[derive(
     Clone,

@@ -75,6 +75,19 @@ impl TransferTable {
         (row.begins_trail_record() && is_sound).then_some(head)
     }
 
+    /// Returns whether an operator has accepted the loss of a row of the record at this position.
+    pub(crate) fn is_trail_record_lost(&self, position: u64) -> bool {
+        let Some(first) = (position as usize).checked_sub(1) else {
+            return false;
+        };
+        let has_lost_row = |head: Head| {
+            let rows = (head.bytes.get() as usize).div_ceil(TRAIL_BYTES);
+            (first..first + rows).any(|row| self.is_lost(row))
+        };
+        self.is_lost(first)
+            || self.last_loss().is_some() && self.trail_head(position).is_some_and(has_lost_row)
+    }
+
     /// Appends the part of a record that lies in its `nth` row to `out`. Returns false if the record
     /// has no such row.
     pub(crate) fn read_trail(&self, head: &Head, nth: usize, out: &mut Vec<u8>) -> bool {

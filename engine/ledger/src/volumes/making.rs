@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 use zerocopy::FromZeros;
 
 use crate::chapter::{Chapter, FOOTER_BYTES};
+use crate::records::pieces::PIECES_MAX;
 use crate::records::transfer::TransferFlags;
 use crate::volumes::band::{self, SAMPLES};
 use crate::volumes::bins::Bins;
@@ -250,7 +251,13 @@ fn sample(chapter: &Chapter) -> Vec<u128> {
     // The offset varies, so that the samples do not all have the same position within linked chains of
     // transfers.
     let positions = (0..rows / step).map(|nth| nth * step + nth % step);
-    Vec::from_iter(positions.map(|position| chapter.row(position).fields().id.get()))
+    // The rows of an attachment have no id.
+    let id_from = |position: usize| {
+        let mut ids = (position..rows.min(position + PIECES_MAX + 1))
+            .map(|row| chapter.row(row).fields().id.get());
+        ids.find(|id| *id != 0).unwrap_or(0)
+    };
+    positions.map(id_from).collect()
 }
 
 /// Passes the id of each pending transfer that a row of the chapter ends to `take`.

@@ -121,6 +121,8 @@ pub struct Features {
     pub ordered_restarts: bool,
     /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
     pub details: bool,
+    /// Transfers can be looked up without searching the old history.
+    pub local_lookups: bool,
 }
 
 impl Features {
@@ -157,6 +159,7 @@ impl Features {
             unique_account_ids: level >= ORIGINS_LEVEL,
             last_agent: level >= ORIGINS_LEVEL,
             ordered_restarts: level >= ORIGINS_LEVEL,
+            local_lookups: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
         }
     }

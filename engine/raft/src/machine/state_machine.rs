@@ -236,6 +236,13 @@ pub trait StateMachine {
         0
     }
 
+    /// Estimates what [`StateMachine::take_sites`] would return if this request were applied now. While fewer sites
+    /// are alive, the leader defers the request instead of executing it without a reply.
+    #[doc(hidden)]
+    fn expected_sites(&self, _operation: u8, _payload: &[u8]) -> u8 {
+        0
+    }
+
     /// Returns the limits on where the group's data may be, if there are any.
     fn residency(&self) -> Option<&dyn Residency> {
         None

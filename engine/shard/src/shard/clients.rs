@@ -22,9 +22,9 @@ use crate::shard::reads::{CANCEL, CLAIM, PROBE};
 use crate::shard::shared_state::SharedState;
 use crate::shard::status::report_queue::ReportQueue;
 use crate::snapshot::old_history::OldHistories;
-use crate::turn::Turn;
 use crate::turn::receive::{self, Received};
 use crate::turn::reply::Status;
+use crate::turn::{Turn, held_replies};
 
 #[derive(Default)]
 pub(crate) struct Clients {
@@ -89,6 +89,13 @@ impl Clients {
             archived_log.queue_read(context, connection, &head, &frame, slot, now);
         } else if head.operation == UNFINISHED {
             (self.reports).queue_request(&mut shared.turn, connection, &head, &frame.bulk);
+        } else if held_replies::lacks_sites(
+            &shared.groups[slot],
+            &shared.cluster.placements,
+            head.operation,
+            &frame.bulk,
+        ) {
+            (shared.turn.replies).defer(connection, &head, Some(shared.setup.node));
         } else {
             let replica = &mut shared.groups[slot];
             let (replies, waiting) = (&mut shared.turn.replies, &mut shared.turn.waiting);

@@ -7,9 +7,11 @@
 
 use raft::effects::Role;
 use raft::ids::Time;
+use raft::residency::Residency;
+use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
-use crate::group::replica::Asked;
+use crate::group::replica::{Asked, Replica};
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::placement::Placements;
 use crate::turn::reply::{Replies, Status};
@@ -17,6 +19,25 @@ use crate::turn::reply::{Replies, Status};
 /// The maximum number of replies that one core holds back. `HELD_BYTES_MAX` limits their bytes.
 const HELD_MAX: usize = 4096;
 const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// Returns whether a leader should defer a write, because its reply would wait for more sites than are alive. The
+/// write would otherwise block its session, which other calls share.
+#[inline]
+pub(crate) fn lacks_sites<M: StateMachine>(
+    replica: &Replica<M>,
+    placements: &Placements,
+    operation: u8,
+    payload: &[u8],
+) -> bool {
+    let (raft, machine) = (&replica.raft, &replica.machine);
+    let most = machine.residency().map_or(0, Residency::sites_max);
+    if most == 0 || raft.role() != Role::Leader {
+        return false;
+    }
+    let live = raft.peers().filter(|peer| peer.live && !peer.damaged);
+    let alive = placements.count_sites(raft.id(), live.map(|peer| peer.node));
+    alive < most.into() && alive < machine.expected_sites(operation, payload).into()
+}
 
 /// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that
 /// have waited `timeout` nanoseconds, exceed the limits, or whose group this node no longer leads.

@@ -176,7 +176,7 @@ impl Replies {
         self.queue_refusal(connection, reply, status);
     }
 
-    /// Refuses a write that needs old history from a store or a peer; see
+    /// Refuses a write that needs old history from a store or a peer, or more sites than are alive; see
     /// [`ReplyHead::is_deferred`].
     pub(crate) fn defer(
         &mut self,

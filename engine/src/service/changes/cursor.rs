@@ -7,7 +7,7 @@
 //!
 //! After a restore, no new change equals a lost one that had a timestamp. But the change that records a
 //! failed transfer's id has no timestamp, so an equal one could appear under the same number. The hash
-//! therefore also covers the *anchor*, which is the latest change with a timestamp.
+//! therefore also covers the *anchor*, which is the latest change with a timestamp. A bookmark is its own anchor.
 
 use std::fmt;
 use std::str::FromStr;
@@ -41,8 +41,10 @@ impl Cursor {
             0 => Some(*found),
             _ => read(self.number - self.distance)?,
         };
-        let is_same = |anchor: &Change| Self::of(found, anchor) == self;
-        Ok(anchor.filter(|anchor| is_same(anchor) || is_planted(Mutant::CursorUnchecked)))
+        let is_same =
+            |anchor: &Change| forms(found).iter().any(|one| Self::of(one, anchor) == self);
+        let mut anchors = anchor.iter().flat_map(forms);
+        Ok(anchors.find(|anchor| is_same(anchor) || is_planted(Mutant::CursorUnchecked)))
     }
 
     /// Returns the cursor of a change. `anchor` is the latest change up to it that has a timestamp.
@@ -65,6 +67,19 @@ impl Cursor {
     #[must_use]
     pub const fn next(self) -> u64 {
         self.number.saturating_add(1)
+    }
+}
+
+/// Returns the forms in which a reader may have been shown a change. An earlier release showed a bookmark as a plain
+/// placeholder, and a reader got only the bookmark of a transfer while it had no right to that ledger.
+fn forms(change: &Change) -> [Change; 2] {
+    let number = change.number.get();
+    match change.is_bookmark() {
+        true => [*change, Change::placeholder(number)],
+        false => [
+            *change,
+            Change::bookmark(number, change.event.timestamp.get()),
+        ],
     }
 }
 

@@ -36,19 +36,45 @@ fn end_of(
     directory: &Directory,
     group: GroupId,
 ) -> Result<InGroup, ChangesError> {
-    let mut newest = QueryFilter {
-        limit: 1.into(),
-        flags: QueryFilter::REVERSED.into(),
-        ..QueryFilter::new_zeroed()
-    };
-    let transfer = client
-        .records::<Transfer>(group, QUERY_TRANSFERS, newest.as_bytes())?
+    let mut filter = ChangesFilter::new_zeroed();
+    (filter.limit, filter.reserved[0]) = (1.into(), ChangesFilter::LAST_BOOKMARK);
+    let bookmark = client
+        .records::<Change>(group, GET_CHANGES, filter.as_bytes())?
         .pop();
+    let (cursor, until) = match bookmark {
+        Some(bookmark) => (Some(Cursor::of(&bookmark, &bookmark)), 0),
+        None => late_change(client, directory, group)?,
+    };
+    let mut newest = newest_one();
     if directory.version_of(group.0) > 0 {
         newest.flags |= QueryFilter::CREATED_HERE;
     }
     let account = client
         .records::<Account>(group, QUERY_ACCOUNTS, newest.as_bytes())?
+        .pop();
+    Ok(InGroup {
+        change: last_change(client, group, cursor, until)?,
+        account: account.as_ref().map(AccountCursor::of),
+        is_split_off: group.0 >= directory.founding_groups(),
+    })
+}
+
+fn newest_one() -> QueryFilter {
+    QueryFilter {
+        limit: 1.into(),
+        flags: QueryFilter::REVERSED.into(),
+        ..QueryFilter::new_zeroed()
+    }
+}
+
+/// Returns the cursor of one of the last changes, and a time that no transfer of the group exceeds.
+fn late_change(
+    client: &mut Client,
+    directory: &Directory,
+    group: GroupId,
+) -> Result<(Option<Cursor>, u64), ChangesError> {
+    let transfer = client
+        .records::<Transfer>(group, QUERY_TRANSFERS, newest_one().as_bytes())?
         .pop();
     let time = transfer.map_or(0, |one| one.timestamp.get());
     // The query above omits the ledgers that splits have moved to other groups, but their earlier changes are still in
@@ -59,11 +85,9 @@ fn end_of(
         let change = first_change(client, group, since)?;
         Ok(change.map(|one| one.event.timestamp.get()))
     })?;
-    Ok(InGroup {
-        change: last_change(client, group, time, until)?,
-        account: account.as_ref().map(AccountCursor::of),
-        is_split_off: group.0 >= directory.founding_groups(),
-    })
+    let change =
+        first_change(client, group, time)?.filter(|one| time > 0 && one.event.timestamp == time);
+    Ok((change.map(|one| Cursor::of(&one, &one)), until))
 }
 
 /// Returns the timestamp of one of the last changes in `first..=last`, or else `first`. `next` gives the
@@ -98,16 +122,13 @@ fn first_change(
     Ok(client.records(group, GET_CHANGES, filter.as_bytes())?.pop())
 }
 
-/// Reads from the change with the timestamp `first`, and returns the cursor before the first transfer after `until`.
+/// Reads from a cursor on, and returns the cursor before the first transfer after `until`.
 fn last_change(
     client: &mut Client,
     group: GroupId,
-    first: u64,
+    mut cursor: Option<Cursor>,
     until: u64,
 ) -> Result<Option<Cursor>, ChangesError> {
-    let mut cursor = first_change(client, group, first)?
-        .filter(|one| first > 0 && one.event.timestamp == first)
-        .map(|one| Cursor::of(&one, &one));
     let is_past = |(change, _): &(Change, Cursor)| {
         change.event.timestamp <= until
             || matches!(

@@ -26,7 +26,7 @@ use zerocopy::{FromZeros, IntoBytes};
 use crate::client::ClientError;
 use crate::service::changes::cursor::Cursor;
 use crate::service::changes::position::{AccountCursor, InGroup, Position};
-use crate::service::changes::{ChangesError, Source};
+use crate::service::changes::{ChangesError, Source, read_changes};
 
 /// The fewest changes that a read of one group requests.
 const PAGE_MIN: usize = 16;
@@ -86,6 +86,8 @@ struct Page {
     events: VecDeque<Event>,
     /// True if the group may have had more events than the page holds.
     is_full: bool,
+    /// The position after the rows that follow the events, if those are many and the reader is shown none of them.
+    bookmark: Option<Cursor>,
     /// The details of changes by their numbers, and of accounts by their ids.
     change_details: BTreeMap<u64, StoredDetails>,
     account_details: BTreeMap<u128, StoredDetails>,
@@ -293,7 +295,12 @@ impl Stream {
 
     /// Puts a group into `ready`, `due` or `idle`, depending on what is left of its page.
     fn schedule(&mut self, group: usize) {
-        let page = &self.pages[group];
+        let page = &mut self.pages[group];
+        if let Some(bookmark) = page.bookmark.take_if(|_| page.events.is_empty()) {
+            let seen = self.position.0.entry(group as u64).or_default();
+            seen.is_split_off = group as u64 >= self.directory.founding_groups();
+            seen.change = Some(bookmark);
+        }
         match page.events.front() {
             // The spent id of a failed transfer has no timestamp. Sort it at the time when its group
             // was split off, so that it follows the events from before the split.
@@ -325,7 +332,7 @@ fn read_page(
     reads_details: bool,
 ) -> Result<Page, ChangesError> {
     let unknown = ChangesError::UnknownPosition(group);
-    let changes = match source.changes_after(group, seen.change, rows) {
+    let (changes, bookmark) = match read_changes(source, group, seen.change, rows) {
         Err(ChangesError::UnknownCursor(_)) => return Err(unknown),
         changes => changes?,
     };
@@ -351,6 +358,7 @@ fn read_page(
     let mut page = Page {
         events: VecDeque::with_capacity(changes.len() + accounts.len()),
         is_full: changes.len() == rows || accounts.len() == rows,
+        bookmark,
         change_details: source
             .details_of_changes(group, if reads_details { &changes } else { &[] })?,
         account_details: BTreeMap::new(),
@@ -364,6 +372,7 @@ fn read_page(
     for (change, cursor) in changes {
         let event = Event(Happened::Change(change, cursor));
         if event.timestamp() > known_until {
+            page.bookmark = None;
             break;
         }
         let is_earlier = |account: &Event| account.timestamp() <= event.timestamp();

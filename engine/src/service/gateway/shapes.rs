@@ -1,6 +1,6 @@
 //! The body layouts of the operations that clients may call, both TigerBeetle's and Quorate's own.
 
-use ledger::instruction::operation::{LOOKUP_DETAILS, PUT_ATTACHMENTS};
+use ledger::instruction::operation::{LOOKUP_DETAILS, LOOKUP_LOCAL_TRANSFERS, PUT_ATTACHMENTS};
 use ledger::operations::{Body, OPERATIONS, Operation};
 use net::tigerbeetle::operation::Shape;
 
@@ -8,7 +8,13 @@ use net::tigerbeetle::operation::Shape;
 /// operation.
 pub(crate) const fn shape_of(operation: u8) -> Option<Shape> {
     match Operation::find(operation) {
-        Some(row) if row.has_calls || matches!(operation, PUT_ATTACHMENTS | LOOKUP_DETAILS) => {
+        Some(row)
+            if row.has_calls
+                || matches!(
+                    operation,
+                    PUT_ATTACHMENTS | LOOKUP_DETAILS | LOOKUP_LOCAL_TRANSFERS
+                ) =>
+        {
             shape(row)
         }
         _ => Shape::of(operation),

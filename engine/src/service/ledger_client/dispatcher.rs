@@ -14,6 +14,9 @@
 //!   has to wait is alone in its request. That call is then *held*, and is retried from time to time.
 //! - A slow read request is abandoned as soon as it holds up another call. Each of its calls is then
 //!   sent again in a request without a session.
+//! - A write that was executed cannot leave its session. If its reply is long overdue, as when its group or a site
+//!   has failed, a new session takes the place of that *stalled* one. Until it is answered, new transfers and accounts
+//!   are sent without a session, so that they cannot stall the new ones.
 //! - Callers that share the client take turns with their reads.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
@@ -26,7 +29,9 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use ledger::operations::selection;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Message, Reason, Request};
-use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
+use net::tigerbeetle::operation::{
+    BODY_BYTES_MAX, CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER, REGISTER_BYTES,
+};
 use raft::caller::Caller;
 use raft::ids::Time;
 
@@ -43,6 +48,11 @@ pub(super) const SESSIONS: usize = 4;
 
 /// The age at which a read counts as slow. Reads that need no object store rarely take as long.
 const SLOW_READ_NS: u64 = 250_000_000;
+
+/// The age at which a write's session counts as stalled, and the most such sessions. By then a leader knows of
+/// a failed site, and defers the writes that would wait for it.
+const STALLED_NS: u64 = 2_000_000_000;
+const STALLED_MAX: usize = 2 * SESSIONS;
 
 /// The way in which a dispatcher's requests reach their groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +100,15 @@ pub struct Dispatcher {
     /// The calls that came back unexecuted even when sent alone, in the order of their next
     /// attempts.
     held: VecDeque<QueuedCall>,
+    /// The [`SESSIONS`] sessions in use, and then the stalled ones, which are dropped when they are answered.
     sessions: Vec<Session>,
     sessionless: Sessionless,
     /// The fingerprint and the caller of each call that waits, and its repetitions.
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
     /// True once a gateway of an earlier release has refused a read without a session.
     reads_need_session: bool,
+    /// True if the cluster has several groups, and can run any transfer as a transaction without a session.
+    pub(super) may_bypass_sessions: bool,
     /// The caller of the last request that was made from the queue.
     last_caller: Option<Caller>,
     /// The last client id that was used. Each session and each request without one gets its own.
@@ -120,6 +133,7 @@ impl Dispatcher {
             sessionless: Sessionless::default(),
             originals: BTreeMap::new(),
             reads_need_session: false,
+            may_bypass_sessions: false,
             last_caller: None,
             identity,
             answered: 0,
@@ -233,8 +247,7 @@ impl Dispatcher {
     /// being retried, so that these calls occupy at most one session.
     fn next_held_until(&self) -> Option<Time> {
         let until = self.held.front()?.held_until;
-        let mut sent = self
-            .sessions
+        let mut sent = self.sessions[..SESSIONS]
             .iter()
             .filter_map(|session| session.calls.first());
         until.filter(|_| !sent.any(|call| call.held_until.is_some()))
@@ -242,6 +255,9 @@ impl Dispatcher {
 
     /// Returns the next request that can be sent. A session is registered before its first use.
     pub fn next_request(&mut self, now: Time) -> Option<Outgoing> {
+        if self.sessions.len() > SESSIONS && self.may_bypass_sessions {
+            self.bypass_sessions();
+        }
         if self.sessionless.may_send(now) {
             let client = self.new_client();
             let mut outgoing = self.sessionless.send(client, now);
@@ -266,6 +282,19 @@ impl Dispatcher {
         let (operation, body) = (calls[0].operation, body_of(&calls));
         self.sessions[at].calls = calls;
         Some(self.send(at, operation, body, now))
+    }
+
+    /// Lets the queued calls that create transfers or accounts run as transactions.
+    fn bypass_sessions(&mut self) {
+        for call in std::mem::take(&mut self.queue) {
+            if ![CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&call.operation)
+                || call.elements.is_empty()
+            {
+                self.queue.push_back(call);
+            } else if let Some(call) = self.begin_waiting(call) {
+                self.sessionless.push(call);
+            }
+        }
     }
 
     fn send(&mut self, at: usize, operation: u8, body: Vec<u8>, now: Time) -> Outgoing {
@@ -391,6 +420,9 @@ impl Dispatcher {
             }
             _ => self.answered(calls, body, now),
         }
+        if let Some(stalled) = session.filter(|at| *at >= SESSIONS) {
+            self.sessions.swap_remove(stalled);
+        }
     }
 
     fn answered(&mut self, calls: Vec<QueuedCall>, body: &[u8], now: Time) {
@@ -483,6 +515,7 @@ impl Dispatcher {
             session.sent_at = None;
             calls.append(&mut session.calls);
         }
+        self.sessions.truncate(SESSIONS);
         self.fail(calls, &error);
         self.fail_queued(error);
     }
@@ -525,7 +558,26 @@ impl Dispatcher {
                 }
             }
         }
+        if is_wanted && !self.has_idle_session() {
+            self.replace_stalled_session(now);
+        }
         cancelled
+    }
+
+    fn replace_stalled_session(&mut self, now: Time) {
+        let is_stalled = |session: &Session| {
+            session.calls.first().is_some_and(QueuedCall::writes)
+                && session
+                    .sent_at
+                    .is_some_and(|at| now.since(at) >= STALLED_NS)
+        };
+        if let Some(at) = self.sessions[..SESSIONS].iter().position(is_stalled)
+            && self.sessions.len() < SESSIONS + STALLED_MAX
+        {
+            let new = self.new_session();
+            let stalled = std::mem::replace(&mut self.sessions[at], new);
+            self.sessions.push(stalled);
+        }
     }
 }
 

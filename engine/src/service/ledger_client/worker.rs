@@ -283,11 +283,12 @@ impl Work {
             for id in self.upstreams.take_unsent(now) {
                 self.coordinator.unreachable(id, now);
             }
-            if !matches!(self.route, Route::Gateways(_)) {
-                self.follow_nodes(now);
-            }
             while let Some(outgoing) = self.dispatcher.next_request(now) {
                 self.request(outgoing, now);
+            }
+            // This follows the new requests, because the members are queried only while one is in flight.
+            if !matches!(self.route, Route::Gateways(_)) {
+                self.follow_nodes(now);
             }
             self.coordinator.tick(false, now, &mut self.effects);
             self.act(now);
@@ -333,6 +334,8 @@ impl Work {
     fn sweep(&mut self, now: Time) {
         if Duration::from_nanos(now.since(self.swept_at)) >= LOOK {
             self.swept_at = now;
+            self.dispatcher.may_bypass_sessions =
+                self.coordinator.routing().features.sessionless_chains;
             for client in self.dispatcher.sweep(now) {
                 self.route.end_request(client);
                 match &mut self.route {
@@ -474,6 +477,9 @@ impl Work {
             found
                 .iter()
                 .for_each(|(node_index, ..)| demands.found(*node_index));
+        }
+        for (_, node, address) in &found {
+            self.search.note(node.0, *address);
         }
         self.upstreams.learn(found);
         for (node_index, cores) in self.upstreams.take_cores() {

@@ -14,9 +14,11 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use super::{Admitted, Handler, memory_for, outcome_unknown};
 use crate::books::History;
 use crate::clients::{Class, blocking, call, caller_of};
-use crate::limits::{DETAILED_ROW_WEIGHT, INLINE_ROWS_MAX, ROWS_MAX};
+use crate::limits::{
+    DETAILED_ROW_WEIGHT, INLINE_BODY_BYTES_MAX, INLINE_DETAILED_ROWS_MAX, INLINE_ROWS_MAX, ROWS_MAX,
+};
 use crate::problem::{IMPLAUSIBLE, Problem, TOO_LARGE};
-use crate::records::{ACCOUNT, Record, TRANSFER};
+use crate::records::{ACCOUNT, Options, Record, TRANSFER};
 use crate::resources::{Exchange, Resource};
 use crate::response::{self, Response};
 use crate::{decode, details, extras, plausible};
@@ -111,7 +113,7 @@ fn rows_of(reply: &mut Value) -> &mut [Value] {
     }
 }
 
-/// Runs `work`, on a thread of its own if its reply is so long that building it would delay payments.
+/// Runs `work`, on a thread of its own if it is so long that it would delay payments.
 async fn run<T: Send + 'static>(
     is_long: bool,
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,
@@ -122,23 +124,56 @@ async fn run<T: Send + 'static>(
     }
 }
 
+/// Returns whether adorning these rows of JSON would delay payments.
+fn is_long(options: &Options, text: &[u8]) -> bool {
+    let most = match options.details.get() {
+        0 => INLINE_ROWS_MAX,
+        _ => INLINE_DETAILED_ROWS_MAX,
+    };
+    text.iter()
+        .filter(|byte| **byte == b'{')
+        .nth(most)
+        .is_some()
+}
+
 impl Handler {
     /// Parses a list, and returns its records with their details, if any has some.
     pub(super) async fn parse(
-        &self,
+        self: &Arc<Self>,
         admitted: &Admitted,
         of: &'static Record,
-        text: &[u8],
+        text: Vec<u8>,
     ) -> Result<(Vec<u8>, Vec<Details>), Problem> {
-        let (mut parsed, mut details) = (
-            decode::list(of, admitted.route.elements_max(), text)?,
-            Vec::new(),
-        );
+        let (handler, most) = (Arc::clone(self), admitted.route.elements_max());
+        let is_long = text.len() > INLINE_BODY_BYTES_MAX;
+        let (mut parsed, details) =
+            run(is_long, async move { handler.decode(of, most, &text) }).await?;
         let scales = admitted
             .parameters
             .options
             .has_decimals()
             .then_some(&*self.scales);
+        if scales.is_some() || !parsed.extras.is_empty() {
+            admitted
+                .in_time(extras::amounts(
+                    &self.reader(admitted)?,
+                    scales,
+                    of,
+                    &mut parsed,
+                ))
+                .await?;
+        }
+        plausible::check_list(of, &parsed.records).map(|()| (parsed.records, details))
+    }
+
+    /// Decodes a list of at most `most` records, and encodes their details.
+    fn decode(
+        &self,
+        of: &'static Record,
+        most: usize,
+        text: &[u8],
+    ) -> Result<(decode::Parsed, Vec<Details>), Problem> {
+        let (mut parsed, mut details) = (decode::list(of, most, text)?, Vec::new());
         if !parsed.extras.is_empty() {
             let given = extras::details(of, &mut parsed)?
                 .into_iter()
@@ -156,17 +191,7 @@ impl Handler {
                 details.push(one.encode(&format!("/{index}"))?);
             }
         }
-        if scales.is_some() || !parsed.extras.is_empty() {
-            admitted
-                .in_time(extras::amounts(
-                    &self.reader(admitted)?,
-                    scales,
-                    of,
-                    &mut parsed,
-                ))
-                .await?;
-        }
-        plausible::check_list(of, &parsed.records).map(|()| (parsed.records, details))
+        Ok((parsed, details))
     }
 
     /// Adds details to the JSON of a read, and gives its values the chosen forms.
@@ -192,10 +217,7 @@ impl Handler {
         {
             return Err(IMPLAUSIBLE.because("amount_min and amount_max count the smallest unit; use them without amounts=decimal"));
         }
-        let (account, is_long) = (
-            parameter("account_id"),
-            text.len() > INLINE_ROWS_MAX * of.bytes,
-        );
+        let (account, is_long) = (parameter("account_id"), is_long(&options, &text));
         let work = async move {
             let mut reply: Value = serde_json::from_slice(&text).expect("it was just written");
             let is_single = reply.is_object();
@@ -227,20 +249,22 @@ impl Handler {
     pub(super) async fn adorn_results(
         &self,
         admitted: &Admitted,
-        events: &[u8],
-        text: &[u8],
+        events: Vec<u8>,
+        text: Vec<u8>,
     ) -> Result<Vec<u8>, Problem> {
-        let (options, mut reply): (_, Value) = (
-            &admitted.parameters.options,
-            serde_json::from_slice(text).expect("it was just written"),
-        );
-        let work = async {
-            let client = self.reader(admitted)?;
-            if options.details != 0 && admitted.route.operation == CREATE_TRANSFERS {
+        let (options, deadline) = (admitted.parameters.options, admitted.deadline);
+        let adds_balances = options.details != 0 && admitted.route.operation == CREATE_TRANSFERS;
+        let (client, scales) = (self.reader(admitted), Arc::clone(&self.scales));
+        // The results have no attachments.
+        let is_long = events.len() > INLINE_ROWS_MAX * size_of::<Transfer>();
+        let work = async move {
+            let client = client?;
+            let mut reply: Value = serde_json::from_slice(&text).expect("it was just written");
+            if adds_balances {
                 let found = client
-                    .transfer_details(<[Transfer]>::ref_from_bytes(events).unwrap_or_default())
+                    .transfer_details(<[Transfer]>::ref_from_bytes(&events).unwrap_or_default())
                     .await?;
-                let ledgers = extras::ledgers(&client, &TRANSFER, events).await?;
+                let ledgers = extras::ledgers(&client, &TRANSFER, &events).await?;
                 for ((result, stored), ledger) in
                     rows_of(&mut reply).iter_mut().zip(found).zip(ledgers)
                 {
@@ -252,13 +276,14 @@ impl Handler {
                     }
                 }
             }
-            options.present(&client, &self.scales, &mut reply).await?;
+            options.present(&client, &scales, &mut reply).await?;
             Ok(details::to_text(&reply))
         };
-        admitted
-            .in_time(work)
-            .await
-            .map_err(|problem| outcome_unknown(&problem.detail))
+        run(is_long, async move {
+            timeout_at(deadline, work).await.map_err(super::late)?
+        })
+        .await
+        .map_err(|problem| outcome_unknown(&problem.detail))
     }
 
     pub(super) async fn serve_resource(
@@ -303,7 +328,10 @@ impl Handler {
             ))
         };
         if !writes {
-            let is_long = rows > DETAILED_ROW_WEIGHT * INLINE_ROWS_MAX;
+            let is_long = matches!(
+                resource,
+                Resource::Statement | Resource::TrialBalance | Resource::Ledgers
+            );
             return run(is_long, async move {
                 timeout_at(deadline, work).await.map_err(super::late)?
             })

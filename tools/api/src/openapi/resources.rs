@@ -89,6 +89,10 @@ impl Schemas {
                 "The value of `after` for the next page. The last page has none.",
             ),
             "refused_leg" => typed("integer", "The position of that leg, from 0."),
+            "may_be_reversed" => typed(
+                "boolean",
+                "Its reversal may be among rows that the cluster has lost.",
+            ),
             "refused_reversals" => {
                 typed("integer", "The number of refused attempts to reverse it.")
             }
@@ -201,7 +205,7 @@ impl Schemas {
                 ("Ledger", "ledger name currency scale", "", None)
             }
             Resource::CreateTransaction | Resource::Transaction | Resource::ReverseTransaction => {
-                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by refused_reversals";
+                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals";
                 ("Transaction", "id status legs", optional, None)
             }
         };

@@ -148,7 +148,7 @@ async function showTransaction(id) {
   const other = (transaction) => transaction && link(transaction, { transaction });
   return one && [
     element("h1", {}, `Transaction ${one.name ?? one.id}`),
-    facts({ Status: one.status, Reason: one.reason, ...described(one), "Value date": time(one.value_date), Reverses: other(one.reverses), "Reversed by": other(one.reversed_by) }),
+    facts({ Status: one.status, Reason: one.reason, ...described(one), "Value date": time(one.value_date), Reverses: other(one.reverses), "Reversed by": one.may_be_reversed ? "unknown, because rows are lost" : other(one.reversed_by) }),
     transferTable("Legs", one.legs),
   ];
 }

@@ -16,6 +16,18 @@ use crate::resources::Exchange;
 /// The allowance for the difference between the clocks of two groups' leaders.
 const CLOCK_SKEW_NS: u64 = 1_000_000_000;
 
+/// The number of attempts that are searched for a booked reversal if the notes of refused ones may be lost.
+const LOST_ATTEMPTS_MAX: usize = 256;
+
+/// Whether a transaction has been reversed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reversal {
+    None,
+    Booked,
+    /// Rows that were written after the transaction are lost, and its reversal may be among them.
+    Unknown,
+}
+
 /// Returns the error for a transaction whose outcome is unknown because rows were lost.
 pub(super) fn lost() -> Problem {
     CONFLICT.because(
@@ -99,7 +111,7 @@ impl Exchange {
 
     /// Returns how many attempts to reverse the transaction with this first leg were refused, which is also the number
     /// of the next attempt.
-    pub(super) async fn refused_reversals(&self, first_leg: &Transfer) -> Result<usize, Problem> {
+    async fn refused_reversals(&self, first_leg: &Transfer) -> Result<usize, Problem> {
         let mut attempts = 0..2;
         loop {
             let ids = Vec::from_iter(
@@ -203,17 +215,44 @@ impl Exchange {
             .map(|(leg, _)| *leg)
             .ok_or_else(|| self.unknown("transaction"))?;
         let mut shown = to_value(id, &note, None, legs);
-        let refused = self.refused_reversals(&first_leg).await?;
+        let (refused, reversal) = self.reversal(id, &note, &first_leg).await?;
         if refused > 0 {
             shown["refused_reversals"] = refused.into();
         }
-        let reversal = reversal_id(&first_leg, refused);
-        // The reversal's first leg is the opposite of the last leg. A client of another ledger may have used the same id.
-        let ledger = note.ledgers[note.ledgers.len() - 1];
-        let key = DetailKey::new(Subject::Transfer, reversal, ledger);
-        if self.reader.details([key], Some).await?[0].is_some() {
-            shown["reversed_by"] = reversal.to_string().into();
+        match reversal {
+            Reversal::Booked => {
+                shown["reversed_by"] = reversal_id(&first_leg, refused).to_string().into()
+            }
+            Reversal::Unknown => shown["may_be_reversed"] = true.into(),
+            Reversal::None => {}
         }
         Ok(shown)
+    }
+
+    /// Returns how many attempts to reverse a transaction were refused, and what became of the next one.
+    pub(super) async fn reversal(
+        &self,
+        id: u128,
+        note: &RequestNote,
+        first_leg: &Transfer,
+    ) -> Result<(usize, Reversal), Problem> {
+        let refused = self.refused_reversals(first_leg).await?;
+        // Ledger 0 stands for all groups, of which group 0 has the notes.
+        let may_lack_notes = crate::books::last_loss(&self.reader, 0).await?.is_some();
+        let attempts = refused..refused + if may_lack_notes { LOST_ATTEMPTS_MAX } else { 1 };
+        // The reversal's first leg is the opposite of the last leg. A client of another ledger may have used the same id.
+        let ledger = note.ledgers[note.ledgers.len() - 1];
+        let keys = attempts.map(|attempt| {
+            DetailKey::new(Subject::Transfer, reversal_id(first_leg, attempt), ledger)
+        });
+        let found = self
+            .reader
+            .details(Vec::from_iter(keys), |_| Some(()))
+            .await?;
+        Ok(match found.iter().position(Option::is_some) {
+            Some(at) => (refused + at, Reversal::Booked),
+            None if self.may_have_lost_legs(id, note).await? => (refused, Reversal::Unknown),
+            None => (refused, Reversal::None),
+        })
     }
 }

@@ -201,6 +201,10 @@ impl StateMachine for Watched {
         );
     }
 
+    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
+        (self.machine.kept()).map_or(0, |kept| kept.expected_sites(operation, payload))
+    }
+
     fn take_sites(&mut self) -> u8 {
         self.machine.kept_mut().map_or(0, |kept| kept.take_sites())
     }

@@ -309,7 +309,7 @@ impl Pendings {
         if !are_needed && ledger.directory()?.groups() == 1 {
             return Ok(Vec::new());
         }
-        let found = ledger.request_all_groups(|client| client.lookup_transfers(&self.ids))?;
+        let found = ledger.read(async |client| client.lookup_holds(&self.ids).await)?;
         warn_of_duplicates(
             "transfer",
             found.iter().map(|one| (one.id.get(), one.ledger.get())),

@@ -185,6 +185,8 @@ struct Verified<'a> {
     new: u64,
     checkpoint: String,
     records: &'a [Line],
+    #[serde(skip_serializing_if = "<[u64]>::is_empty")]
+    groups_with_lost_records: &'a [u64],
 }
 
 pub(super) fn log(arguments: &LogArguments, format: Format) -> Result<Answer, Failure> {
@@ -209,6 +211,11 @@ pub(super) fn log(arguments: &LogArguments, format: Format) -> Result<Answer, Fa
         ]);
     }
     let (checkpoint, verified, new) = (log.checkpoint.to_string(), log.verified, log.new);
+    for group in &log.cut_groups {
+        log::warn!(
+            "group {group} has lost old rows, so its audit records up to that loss are neither shown nor verified"
+        );
+    }
     if format != Format::Text && new > table.len() as u64 {
         let (shown, all) = (table.len(), grouped(new.into()));
         log::warn!(
@@ -223,6 +230,7 @@ pub(super) fn log(arguments: &LogArguments, format: Format) -> Result<Answer, Fa
             new,
             checkpoint,
             records: &log.lines,
+            groups_with_lost_records: &log.cut_groups,
         }),
         Format::Text => {
             let since = if arguments.checkpoint.is_some() {

@@ -163,3 +163,42 @@ fn a_position_after_a_lost_account_or_a_lost_transfer_is_refused() {
     }
     assert!(Stream::new(1, kept, 1).is_err());
 }
+
+/// Returns a bank whose group 0 has only notes, which are no changes. They are written from this time on.
+fn with_notes(time: u64) -> Bank {
+    let mut bank = Bank::new();
+    bank.ledgers[0].raise(raft::levels::LEVEL_MAX);
+    for key in 1..=200 {
+        let mut events = ledger::pieces::Events::default();
+        events.note(key.into(), &Transfer::new(key.into(), 1, 1), &[7; 300]);
+        let command = Command {
+            index: Index(key),
+            time: time + 1_000 * key,
+            operation: ledger::instruction::operation::PUT_ATTACHMENTS,
+            payload: &events.bytes,
+        };
+        bank.ledgers[0].apply(command, &mut Vec::new());
+    }
+    bank
+}
+
+#[test]
+fn a_position_moves_past_rows_that_are_no_changes_and_still_detects_a_restore() {
+    let mut bank = with_notes(0);
+    let position = bank.read_all(&Position::default()).expect("it can be read");
+    let cursor = position.0[&0].change.expect("it rests at a bookmark");
+    assert!(cursor.next() > 790, "{cursor}");
+    assert_eq!(bank.read_all(&position).ok().as_ref(), Some(&position));
+
+    bank.last_id = 1_000;
+    bank.add(0, false);
+    let mut stream = Stream::new(GROUPS, position.clone(), 1).expect("it names group 0");
+    let next = stream.read(&mut bank).expect("it can be read");
+    assert_eq!(next.map(|(_, event)| id_of(&event)), Some(1_001));
+
+    let refused = with_notes(1).read_all(&position);
+    assert!(matches!(
+        refused,
+        Err(ChangesError::UnknownPosition(GroupId(0)))
+    ));
+}

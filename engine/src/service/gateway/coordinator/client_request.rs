@@ -220,6 +220,7 @@ impl ClientRequest {
             moved: &self.rerouting.moved,
             remote: routing.remote.as_ref(),
             has_intents: self.has_intents(),
+            has_local_lookups: routing.features.local_lookups,
             checks_ids: self.checks_ids() && directory.groups_at(version) > 1,
             chains: self.chains(routing),
         }

@@ -3,6 +3,8 @@
 //! - A post or a void may omit its ledger, so its pending transfer is looked up. From format level 5
 //!   on, the event's own id is looked up too, because an event whose id is already used must go to the
 //!   group that has used it.
+//! - From level 6 on, the old history is searched only in a second round, for the pending transfers that no group
+//!   has elsewhere. The post of an open pending transfer thus never waits for the object store.
 //! - A chain may have an event in a ledger that is not in the node's map of regions. If this cluster
 //!   has the event's account in that ledger, the ledger is local. Otherwise it may belong to a region
 //!   that only other nodes know so far, and one of those nodes may be executing the chain. So the chain
@@ -32,6 +34,22 @@ pub(super) struct Lookups {
     id_answers: usize,
     /// The events whose ledgers are not in the map of regions, each with its index in the request.
     unmapped: Vec<(usize, Transfer)>,
+    round: Round,
+}
+
+/// Where the pending transfers are searched.
+#[derive(Debug)]
+enum Round {
+    /// Everywhere but in the old history.
+    Local,
+    /// Everywhere, except for those that the first round has found. These are their ledgers by id.
+    Whole(FxHashMap<u128, u32>),
+}
+
+/// What follows a round of lookups.
+pub(super) enum Next {
+    Round(Lookups, Vec<PlannedRequest>),
+    Spread(Spread),
 }
 
 impl Lookups {
@@ -40,6 +58,18 @@ impl Lookups {
         batches: &Batches<'_>,
         ledgers: Ledgers<'_>,
     ) -> Option<(Self, Vec<PlannedRequest>)> {
+        let round = match ledgers.has_local_lookups {
+            true => Round::Local,
+            false => Round::Whole(FxHashMap::default()),
+        };
+        Self::of_round(batches, ledgers, round)
+    }
+
+    fn of_round(
+        batches: &Batches<'_>,
+        ledgers: Ledgers<'_>,
+        round: Round,
+    ) -> Option<(Self, Vec<PlannedRequest>)> {
         let look_up = |operation, ids: Vec<u128>| match ids.is_empty() {
             true => Vec::new(),
             false => {
@@ -47,18 +77,34 @@ impl Lookups {
                 of_all(ledgers.directory.groups(), operation, &body.into())
             }
         };
+        let needs_history =
+            |id: &u128| matches!(&round, Round::Whole(found) if !found.contains_key(id));
         // With a single group, a post or a void can only go to that group, so its pending transfer
         // needs no lookup.
-        let mut planned = match ledgers.directory.groups() {
-            1 => Vec::new(),
-            _ => look_up(operation::LOOKUP_TRANSFERS, route::unknown_ledgers(batches)),
+        let mut planned = match (ledgers.directory.groups(), &round) {
+            (1, _) => Vec::new(),
+            (_, Round::Local) => look_up(
+                operation::LOOKUP_LOCAL_TRANSFERS,
+                route::unknown_ledgers(batches),
+            ),
+            (_, Round::Whole(_)) => {
+                let ids = route::unknown_ledgers(batches)
+                    .into_iter()
+                    .filter(needs_history);
+                look_up(operation::LOOKUP_TRANSFERS, ids.collect())
+            }
         };
         let transfer_answers = planned.len();
         if transfer_answers > 0 && ledgers.has_intents {
             // Also search the used ids for `pending_id`, because that is the only way to find the
             // pending transfer of a client that may write but not read.
-            let ids = without_ledger(batches).flat_map(|(_, event)| [event.id, event.pending_id]);
-            for ids in Vec::from_iter(ids.map(U128::get)).chunks(EVENTS_MAX) {
+            let ids = without_ledger(batches).flat_map(|(_, event)| {
+                [
+                    Some(event.id.get()),
+                    Some(event.pending_id.get()).filter(needs_history),
+                ]
+            });
+            for ids in Vec::from_iter(ids.flatten()).chunks(EVENTS_MAX) {
                 planned.extend(look_up(operation::FIND_USED_IDS, ids.to_vec()));
             }
         }
@@ -66,6 +112,7 @@ impl Lookups {
             transfer_answers,
             id_answers: planned.len() - transfer_answers,
             unmapped: route::unmapped_events(batches, ledgers),
+            round,
         };
         let debited = lookups
             .unmapped
@@ -75,13 +122,13 @@ impl Lookups {
         (!planned.is_empty()).then_some((lookups, planned))
     }
 
-    /// Splits the request by what was found; `None` if an answer is malformed.
-    pub(super) fn spread(
+    /// Splits the request by what was found, or plans the second round; `None` if an answer is malformed.
+    pub(super) fn next(
         &self,
         body: &Bytes,
         ledgers: Ledgers<'_>,
         answers: &[Bytes],
-    ) -> Option<Spread> {
+    ) -> Option<Next> {
         let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
         let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
         let (mut pendings, mut used) = (FxHashMap::default(), FxHashMap::default());
@@ -93,6 +140,17 @@ impl Lookups {
                     pendings.insert(one.id.get(), one.ledger.get());
                 }
             }
+        }
+        let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
+        let is_missing =
+            |(_, event): (usize, &Transfer)| !pendings.contains_key(&event.pending_id.get());
+        match &self.round {
+            Round::Local if !transfers.is_empty() && without_ledger(&batches).any(is_missing) => {
+                let (lookups, planned) = Self::of_round(&batches, ledgers, Round::Whole(pendings))?;
+                return Some(Next::Round(lookups, planned));
+            }
+            Round::Local => {}
+            Round::Whole(found) => pendings.extend(found),
         }
         for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
             for id in <[U128]>::ref_from_bytes(answer).ok()? {
@@ -108,16 +166,15 @@ impl Lookups {
         let nowhere =
             unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
         let nowhere = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
-        let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
         let ledger_of = |pending| pendings.get(&pending).copied();
-        Some(ledgers.in_all_versions(|ledgers| {
+        Some(Next::Spread(ledgers.in_all_versions(|ledgers| {
             let mut assigned = nowhere.clone();
             if self.id_answers > 0 {
                 let stored = |pending| ledger_of(pending).map(|one| ledgers.group_of(one));
                 assigned.extend(assign_groups(&batches, ledgers, &used, stored));
             }
             route::transfers_among(body, &batches, ledgers, &assigned, ledger_of)
-        }))
+        })))
     }
 }
 

@@ -8,13 +8,14 @@ use net::request::ReplyHead;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::REGISTER;
 use raft::ids::Time;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::{Features, ORIGINS_LEVEL};
 use raft::ownership;
 use shard::sessions;
 use transaction::votes;
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::client_sessions::Known;
+use crate::service::gateway::coordinator::lookups::Next;
 use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::sub_requests::{SubRequest, Target};
@@ -41,6 +42,9 @@ impl Coordinator {
 
     /// Returns the next step of a request whose session is valid.
     fn step_in_session(&mut self, id: u64, known: Known, now: Time) -> RequestStep {
+        if let Some(level) = known.level {
+            self.sub_requests.routing.features = Features::of(level);
+        }
         let (request, routing) = (self.requests.get_mut(id), &self.sub_requests.routing);
         (request.origin, request.level) = (known.origin, known.level);
         (request.check_founding(routing))
@@ -211,14 +215,8 @@ impl Coordinator {
                 RequestStep::Reply(plan::registered(request.release))
             }
             Phase::Lookups(lookups) => {
-                let spread = lookups.spread(&request.body, request.ledgers(routing), &answers);
-                spread.map_or(RequestStep::Evict(Reason::InvalidBody), |spread| {
-                    request.follow(plan::spread(
-                        request.request.operation,
-                        spread,
-                        request.origin,
-                    ))
-                })
+                let next = lookups.next(&request.body, request.ledgers(routing), &answers);
+                request.after_lookups(next)
             }
             Phase::Whole => request.created(Some(answers[0].clone()), routing),
             Phase::Spread(_) | Phase::Cross(_) => {
@@ -257,6 +255,18 @@ impl Coordinator {
 }
 
 impl ClientRequest {
+    fn after_lookups(&mut self, next: Option<Next>) -> RequestStep {
+        match next {
+            None => RequestStep::Evict(Reason::InvalidBody),
+            Some(Next::Round(lookups, planned)) => {
+                RequestStep::Enter(Phase::Lookups(lookups), planned)
+            }
+            Some(Next::Spread(spread)) => {
+                self.follow(plan::spread(self.request.operation, spread, self.origin))
+            }
+        }
+    }
+
     /// Returns a sub-request of the current phase, with the client id and request number by which its
     /// group recognises a retry.
     fn sub_request(&self, planned: PlannedRequest, routing: &Routing, now: Time) -> SubRequest {

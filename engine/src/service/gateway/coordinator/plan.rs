@@ -240,6 +240,9 @@ pub(super) fn parts(
                 spread(operation, transfers, origin)
             }
         },
+        inner::LOOKUP_LOCAL_TRANSFERS if !ledgers.has_local_lookups => {
+            parts(inner::LOOKUP_TRANSFERS, shape, body, ledgers, origin)
+        }
         _ if !shape.filters => {
             if let Some(events) = route::split_write(operation, body, &batches(), ledgers) {
                 return spread(operation, events, origin);

@@ -45,6 +45,8 @@ pub(crate) struct Routing {
     /// Maps a node's index to its number of cores, where the connections have reported one.
     pub(super) cores: FxHashMap<usize, u16>,
     pub(super) view: u32,
+    /// The features of the format level that group 0 has last reported with a session.
+    pub(crate) features: raft::levels::Features,
     /// The newest term of group 0.
     term: u64,
 }
@@ -56,6 +58,7 @@ impl Routing {
             directory: Directory::new(layout.groups).into(),
             layout,
             own,
+            features: raft::levels::Features::default(),
             remote: None,
             leaders: FxHashMap::default(),
             cores: FxHashMap::default(),

@@ -18,6 +18,8 @@ pub(crate) struct Ledgers<'a> {
     /// that is not in the map of regions then counts as possibly remote, because other nodes may have a
     /// newer map.
     pub(crate) has_intents: bool,
+    /// True if the groups know `lookup_local_transfers`.
+    pub(crate) has_local_lookups: bool,
     /// True if the events are accounts whose ids must be new to all groups. Each chain is then a transaction.
     pub(crate) checks_ids: bool,
     pub(crate) chains: Chains,
@@ -43,6 +45,7 @@ impl<'a> Ledgers<'a> {
             moved: &[],
             remote: None,
             has_intents: false,
+            has_local_lookups: false,
             checks_ids: false,
             chains: Chains::AfterParts,
         }

@@ -82,3 +82,25 @@ fn a_read_does_not_wait_behind_all_reads_of_another_caller() {
     let callers = Vec::from_iter(requests.map(|request| request.caller));
     assert_eq!(callers, [busy, quiet, busy, busy]);
 }
+
+#[test]
+fn a_new_session_is_registered_when_stalled_writes_have_all_others() {
+    let (mut dispatcher, mut writes) = (with_sessions(), Vec::new());
+    for id in 0..=SESSIONS as u8 {
+        writes.push(dispatcher.call(CREATE_TRANSFERS, vec![id; 128]));
+        sent(&mut dispatcher, Time(0));
+    }
+    for (now, expected) in [(STALLED_NS - 1, None), (STALLED_NS, Some(REGISTER))] {
+        assert!(
+            dispatcher.sweep(Time(now)).is_empty(),
+            "no write is cancelled"
+        );
+        let next = dispatcher.next_request(Time(now));
+        assert_eq!(next.map(|one| one.request.operation), expected);
+    }
+    dispatcher.may_bypass_sessions = true;
+    assert_eq!(
+        sent(&mut dispatcher, Time(STALLED_NS)),
+        [(CREATE_TRANSFERS, false)]
+    );
+}
