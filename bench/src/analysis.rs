@@ -143,13 +143,17 @@ impl SavedReport {
     }
 
     /// Returns the names and the values of the settings that decide what was measured.
-    fn conditions(&self) -> [(&'static str, String); 7] {
+    fn conditions(&self) -> [(&'static str, String); 8] {
         let or_usual =
             |name: &str, usual: &str| if name.is_empty() { usual } else { name }.to_owned();
         let offered = self.claim.offered_tx_per_s;
         [
             ("workload", or_usual(&self.details.workload, "plain")),
             ("protocol", or_usual(&self.details.protocol, "direct")),
+            (
+                "set of features",
+                or_usual(&self.details.features.join(", "), "none"),
+            ),
             ("batch", self.claim.batch.to_string()),
             ("replicas", self.replication.replicas.to_string()),
             ("groups", self.replication.groups.to_string()),

@@ -42,6 +42,9 @@ pub struct Details {
     /// The way of the requests: `direct` to the groups' leaders, `native` through the ledger client, or
     /// `tigerbeetle` through gateways.
     pub protocol: String,
+    /// The features that were on, of `TLS`, `keys`, `rules`, `backup`, `random ids` and `attachments`.
+    #[serde(default)]
+    pub features: Vec<String>,
     /// The start of the measured window, in milliseconds since the Unix epoch.
     pub window_unix_ms: u64,
     /// The latency of each kind of read in the workload `bank`.
@@ -117,6 +120,7 @@ impl Details {
         Self {
             workload: way.0.to_owned(),
             protocol: way.1.to_owned(),
+            features: Vec::new(),
             window_unix_ms: measured.clock.unix_ns(measured.loaded.timeline.open) / 1_000_000,
             reads: reads()
                 .map(|(name, times)| (name.to_owned(), Summary::of(times)))

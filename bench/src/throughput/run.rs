@@ -61,6 +61,30 @@ pub struct Extras<'a> {
     pub clients: Option<&'a ClientLoad>,
 }
 
+impl Extras<'_> {
+    /// Returns the names of the features that are on, apart from the workload and the protocol.
+    fn features(&self, options: &Options) -> Vec<String> {
+        let all = [
+            ("TLS", self.certify.is_some()),
+            (
+                "keys",
+                options
+                    .start_flags
+                    .iter()
+                    .any(|flag| flag.starts_with("--keys")),
+            ),
+            ("rules", self.rules),
+            ("backup", self.backup.is_some()),
+            ("random ids", self.random_ids),
+            (
+                "attachments",
+                self.clients.is_some_and(|load| load.attachment_bytes > 0),
+            ),
+        ];
+        Vec::from_iter(all.iter().filter(|one| one.1).map(|one| one.0.to_owned()))
+    }
+}
+
 impl std::fmt::Debug for Extras<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Extras")
@@ -378,6 +402,20 @@ fn repeat(
     let chosen = wrong.unwrap_or_else(|| median_position(&rates));
     let (mut run, (clock, timeline, seconds)) = runs.swap_remove(chosen);
     (run.report, run.details.runs) = (with_repeats(run.report, rates), figures);
+    run.details.features = extras.features(options);
+    // The headline names TLS already.
+    for feature in run
+        .details
+        .features
+        .iter()
+        .rev()
+        .filter(|name| *name != "TLS")
+    {
+        run.report.headline = run
+            .report
+            .headline
+            .replacen('(', &format!("({feature}, "), 1);
+    }
     if extras.clients.is_some() {
         let conditions = format!("({} workload, {} clients, ", way.0, way.1);
         run.report.headline = run.report.headline.replacen('(', &conditions, 1);

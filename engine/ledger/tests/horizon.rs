@@ -280,6 +280,25 @@ fn lost_indexes_are_made_again_from_the_chapters() {
     );
 }
 
+#[test]
+fn an_index_is_not_made_from_the_chapters_of_another_timeline() {
+    let other_ids = |nth| scattered(nth + (1 << 40));
+    let [mut life, other] = [scattered, other_ids].map(|ids| {
+        let mut life = Life::new(ids, MIB, Some(0));
+        life.live(3 * u128::from(VOLUME));
+        life
+    });
+    let is_table = |file: u64| file > INDEX_FILES && file >> 57 & 3 < 2;
+    life.aged.store = other.aged.store;
+    life.aged.store.retain(|file, _| *file < INDEX_FILES);
+    life.aged.disk.retain(|file, _| !is_table(*file));
+    (life.aged.is_store_damaged, life.aged.has_lost_rows) = (true, true);
+    life.aged.restart();
+    life.aged.pass(600);
+    assert_eq!(life.send(&life.sent[0].clone()), Err(Busy));
+    assert_eq!(life.look_up(1), Err(Busy));
+}
+
 /// The older format levels write index-only chapters between those with rows, and pack their rows
 /// differently.
 #[test]

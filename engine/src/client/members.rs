@@ -74,7 +74,9 @@ pub fn send_change(
             serde_json::from_slice(&frame.bulk).map_err(Error::from)?,
         )),
         Ok(Status::UnknownGroup) => Ok(None),
-        Ok(Status::Unavailable) => Err(Error::other("it is starting").into()),
+        Ok(Status::Unavailable) => Err(Error::other(
+"it is starting, or its data folder was moved and it has not yet seen a leader; if most disks are lost, start it with --accept-loss",
+).into()),
         _ => Err(Error::from(ErrorKind::InvalidData).into()),
     }
 }

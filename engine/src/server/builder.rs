@@ -324,7 +324,8 @@ impl ServerBuilder {
             log::info!(target: TARGET, "other regions are served on {}", port.address());
             services.push(port.thread);
         }
-        services.extend(node_services::start(layout, id, tls, region).map_err(failed)?);
+        let has_store = restore_points.is_some();
+        services.extend(node_services::start(layout, id, tls, region, has_store).map_err(failed)?);
         let (maker, last) = restore_points
             .map(RestorePoints::start)
             .transpose()

@@ -48,6 +48,7 @@ pub(crate) fn start(
     node: NodeId,
     tls: Option<Tls>,
     region: Option<&Region>,
+    has_store: bool,
 ) -> io::Result<Vec<ServiceThread>> {
     let mut threads = Vec::new();
     let index = layout.nodes.iter().position(|known| known.id == node.0);
@@ -83,7 +84,7 @@ pub(crate) fn start(
     let procedures = ServiceThread::start("transactions", Duration::ZERO, move |stop| {
         let mut runner = Runner::new(&layout, index, region.as_ref().map(Region::map), 0);
         let remote = (region.as_ref()).and_then(|region| RemoteRegions::new(region, &layout).ok());
-        runner.spawn_reporting(move |finding| {
+        runner.spawn_reporting(has_store, move |finding| {
             region.iter().for_each(|region| finding.publish(region));
             if matches!(finding, Finding::OpenPayments(_)) {
                 _ = counted.try_send(());
@@ -98,15 +99,16 @@ pub(crate) fn start(
 }
 
 impl Runner {
-    /// Starts the procedures of a node's services. The findings of `region::watch` are discarded.
+    /// Starts the procedures of a node's services. The findings of `region::watch` are discarded, and a lost split
+    /// is repeated as on a node without an object store.
     pub fn spawn_node_services(&mut self) {
-        self.spawn_reporting(drop);
+        self.spawn_reporting(false, drop);
     }
 
-    fn spawn_reporting(&mut self, report: impl Fn(Finding) + 'static) {
+    fn spawn_reporting(&mut self, has_store: bool, report: impl Fn(Finding) + 'static) {
         self.act_for(Caller::RESOLVER);
         let calls = &self.calls;
-        calls.spawn(reassignments::carry_out(calls.clone()));
+        calls.spawn(reassignments::carry_out(calls.clone(), has_store));
         calls.spawn(transactions::resolve(calls.clone()));
         calls.spawn(rules::carry_versions(calls.clone()));
         if calls.map().is_some() {

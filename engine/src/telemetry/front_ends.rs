@@ -5,7 +5,7 @@
 //! - Far more slow requests are kept than are listed, so that a caller can find its own by its trace id.
 //! - No request holds an account, an amount or the name of a client.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::ids::Time;
@@ -150,6 +150,7 @@ pub struct FrontEnds {
     recorded: Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>,
     /// The number of nodes that have each group, or 0 if all do.
     copies: Arc<AtomicU8>,
+    busy: Arc<AtomicU64>,
 }
 
 /// The latencies of one kind of request.
@@ -177,6 +178,17 @@ impl FrontEnds {
     #[must_use]
     pub fn copies(&self) -> Option<u8> {
         Some(self.copies.load(Ordering::Relaxed)).filter(|copies| *copies > 0)
+    }
+
+    /// Counts a request that a front end has refused because too many were waiting.
+    pub fn count_busy(&self) {
+        self.busy.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of those requests.
+    #[must_use]
+    pub fn busy(&self) -> u64 {
+        self.busy.load(Ordering::Relaxed)
     }
 
     /// Sets how many slow requests of each kind are listed. With 0, none is kept.

@@ -24,6 +24,8 @@ use std::sync::{Mutex, TryLockError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use engine::clock::SystemClock;
+
 pub use self::flame_graph::flame_graph;
 #[doc(hidden)]
 pub use self::pprof::pprof;
@@ -79,14 +81,23 @@ impl ProfilerThread {
     }
 }
 
+/// How often a profile looks for new threads, such as those in which the HTTP API builds long replies.
+const LOOK: Duration = Duration::from_millis(100);
+
 fn sample(time: Duration) -> io::Result<String> {
-    let threads = threads()?;
-    let sampling = Sampling::start(threads.iter().map(|(id, _)| *id))?;
+    let (mut sampled, mut sampling) = (Vec::new(), Sampling::start()?);
+    let end = SystemClock.now().plus(time.as_nanos() as u64);
     // Sleep by waiting on a channel to which nothing is sent. Unlike parking the thread, this wait does
     // not end early.
     let (_sender, nothing) = channel::<()>();
-    let _ = nothing.recv_timeout(time);
-    let folded = fold(sampling, &threads);
+    while let left @ 1.. = end.since(SystemClock.now()) {
+        for (id, name) in threads(&sampled)? {
+            sampling.add(id)?;
+            sampled.push((id, name));
+        }
+        let _ = nothing.recv_timeout(Duration::from_nanos(left).min(LOOK));
+    }
+    let folded = fold(sampling, &sampled);
     symbols::return_free_memory();
     Ok(folded)
 }
@@ -122,10 +133,11 @@ fn stacks(folded: &str) -> Option<Vec<(&str, u64)>> {
     lines.collect()
 }
 
-/// Returns the id and the name of each thread of this process.
-fn threads() -> io::Result<Vec<(i32, String)>> {
+/// Returns the id and the name of each thread of this process that is not among the `known` ones.
+fn threads(known: &[(i32, String)]) -> io::Result<Vec<(i32, String)>> {
     let thread = |entry: fs::DirEntry| {
         let id = entry.file_name().to_str()?.parse().ok()?;
+        known.iter().all(|(other, _)| *other != id).then_some(())?;
         let name = fs::read_to_string(format!("/proc/self/task/{id}/comm")).ok()?;
         Some((id, frame(name.trim_end())))
     };

@@ -201,6 +201,7 @@ impl NodeReading {
         reading.troubles.extend(of_backup);
         reading.bank = monitor.bank();
         reading.front_ends = monitor.front_ends().buckets();
+        reading.counters.requests_busy += monitor.front_ends().busy();
         reading.gateway = network["tigerbeetle"].clone();
         reading.mappings_max = std::fs::read_to_string("/proc/sys/vm/max_map_count")
             .ok()

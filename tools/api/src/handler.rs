@@ -120,6 +120,9 @@ impl Handler {
             Ok(response) => response,
             Err(problem) => refuse(problem, &request, &mut body).await,
         };
+        if response.status() == BUSY.status {
+            self.front_ends.count_busy();
+        }
         // An open connection would go on counting against the limit of a holder whose token is revoked.
         let is_revoked = response.status() == UNAUTHORIZED.status;
         // A load balancer chooses a node for each connection, so only a new one can reach a node that works.
@@ -167,7 +170,7 @@ impl Handler {
                     &self.reads
                 };
                 let (text, _shares) = admitted.receive(caller, budget, request, body).await?;
-                self.parse(&admitted, element, text).await?
+                self.parse(&admitted, element, text, timing).await?
             }
             Form::Resource(resource)
                 if resource.has_body() || route.writes() && !body.is_end_stream() =>

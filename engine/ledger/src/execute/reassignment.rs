@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use rules::rights::Right;
 
-use crate::records::directory::{Directory, Listing, Step, StepStatus};
+use crate::records::directory::{Directory, Listing, Reassignment, Step, StepStatus};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
@@ -92,7 +92,12 @@ impl Books {
         {
             return StepStatus::PartsTotal;
         }
-        let proposed = Some(next.clone().dated(now, 0, 0));
+        // The shared files are known only if this repeats a split that the group has lost.
+        let proposed = Some(next.clone().dated(
+            now,
+            next.last().first_chapter,
+            next.last().volumes,
+        ));
         self.ownership.listing = Some(Listing {
             published,
             proposed,
@@ -102,6 +107,17 @@ impl Books {
 
     fn release_ledgers(&mut self, next: &Directory, now: u64) -> (StepStatus, Directory) {
         let last = next.last();
+        // The new group stores the shared chapters under this group's name. If this group wrote other chapters
+        // with those numbers, each group's files would hide the other's.
+        let chapters = self
+            .transfers
+            .rows()
+            .old()
+            .reader
+            .chapter_of(self.transfers.len());
+        if last.is_split && chapters < last.volumes * VOLUME_CHILDREN {
+            return (StepStatus::LacksSharedHistory, next.clone());
+        }
         let leaves = |ledger: u32| last.ledgers.binary_search(&ledger).is_ok();
         // The index of accounts can be searched for only one ledger at a time, so several ledgers need
         // the wildcard 0.
@@ -141,17 +157,27 @@ impl Books {
         if open.has_reservations() || !intents.is_empty() {
             return (StepStatus::Busy, next.clone());
         }
-        let table = self.transfers.rows();
-        let first_chapter = table.chapter_set().number_at(table.old().rows());
-        let next = next
-            .clone()
-            .dated(now, first_chapter, table.old().chapters() / VOLUME_CHILDREN);
+        let (first_chapter, volumes) = self.shared_files(last);
+        let next = next.clone().dated(now, first_chapter, volumes);
         self.ownership.own = Some(OwnLedgers::new(last.from, next.clone()));
         self.ownership.staying = None;
         self.ownership.has_foreign_accounts = last.is_split;
         self.ownership.last_account = self.last_account_timestamp();
         self.freeze_foreign_pendings();
         (StepStatus::Done, next)
+    }
+
+    /// Returns the first chapter that a new group does not share with this one, and the number of volumes before it.
+    /// A repeated split keeps those of the original.
+    fn shared_files(&self, split: &Reassignment) -> (u64, u64) {
+        let table = self.transfers.rows();
+        match split.volumes {
+            0 => (
+                table.chapter_set().number_at(table.old().rows()),
+                table.old().chapters() / VOLUME_CHILDREN,
+            ),
+            volumes => (split.first_chapter, volumes),
+        }
     }
 
     /// Completes the restore of a snapshot in this group. If the snapshot comes from the parent from
@@ -287,5 +313,35 @@ impl Books {
         let id = event.pending_id.get();
         let slot = self.pendings.find(id, self.hasher.hash(id))?;
         Some(self.pendings.reservation(slot).transfer.ledger.get())
+    }
+}
+
+#[test]
+fn a_split_is_not_repeated_by_a_group_that_has_lost_the_shared_history() {
+    use raft::state_machine::{Command, StateMachine};
+
+    let mut ledger = crate::Ledger::new(crate::limits::Limits::default()).expect("valid limits");
+    ledger.assign_group(0, 1);
+    ledger.raise(u8::MAX);
+    let split = Directory::new(1)
+        .with(&[2], None)
+        .expect("a split")
+        .dated(1, 8, 1);
+    for (next, expected) in [
+        (split.clone(), StepStatus::LacksSharedHistory),
+        (split.without_shared_files(), StepStatus::Done),
+    ] {
+        let (payload, mut reply) = (next.encode(Step::Release as u8), Vec::new());
+        let command = Command {
+            index: raft::ids::Index(1),
+            time: 1_000,
+            operation: crate::instruction::operation::REASSIGN,
+            payload: &payload,
+        };
+        ledger.apply(command, &mut reply);
+        assert_eq!(
+            StepStatus::decode(&reply).map(|(status, _)| status),
+            Some(expected)
+        );
     }
 }

@@ -319,6 +319,13 @@ impl Directory {
         self
     }
 
+    /// Forgets which files of old history the groups of the last reassignment share.
+    #[must_use]
+    pub fn without_shared_files(self) -> Self {
+        let time = self.reassignments.last().map_or(0, |last| last.time);
+        self.dated(time, 0, 0)
+    }
+
     /// Encodes the byte `tag`, followed by the directory. The tag's meaning depends on the request or
     /// the reply.
     #[must_use]
@@ -403,6 +410,8 @@ pub enum StepStatus {
     /// A rule sums each owner's transfers over several ledgers, which the reassignment would put into
     /// different groups.
     PartsTotal,
+    /// The group is to repeat a split, but has lost old history that it shares with the new group.
+    LacksSharedHistory,
 }
 
 impl StepStatus {
@@ -410,7 +419,13 @@ impl StepStatus {
     #[must_use]
     pub fn decode(reply: &[u8]) -> Option<(Self, Directory)> {
         let (tag, directory) = Directory::decode(reply)?;
-        let all = [Self::Done, Self::Busy, Self::HasAccounts, Self::PartsTotal];
+        let all = [
+            Self::Done,
+            Self::Busy,
+            Self::HasAccounts,
+            Self::PartsTotal,
+            Self::LacksSharedHistory,
+        ];
         Some((*all.get(usize::from(tag))?, directory))
     }
 }

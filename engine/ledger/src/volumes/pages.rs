@@ -39,6 +39,14 @@ pub(super) enum Check {
 }
 
 impl Check {
+    /// Returns the checksum of the last chapter of the file's volume.
+    pub(super) fn seal(&self) -> u128 {
+        match self {
+            Self::Table(seal) => *seal,
+            Self::Chapter(head, _) => head.summary.seal.get(),
+        }
+    }
+
     /// Returns whether `bytes` are intact pages of the file, starting with the page `first`.
     pub(super) fn passes(&self, file: u64, first: u64, bytes: &[u8]) -> bool {
         let mut pages = (first..).zip(bytes.chunks(PAGE_BYTES));

@@ -277,7 +277,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let answer = match (head.group, head.operation) {
             // A node that may be a copy must not reveal the other nodes' addresses, which both
             // replies contain.
-            (CORE, NODES | ORDER) if self.is_withheld() => Err(Status::Unavailable),
+            (CORE, NODES) if self.is_withheld() => Err(Status::Unavailable),
+            (CORE, ORDER)
+                if self.is_withheld() && !(body.is_empty() && self.is_sole_survivor()) =>
+            {
+                Err(Status::Unavailable)
+            }
             (CORE, NODES) => Ok(serde_json::to_vec(&orders::listing(&self.shared))),
             (CORE, ORDER) => {
                 let (members, shared, wal) = (&mut self.members, &mut self.shared, &self.io.wal);

@@ -18,7 +18,8 @@ const RETRY_NS: u64 = 10_000_000;
 /// The number of times that a step is tried before the directory is read again.
 const TRIES: u64 = 50;
 
-pub(super) async fn carry_out(calls: Calls) {
+/// `has_store` says whether the node has an object store.
+pub(super) async fn carry_out(calls: Calls, has_store: bool) {
     for round in 0.. {
         let reply = match calls.read_local(0, GET_DIRECTORY, Vec::new()).await {
             Err(Status::UnknownGroup) => calls.request(0, GET_DIRECTORY, Vec::new()).await,
@@ -35,7 +36,13 @@ pub(super) async fn carry_out(calls: Calls) {
             } else {
                 // Check one group in each round. The range includes the group after the last known one,
                 // because group 0 may have forgotten that group.
-                repair(&calls, &published, 1 + round % published.groups()).await;
+                repair(
+                    &calls,
+                    &published,
+                    1 + round % published.groups(),
+                    has_store,
+                )
+                .await;
             }
         }
         calls.pause(EVERY_NS).await;
@@ -44,7 +51,14 @@ pub(super) async fn carry_out(calls: Calls) {
 
 /// Repeats a step of a reassignment that group 0 or `group` has forgotten because an operator has
 /// accepted a loss of data.
-async fn repair(calls: &Calls, published: &Directory, group: u64) -> Option<()> {
+///
+/// A group refuses to repeat a split if it has lost files that the store keeps for both groups. Without a store
+/// no files are shared, and there is no backup to restore instead.
+async fn repair(calls: &Calls, published: &Directory, group: u64, has_store: bool) -> Option<()> {
+    let repeated = |directory: Directory| match has_store {
+        true => directory,
+        false => directory.without_shared_files(),
+    };
     let version = |listing: &Listing| listing.published.version();
     let local = calls
         .read_local(group, GET_DIRECTORY, Vec::new())
@@ -57,10 +71,7 @@ async fn repair(calls: &Calls, published: &Directory, group: u64) -> Option<()> 
         async |group| Listing::decode(&calls.request(group, GET_DIRECTORY, Vec::new()).await.ok()?);
     let (all, own) = (read(0).await?, read(group).await?);
     if version(&own) > version(&all) {
-        let next = own
-            .published
-            .at(version(&all) + 1)
-            .encode(Step::Propose as u8);
+        let next = repeated(own.published.at(version(&all) + 1)).encode(Step::Propose as u8);
         return calls
             .request(0, PROPOSE_REASSIGNMENT, next)
             .await
@@ -71,14 +82,11 @@ async fn repair(calls: &Calls, published: &Directory, group: u64) -> Option<()> 
         .zip(all.published.reassignments())
         .skip(version(&own) as usize);
     let (forgotten, one) = later.find(|(_, one)| [one.from, one.to].contains(&group))?;
-    let step = if one.from == group {
-        Step::Release
-    } else {
-        Step::Adopt
+    let (step, next) = match one.from == group {
+        true => (Step::Release, repeated(all.published.at(forgotten))),
+        false => (Step::Adopt, all.published.at(forgotten)),
     };
-    take(calls, group, step, &all.published.at(forgotten))
-        .await
-        .map(drop)
+    take(calls, group, step, &next).await.map(drop)
 }
 
 async fn reassign(calls: &Calls, proposed: &Directory) -> Option<(StepStatus, Directory)> {

@@ -36,8 +36,8 @@ pub(super) struct Sampling {
 }
 
 impl Sampling {
-    /// Begins to sample the threads with these ids, which are numbered in this order.
-    pub(super) fn start(threads: impl ExactSizeIterator<Item = i32>) -> io::Result<Self> {
+    /// Begins a sampling without any thread.
+    pub(super) fn start() -> io::Result<Self> {
         // The first walk initialises the unwinder, which must not happen in the handler.
         backtrace::trace(|_| true);
         let used = USED.swap(0, Relaxed).min(WORDS.len());
@@ -51,19 +51,23 @@ impl Sampling {
             action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
             libc::sigaction(libc::SIGPROF, &raw const action, ptr::null_mut())
         })?;
-        let mut sampling = Self {
-            timers: Vec::new(),
-            threads: threads.len(),
-        };
         IS_ON.store(true, Release);
-        for (number, id) in threads.enumerate() {
-            match sampling.add_timer(number, id) {
-                // The thread has ended meanwhile.
-                Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ESRCH)) => {}
-                other => other?,
+        Ok(Self {
+            timers: Vec::new(),
+            threads: 0,
+        })
+    }
+
+    /// Begins to sample the thread with this id, which gets the next number.
+    pub(super) fn add(&mut self, thread: i32) -> io::Result<()> {
+        self.threads += 1;
+        match self.add_timer(self.threads - 1, thread) {
+            // The thread has ended meanwhile.
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ESRCH)) => {
+                Ok(())
             }
+            added => added,
         }
-        Ok(sampling)
     }
 
     fn add_timer(&mut self, number: usize, thread: i32) -> io::Result<()> {

@@ -21,6 +21,7 @@ use crate::problem::{IMPLAUSIBLE, Problem, TOO_LARGE};
 use crate::records::{ACCOUNT, Options, Record, TRANSFER};
 use crate::resources::{Exchange, Resource};
 use crate::response::{self, Response};
+use crate::timing::Timing;
 use crate::{decode, details, extras, plausible};
 
 /// Sends a write, whose events have these details unless the list is empty.
@@ -143,11 +144,13 @@ impl Handler {
         admitted: &Admitted,
         of: &'static Record,
         text: Vec<u8>,
+        timing: &mut Timing<'_>,
     ) -> Result<(Vec<u8>, Vec<Details>), Problem> {
         let (handler, most) = (Arc::clone(self), admitted.route.elements_max());
         let is_long = text.len() > INLINE_BODY_BYTES_MAX;
         let (mut parsed, details) =
             run(is_long, async move { handler.decode(of, most, &text) }).await?;
+        timing.has_body();
         let scales = admitted
             .parameters
             .options

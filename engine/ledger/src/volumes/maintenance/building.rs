@@ -131,7 +131,7 @@ impl Tasks {
                 return Err(Restart::NewRoots);
             }
             let last = self.look(|state| state.summary_before(volume.chapters().start));
-            match self.make_first(volume, last).await {
+            match self.make_first(volume, last, None).await {
                 Ok(Some(head)) => self.change(|state| state.add_root(head)),
                 Ok(None) => return Err(Restart::Foreign),
                 Err(lack) => self.recover(lack).await,
@@ -226,15 +226,16 @@ impl Tasks {
     }
 
     /// Builds a volume of height 1. Returns `None` if its chapters do not continue the hash chain of
-    /// `previous`.
+    /// `previous`, or do not end with the checksum `seal`.
     async fn make_first(
         &self,
         volume: Volume,
         previous: Option<Summary>,
+        seal: Option<u128>,
     ) -> Result<Option<Arc<Head>>, Lack> {
         let mapped = self.look(|state| state.view.next.take_if(|next| next.0 == volume.ordinal));
         if let Some((_, chapters)) = mapped {
-            match self.write_first(volume, previous, chapters).await {
+            match self.write_first(volume, previous, seal, chapters).await {
                 // A mapped chapter is damaged, and another source may have a better copy.
                 Err(Lack::Lost(_)) => {}
                 made => return made,
@@ -244,15 +245,20 @@ impl Tasks {
             .chapters()
             .map(|ordinal| Box::pin(self.load_chapter(ordinal)) as Procedure<'_, _>);
         let loads = try_join_all(loads.collect());
-        self.write_first(volume, previous, loads.await?).await
+        self.write_first(volume, previous, seal, loads.await?).await
     }
 
     async fn write_first(
         &self,
         volume: Volume,
         previous: Option<Summary>,
+        seal: Option<u128>,
         chapters: Vec<Chapter>,
     ) -> Result<Option<Arc<Head>>, Lack> {
+        // The index of another timeline's chapters would make this timeline's ids look unused.
+        if (seal.zip(chapters.last())).is_some_and(|(seal, last)| last.footer().checksum != seal) {
+            return Ok(None);
+        }
         let file = |ordinal| self.look(|state| state.chapter_file(ordinal));
         let first = volume.chapters().start;
         let chapters = Vec::from_iter((first..).map(file).zip(chapters));
@@ -363,7 +369,10 @@ impl Tasks {
                 Err(Lack::Lost(file)) if file >= INDEX_FILES => {
                     self.change(|state| state.suspect(file));
                     let child = Volume::of_index_file(file).ok_or(Lack::Lost(file))?;
-                    Box::pin(self.rebuild(child)).await?;
+                    let seal = children
+                        .get(child.ordinal as usize % CHILDREN)
+                        .filter(|_| child.height + 1 == volume.height);
+                    Box::pin(self.rebuild(child, seal.map(|one| one.seal.get()))).await?;
                 }
                 made => return made,
             }
@@ -475,11 +484,16 @@ impl Tasks {
         Ok(runs)
     }
 
-    /// Makes the files of a volume again, after no source had an intact copy of one of them.
-    pub(super) async fn rebuild(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
+    /// Makes the files of a volume again, after no source had an intact copy of one of them. If `seal` is given,
+    /// nothing is written unless the volume's last chapter has that checksum.
+    pub(super) async fn rebuild(
+        &self,
+        volume: Volume,
+        seal: Option<u128>,
+    ) -> Result<Arc<Head>, Lack> {
         let head = match volume.height {
-            1 => self.rebuild_first(volume).await?,
-            _ => self.rebuild_upper(volume).await?,
+            1 => self.rebuild_first(volume, seal).await?,
+            _ => self.rebuild_upper(volume, seal).await?,
         };
         let files = Part::ALL.into_iter().flat_map(|part| files_of(&head, part));
         let tables = files
@@ -493,7 +507,7 @@ impl Tasks {
         Ok(head)
     }
 
-    async fn rebuild_first(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
+    async fn rebuild_first(&self, volume: Volume, seal: Option<u128>) -> Result<Arc<Head>, Lack> {
         let neighbour = match volume.ordinal.checked_sub(1) {
             Some(ordinal) => self.head(Volume::new(1, ordinal), None).await.map(Some),
             None => Ok(None),
@@ -504,15 +518,16 @@ impl Tasks {
             // are still being read.
             Err(lack) => self.summary_before(volume).await.map_err(|_| lack)?,
         };
-        let made = self.make_first(volume, previous).await?;
+        let made = self.make_first(volume, previous, seal).await?;
         made.ok_or(Lack::Lost(volume.head_file()))
     }
 
-    async fn rebuild_upper(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
+    async fn rebuild_upper(&self, volume: Volume, seal: Option<u128>) -> Result<Arc<Head>, Lack> {
         let mut children = Vec::new();
         for child in 0..CHILDREN {
+            let seal = seal.filter(|_| child == CHILDREN - 1);
             children.push(
-                self.head_or_rebuild(volume.child(child), None)
+                self.head_or_rebuild(volume.child(child), seal)
                     .await?
                     .summary,
             );
@@ -530,11 +545,10 @@ impl Tasks {
         seal: Option<u128>,
     ) -> Result<Arc<Head>, Lack> {
         match self.head(volume, seal).await {
-            Err(Lack::Lost(file)) => {
-                let head = Box::pin(self.rebuild(volume)).await?;
+            Err(Lack::Lost(_)) => {
+                let head = Box::pin(self.rebuild(volume, seal)).await?;
                 self.change(|state| state.files_repaired += 1);
-                let is_it = seal.is_none_or(|seal| head.summary.seal == seal);
-                is_it.then_some(head).ok_or(Lack::Lost(file))
+                Ok(head)
             }
             found => found,
         }

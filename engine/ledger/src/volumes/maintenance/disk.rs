@@ -202,7 +202,9 @@ impl Tasks {
         }
         match self.load(file, &check).await {
             Ok(pieces) => self.write(file, pieces).await?,
-            Err(Lack::Lost(_)) if file >= INDEX_FILES => _ = Box::pin(self.rebuild(volume)).await?,
+            Err(Lack::Lost(_)) if file >= INDEX_FILES => {
+                _ = Box::pin(self.rebuild(volume, Some(check.seal()))).await?
+            }
             Err(lack) => return Err(lack),
         }
         Ok(1)

@@ -144,7 +144,7 @@ impl Tasks {
     ) -> Result<Vec<Vec<u8>>, Lack> {
         match self.load(file, check).await {
             Err(Lack::Lost(_)) if file >= INDEX_FILES => {
-                if let Err(lack) = Box::pin(self.rebuild(volume)).await {
+                if let Err(lack) = Box::pin(self.rebuild(volume, Some(check.seal()))).await {
                     self.change(|state| state.suspect(file));
                     return Err(lack);
                 }

@@ -34,7 +34,8 @@ const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, mov
     do that with the other nodes, and start this one with --accept-loss";
 const JOIN_AGAIN: &str = "stop this node, move its folder aside, format a new one with --join and --address, and start it with --lost-disk";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
-const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and the format level 6, and all other regions answer";
+const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and the format level 6, and all other regions answer. \
+    If that does not happen, the group has lost old history that it shares with the other one; restore the backup";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
     To try out copies, give each of them the addresses of all copies";
