@@ -284,7 +284,7 @@ fn every_read_answers_as_of_one_moment_while_the_books_change() {
             .iter()
             .filter(|row| !row.writes && !LEFT_OUT.contains(&row.number))
     };
-    for seed in 0..6 {
+    for seed in 0..12 {
         let mut bank = Bank::new(seed, 16, 600);
         for _ in 0..4 {
             let mut reads = Vec::new();

@@ -236,3 +236,26 @@ fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
     assert_eq!(http.pay(&[transfer(1 << 42, 3, 4, 5, 2)]), ["created"]);
     assert_eq!(balances(&mut http), ["7", "12"]);
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_whose_reversal_may_be_lost_is_not_reversed_again() {
+    let leg = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1 });
+    let mut cluster = with_evicted_history(|cluster| {
+        let booked =
+            Http::of(cluster, 0).post("/v1/transactions", &json!({ "id": "@old", "legs": [leg] }));
+        assert_eq!(booked["status"], "booked");
+    });
+    lose_chapter(&cluster, CHAPTER);
+    delete_the_first_segment(&cluster);
+    cluster.start(0, "").says("was not rebuilt");
+    (cluster.remote()).ends("backup accept-loss --rows 65536", 0, &["given up"]);
+
+    let mut http = Http::of(&cluster, 0);
+    assert_eq!(http.get("/v1/transactions/@old")["may_be_reversed"], true);
+    assert_eq!(
+        http.request("POST /v1/transactions/@old/reversal", JSON, "")
+            .0,
+        409
+    );
+}

@@ -6,6 +6,7 @@
 //! - The stream of a group that was split off another begins after the rows that it has inherited.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use zerocopy::{FromZeros, IntoBytes};
@@ -68,22 +69,6 @@ const LONG_RUN: usize = 256;
 const RUNS_MAX: usize = 1_024;
 /// The length at which a run ends the reply with a bookmark, so that the request does not time out.
 const RUN_ROWS_MAX: usize = 1 << 16;
-
-/// Returns the row at which a scan continues after the placeholder at `row`, whose run begins at `first`. For a long
-/// run, it skips to the cached end. A reader of one group keeps no bookmark, and without the cache it would scan the
-/// whole run again at every poll.
-fn skip_placeholder(books: &Books, first: usize, row: usize) -> usize {
-    if row - first < LONG_RUN {
-        return row + 1;
-    }
-    let mut runs = books.placeholders.borrow_mut();
-    if runs.len() > RUNS_MAX {
-        runs.clear();
-    }
-    let end = runs.entry(first).or_default();
-    *end = (row + 1).max(*end);
-    *end
-}
 
 fn numbered(books: &Books, row: TransferRow, event: &EventRow) -> Change {
     match is_placeholder(event) {
@@ -157,6 +142,7 @@ pub(crate) fn from_number(
         skips_placeholders: wants_bookmarks || !permit.shows_all(),
         wants_bookmarks,
         placeholders_from: None,
+        long_runs: BTreeMap::new(),
         unshown_from: start,
         permit,
     };
@@ -176,6 +162,8 @@ struct Scan {
     wants_bookmarks: bool,
     /// The first row of the present run of skipped placeholders.
     placeholders_from: Option<usize>,
+    /// The first rows and the ends of the long runs of placeholders that this slice has found.
+    long_runs: BTreeMap<usize, usize>,
     /// The row after the last one that is in the reply.
     unshown_from: usize,
     permit: Permit,
@@ -183,6 +171,34 @@ struct Scan {
 
 impl Scan {
     fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        let reader = &slice.books.transfers.rows().old().reader;
+        let misses = reader.misses();
+        let (is_done, found) = (self.scan(slice), std::mem::take(&mut self.long_runs));
+        // After a miss, the steps before it are taken again. They must not skip further than they did the first time.
+        if reader.misses() == misses && !found.is_empty() {
+            let mut cached = slice.books.placeholders.borrow_mut();
+            if cached.len() > RUNS_MAX {
+                cached.clear();
+            }
+            cached.extend(found);
+        }
+        is_done
+    }
+
+    /// Returns the row at which the scan continues after the placeholder at `row`, whose run begins at `first`. For a long
+    /// run, it skips to the cached end. A reader of one group keeps no bookmark, and without the cache it would scan the
+    /// whole run again at every poll.
+    fn skip_placeholder(&mut self, books: &Books, first: usize, row: usize) -> usize {
+        if row - first < LONG_RUN {
+            return row + 1;
+        }
+        let cached = books.placeholders.borrow().get(&first).copied();
+        let end = cached.unwrap_or(0).max(row + 1);
+        self.long_runs.insert(first, end);
+        end
+    }
+
+    fn scan(&mut self, slice: &mut Slice<'_>) -> bool {
         let old = slice.books.transfers.rows().old();
         while self.left > 0
             && let Some(row) = self.rows.next()
@@ -212,7 +228,7 @@ impl Scan {
         self.placeholders_from = (self.placeholders_from.or(Some(row)))
             .filter(|_| is_internal && self.skips_placeholders && row > self.start);
         if let Some(first) = self.placeholders_from {
-            self.rows.start = skip_placeholder(books, first, row).min(self.rows.end);
+            self.rows.start = self.skip_placeholder(books, first, row).min(self.rows.end);
             return None;
         }
         // Spent ids and internal rows belong to no ledger, so only a caller who may read all

@@ -101,8 +101,7 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
         };
         let has_work = replica.raft.last_index() > replica.applied
             || !replica.waiting.is_empty()
-            || !replica.prefetches.is_empty()
-            || replica.lacks_split();
+            || !replica.prefetches.is_empty();
         (replica.stall).check(replica.applied, has_work, can_write, now);
     }
 }

@@ -34,6 +34,8 @@ const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, mov
     do that with the other nodes, and start this one with --accept-loss";
 const JOIN_AGAIN: &str = "stop this node, move its folder aside, format a new one with --join and --address, and start it with --lost-disk";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
+/// The time that a new leader gets to apply or repeat a split, before its lack is reported.
+const REPEAT_SPLIT_NS: u64 = 2_000_000_000;
 const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and the format level 6, and all other regions answer. \
     If that does not happen, the group has lost old history that it shares with the other one; restore the backup";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
@@ -244,8 +246,20 @@ fn of_progress<M: StateMachine>(
     now: Time,
     since: &impl Fn(Time) -> Option<u64>,
 ) -> Option<Trouble> {
-    let stalled_at = condition::stalled_since(shard.setup, replica, now)?;
     let (group, commit) = (replica.group, replica.raft.commit());
+    // Such a group refuses its writes at once, so they do not count as stalled.
+    let is_settled = now.since(replica.led_since) >= REPEAT_SPLIT_NS;
+    if replica.raft.role() == Role::Leader && is_settled && replica.lacks_split() {
+        let text =
+            format!("group {group}: writes wait until the group repeats a split that it has lost");
+        return Some(failure(
+            kinds::WRITES_STALL,
+            text,
+            since(replica.led_since),
+            REPEAT_SPLIT,
+        ));
+    }
+    let stalled_at = condition::stalled_since(shard.setup, replica, now)?;
     let slot = *shard.groups.slots.get(&group)?;
     if let Some(at) = shard.disk_loss.comparisons.diverged_at(slot) {
         let (incident, fix) = match shard.disk_loss.comparisons.is_refounded(slot) {
@@ -268,16 +282,6 @@ fn of_progress<M: StateMachine>(
             older.node
         );
         return Some(failure(kinds::LOSS_WAITS, text, None, UPGRADE_PEER));
-    }
-    if replica.raft.role() == Role::Leader && replica.lacks_split() {
-        let text =
-            format!("group {group}: writes wait until the group repeats a split that it has lost");
-        return Some(failure(
-            kinds::WRITES_STALL,
-            text,
-            since(stalled_at),
-            REPEAT_SPLIT,
-        ));
     }
     // A full log also stalls writes, but is reported as a separate trouble.
     let has_room = shard.metrics.condition.room == SpaceLeft::Enough;

@@ -221,3 +221,56 @@ fn assign_groups(
     let events = without_ledger(batches);
     events.map(|(at, event)| (at, group_of(event))).collect()
 }
+
+#[test]
+fn only_the_pending_transfers_that_no_group_has_at_hand_are_searched_in_old_history() {
+    use zerocopy::IntoBytes;
+
+    let directory = ledger::directory::Directory::new(2);
+    let ledgers = Ledgers {
+        has_intents: true,
+        has_local_lookups: true,
+        ..Ledgers::local(&directory)
+    };
+    let posts = [(11, 1), (12, 2)].map(|(id, hold)| Transfer::new(id, 0, 0).posting(hold));
+    let mut body = posts.as_bytes().to_vec();
+    net::tigerbeetle::batches::close(&mut body, 0, &[2], size_of::<Transfer>());
+    let body = Bytes::from(body);
+    let batches = Batches::parse(&body, size_of::<Transfer>()).expect("it was closed");
+    let of_group_0 = |planned: &[PlannedRequest]| {
+        let own = planned.iter().filter(|one| one.group == 0);
+        Vec::from_iter(own.map(|one| (one.operation, one.body.to_vec())))
+    };
+    let ids = |ids: &[u128]| ids.as_bytes().to_vec();
+    let answers = |holds: &[u128]| {
+        let holds = Vec::from_iter(holds.iter().map(|id| Transfer::new(*id, 1, 1)));
+        [&[], holds.as_bytes(), &[], &[]].map(Bytes::copy_from_slice)
+    };
+
+    let (first, planned) = Lookups::of(&batches, ledgers).expect("they name no ledger");
+    let expected = [
+        (operation::LOOKUP_LOCAL_TRANSFERS, ids(&[1, 2])),
+        (operation::FIND_USED_IDS, ids(&[11, 12])),
+    ];
+    assert_eq!(of_group_0(&planned), expected);
+    assert!(matches!(
+        first.next(&body, ledgers, &answers(&[1, 2])),
+        Some(Next::Spread(_))
+    ));
+
+    let Some(Next::Round(second, planned)) = first.next(&body, ledgers, &answers(&[1])) else {
+        panic!("the second hold is missing");
+    };
+    let expected = [
+        (operation::LOOKUP_TRANSFERS, ids(&[2])),
+        (operation::FIND_USED_IDS, ids(&[11, 12, 2])),
+    ];
+    assert_eq!(of_group_0(&planned), expected);
+    let Some(Next::Spread(spread)) = second.next(&body, ledgers, &answers(&[2])) else {
+        panic!("there is no third round");
+    };
+    assert_eq!(
+        Vec::from_iter(spread.parts.iter().map(|part| part.group)),
+        [1]
+    );
+}
