@@ -299,6 +299,34 @@ fn an_index_is_not_made_from_the_chapters_of_another_timeline() {
     assert_eq!(life.look_up(1), Err(Busy));
 }
 
+#[test]
+fn a_cold_read_of_changes_misses_nothing_behind_a_long_run_of_placeholders() {
+    use ledger::change::ChangesFilter;
+    use ledger::instruction::operation::{GET_CHANGES, PUT_ATTACHMENTS};
+    use zerocopy::FromZeros;
+
+    let aged = Aged::new(LIMITS, 1, MIB, Some(0));
+    let mut life = Life::at_level(raft::levels::LEVEL_MAX, aged, rising);
+    for round in 1..=3 {
+        life.live(100 * round);
+        let mut notes = ledger::pieces::Events::default();
+        for key in 0..20 {
+            notes.note(
+                round << 64 | key,
+                &transfer("transfer 0 1->2 1"),
+                &[7; 3_000],
+            );
+        }
+        (life.aged.propose(life.time, PUT_ATTACHMENTS, &notes.bytes)).expect("the store is there");
+    }
+    life.live(1_000);
+    life.aged.restart();
+    let mut filter = ChangesFilter::new_zeroed();
+    (filter.limit, filter.reserved[0]) = (500.into(), ChangesFilter::WITHOUT_PLACEHOLDERS);
+    let read = life.aged.compare_query(GET_CHANGES, filter.as_bytes());
+    assert_eq!(read, Ok(500 * size_of::<ledger::change::Change>()));
+}
+
 /// The older format levels write index-only chapters between those with rows, and pack their rows
 /// differently.
 #[test]

@@ -21,7 +21,7 @@ use std::{fs, io, thread};
 
 use backup::catalog::{self, RouteError, lost_chapters};
 use backup::identity::{Expectation, Found};
-use backup::replay::{Files, Rebuilder, store_chapter};
+use backup::replay::{Files, Rebuilder, ReplayError, store_chapter};
 use backup::runner::{Runner, Store};
 use ledger::ledger::{ChunkSource, Ledger};
 use raft::ids::GroupId;
@@ -55,6 +55,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const PAUSE_NS_MIN: u64 = 60 * SECOND;
 const PAUSE_NS_MAX: u64 = 3_600 * SECOND;
 
+/// The pause between attempts while an entry is yet to be uploaded, and the longest wait for one entry.
+const UPLOAD_PAUSE_NS: u64 = 5 * SECOND;
+const UPLOAD_NS_MAX: u64 = 300 * SECOND;
+
 /// A replay is abandoned after this many consecutive checks find that its group lacks no chapter.
 const LOOKS_UNWANTED: u32 = 30;
 
@@ -83,11 +87,51 @@ pub(super) fn tidy(dir: &Path) {
 /// The reason why an attempt has ended without its chapters, as it is logged.
 type Failure = Box<dyn std::error::Error>;
 
-/// The error for an empty store at the address `--cold-previous`, whose chapters and log could
-/// therefore not be examined.
+/// The error of an attempt that has not examined all of the stored log, and so proves no loss.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} in --cold-previous is empty; check its address, and that its share is mounted")]
-struct EmptyStore(String);
+enum NotExamined {
+    #[error("{0} in --cold-previous is empty; check its address, and that its share is mounted")]
+    EmptyStore(String),
+    #[error("only {0} MiB of the disk are free; make room")]
+    FullDisk(u64),
+}
+
+/// The first chapter of a group that no node or store has, and the first entry of the leader's own log.
+struct Lost {
+    chapter: u64,
+    log_first: u64,
+}
+
+/// A group's last attempt.
+struct Tried {
+    chapter: u64,
+    next_at: u64,
+    /// The pause after the attempt, or 0 while an upload is awaited.
+    pause: u64,
+    /// The entry that the store lacked although the node's own log has it, and the time since which it is awaited.
+    awaited: Option<(u64, u64)>,
+}
+
+impl Tried {
+    /// An attempt that has only come before the upload of an entry, as to a new store, is soon repeated and not reported.
+    fn after(last: Option<&Self>, chapter: u64, awaited: Option<u64>, now: u64) -> Self {
+        let earlier = last.and_then(|last| last.awaited);
+        let awaited =
+            awaited.map(|index| earlier.filter(|one| one.0 == index).unwrap_or((index, now)));
+        let pause = match awaited {
+            Some((_, since)) if now - since < UPLOAD_NS_MAX => 0,
+            _ => last
+                .map_or(0, |last| 2 * last.pause)
+                .clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
+        };
+        Self {
+            chapter,
+            next_at: now + pause.max(UPLOAD_PAUSE_NS),
+            pause,
+            awaited,
+        }
+    }
+}
 
 impl Rebuilding {
     pub(super) fn start(self) -> io::Result<ServiceThread> {
@@ -98,36 +142,38 @@ impl Rebuilding {
         // On Linux this affects only the calling thread, and the threads that it starts.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         let mut client = self.node.client();
-        // For each group, the chapter that was tried last, the time of the next attempt and its pause.
-        let mut tried = BTreeMap::<u64, (u64, u64, u64)>::new();
+        let mut tried = BTreeMap::<u64, Tried>::new();
         while !stop.load(Ordering::Acquire) {
-            for (group, chapter) in self.lost_chapters(&mut client) {
-                let last = tried.get(&group).filter(|last| last.0 == chapter);
-                if last.is_some_and(|last| SystemClock.now().0 < last.1) {
+            for (group, lost) in self.lost_chapters(&mut client) {
+                let (chapter, now) = (lost.chapter, SystemClock.now().0);
+                let last = tried.get(&group).filter(|last| last.chapter == chapter);
+                if last.is_some_and(|last| now < last.next_at) {
                     continue;
                 }
-                let pause = last.map_or(PAUSE_NS_MIN, |last| PAUSE_NS_MAX.min(2 * last.2));
-                let result = self.attempt(&mut client, stop, group, chapter);
+                let mut gap = None;
+                let result = self.attempt(&mut client, stop, group, chapter, &mut gap);
+                let awaited = gap.filter(|index| result.is_err() && *index >= lost.log_first);
+                let next = Tried::after(last, chapter, awaited, SystemClock.now().0);
                 if stop.load(Ordering::Acquire) {
                     return;
-                } else if let Err(cause) = result {
+                } else if let Some(cause) = result.err().filter(|_| next.pause > 0) {
                     log::warn!(target: TARGET,
                         "chapter {chapter} of group {group} was not rebuilt: {cause}; the node tries again in {} s",
-                        pause / SECOND
+                        next.pause / SECOND
                     );
-                    let has_looked = !cause.is::<EmptyStore>();
+                    let has_looked = !cause.is::<NotExamined>();
                     self.node
                         .age
                         .not_rebuilt(group, chapter, &cause.to_string(), has_looked);
                 }
-                tried.insert(group, (chapter, SystemClock.now().0 + pause, pause));
+                tried.insert(group, next);
             }
             thread::park_timeout(LOOK_EVERY);
         }
     }
 
     /// Returns, for each group that this node leads, the first chapter that no node or store has.
-    fn lost_chapters(&self, client: &mut Client) -> BTreeMap<u64, u64> {
+    fn lost_chapters(&self, client: &mut Client) -> BTreeMap<u64, Lost> {
         let list = |status: &Value, name| status[name].as_array().cloned().unwrap_or_default();
         let mut lost = BTreeMap::new();
         for core in 0..self.node.layout.cores {
@@ -138,21 +184,28 @@ impl Rebuilding {
             while let Some(status) = from.and_then(&mut page) {
                 let groups = list(&status, "groups");
                 let led = groups.iter().filter(|group| group["role"] == "leader");
-                let files = led.filter_map(|it| it["group"].as_u64().zip(it["lost_file"].as_u64()));
-                lost.extend(files.filter(|(_, file)| *file < INDEX_FILES));
+                lost.extend(led.filter_map(|group| {
+                    let chapter = group["lost_file"]
+                        .as_u64()
+                        .filter(|file| *file < INDEX_FILES)?;
+                    let log_first = group["log_first"].as_u64()?;
+                    Some((group["group"].as_u64()?, Lost { chapter, log_first }))
+                }));
                 from = status["next"].as_u64();
             }
         }
         lost
     }
 
-    /// Rebuilds a chapter, and on the way all others of its group that the store lacks.
+    /// Rebuilds a chapter, and on the way all others of its group that the store lacks. `gap` is set to the entry that the
+    /// node's store lacks for it, if that is why it cannot be rebuilt.
     fn attempt(
         &self,
         client: &mut Client,
         stop: &AtomicBool,
         group: u64,
         chapter: u64,
+        gap: &mut Option<u64>,
     ) -> Result<(), Failure> {
         log::info!(target: TARGET,
             "no node and no store has chapter {chapter} of group {group}, so this node replays the stored log to rebuild it"
@@ -172,7 +225,7 @@ impl Rebuilding {
             own: self.node.open_store()?,
             archive: self.open_archive(&scratch)?,
         };
-        let result = attempt.run(chapter);
+        let result = attempt.run(chapter, gap);
         drop(attempt);
         // The next start removes what is left.
         let _ = fs::remove_dir_all(&scratch).and_then(|()| fs::remove_dir(self.dir.join(FOLDER)));
@@ -222,7 +275,7 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    fn run(&mut self, chapter: u64) -> Result<(), Failure> {
+    fn run(&mut self, chapter: u64, gap: &mut Option<u64>) -> Result<(), Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);
         self.own.store().learn_splits(&self.watch.splits()?);
         let listed = async |store: &Store| lost_chapters(store, group).await;
@@ -230,31 +283,49 @@ impl Attempt<'_> {
         wanted.insert(chapter);
         let (mut wanted, node) = (Vec::from_iter(wanted), &rebuilding.node);
         let own = node.layout.cluster;
-        let mut causes = self.replay(&mut node.open_store()?, own, u64::MAX, &mut wanted)?;
-        if let Some(address) = rebuilding.previous_store.as_ref()
-            && !wanted.is_empty()
-        {
-            // `Expectation::default()` turns off the check of the store's identity, which would refuse
-            // any store but the node's own.
-            let mut previous = node.open_store_at(address, Expectation::default())?;
-            let timeline = async |store: &Store| rebuilding.timeline_in_previous(store).await;
-            let more = match self.watch.run(&mut previous, timeline)? {
-                Ok((cluster, until)) => self.replay(&mut previous, cluster, until, &mut wanted)?,
-                Err(cause) if matches!(cause.downcast_ref(), Some(RouteError::Empty)) => {
-                    return Err(EmptyStore(address.clone()).into());
-                }
-                Err(cause) => BTreeMap::from([(chapter, cause.to_string())]),
-            };
-            if let Some((cause, more)) = causes.get_mut(&chapter).zip(more.get(&chapter)) {
-                *cause += &format!(", and in the previous store: {more}");
-            }
+        let failures = self.replay(&mut node.open_store()?, own, u64::MAX, &mut wanted)?;
+        let Some(failure) = failures.get(&chapter) else {
+            return self.replay_previous(chapter, &mut wanted).map(drop);
+        };
+        if let ReplayError::Gap { index, .. } = failure {
+            *gap = Some(*index);
         }
-        match causes
-            .remove(&chapter)
-            .filter(|_| wanted.contains(&chapter))
-        {
-            Some(cause) => Err(cause.into()),
-            None => Ok(()),
+        match self.replay_previous(chapter, &mut wanted)? {
+            _ if !wanted.contains(&chapter) => Ok(()),
+            Some(more) => Err(format!("{failure}, and in the previous store: {more}").into()),
+            None => Err(failure.to_string().into()),
+        }
+    }
+
+    /// Acts as [`Self::replay`] with the previous store, if there is one. Returns why `chapter` has failed there.
+    fn replay_previous(
+        &mut self,
+        chapter: u64,
+        wanted: &mut Vec<u64>,
+    ) -> Result<Option<String>, Failure> {
+        let rebuilding = self.watch.rebuilding;
+        let Some(address) = rebuilding
+            .previous_store
+            .as_ref()
+            .filter(|_| !wanted.is_empty())
+        else {
+            return Ok(None);
+        };
+        // `Expectation::default()` turns off the check of the store's identity, which would refuse
+        // any store but the node's own.
+        let mut previous = rebuilding
+            .node
+            .open_store_at(address, Expectation::default())?;
+        let timeline = async |store: &Store| rebuilding.timeline_in_previous(store).await;
+        match self.watch.run(&mut previous, timeline)? {
+            Ok((cluster, until)) => {
+                let failures = self.replay(&mut previous, cluster, until, wanted)?;
+                Ok(failures.get(&chapter).map(ReplayError::to_string))
+            }
+            Err(cause) if matches!(cause.downcast_ref(), Some(RouteError::Empty)) => {
+                Err(NotExamined::EmptyStore(address.clone()).into())
+            }
+            Err(cause) => Ok(Some(cause.to_string())),
         }
     }
 
@@ -266,7 +337,7 @@ impl Attempt<'_> {
         cluster: u64,
         until: u64,
         wanted: &mut Vec<u64>,
-    ) -> Result<BTreeMap<u64, String>, Failure> {
+    ) -> Result<BTreeMap<u64, ReplayError>, Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);
         let (node, machine) = (&rebuilding.node, |group| rebuilding.machine(group));
         source.store().learn_splits(&self.watch.splits()?);
@@ -279,7 +350,7 @@ impl Attempt<'_> {
             })?;
             let chapter = match rebuilt {
                 Err(error) if error.is_of_backup() => {
-                    causes.insert(number, error.to_string());
+                    causes.insert(number, error);
                     continue;
                 }
                 rebuilt => rebuilt?,
@@ -340,9 +411,19 @@ impl Watch<'_> {
                 Err("the group has the chapter again, or has another leader".into())
             }
             free if free < FREE_BYTES_MIN && disk.f_blocks > 0 => {
-                Err(format!("only {} MiB of the disk are free; make room", free >> 20).into())
+                Err(NotExamined::FullDisk(free >> 20).into())
             }
             _ => Ok(()),
         }
     }
+}
+
+#[test]
+fn a_failure_is_not_reported_while_the_node_may_yet_upload_the_missing_entry() {
+    let first = Tried::after(None, 0, Some(1), 0);
+    let further = Tried::after(Some(&first), 0, Some(9), UPLOAD_NS_MAX);
+    let overdue = Tried::after(Some(&further), 0, Some(9), 2 * UPLOAD_NS_MAX);
+    let other_cause = Tried::after(Some(&overdue), 0, None, 3 * UPLOAD_NS_MAX);
+    let pauses = [first, further, overdue, other_cause].map(|one| one.pause);
+    assert_eq!(pauses, [0, 0, PAUSE_NS_MIN, 2 * PAUSE_NS_MIN]);
 }

@@ -33,6 +33,7 @@ mod gateways;
 mod layout_check;
 mod sessionless;
 mod signatures;
+mod silent_groups;
 mod slot;
 mod worker;
 

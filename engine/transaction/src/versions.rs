@@ -61,6 +61,17 @@ fn get_rules(group: u64, version: u64) -> Ask {
     }
 }
 
+/// Returns the encoded version in a reply to `get_rules`, after the time at which the group accepted it.
+#[doc(hidden)]
+#[must_use]
+pub fn version_in(reply: &[u8]) -> Option<(u64, Vec<u8>)> {
+    let record = Record::take(&mut reply.get(size_of::<RulesState>()..)?)?;
+    match record.entry()?.event {
+        Event::Version { encoded, .. } => Some((record.head.time.get(), encoded)),
+        _ => None,
+    }
+}
+
 impl VersionCarrier {
     /// Creates the carrier for a cluster with this many groups.
     #[must_use]
@@ -102,13 +113,10 @@ impl VersionCarrier {
                 return Ok(Some(self.next_version()));
             }
             VersionStep::Fetch => {
-                let record = Record::take(&mut state()?.1).ok_or(Garbled)?;
-                let Some(Event::Version { encoded, .. }) = record.entry().map(|it| it.event) else {
-                    return Err(Garbled);
-                };
+                let (accepted_at, encoded) = version_in(answer).ok_or(Garbled)?;
                 self.fetched = Some(Fetched {
                     after: self.own,
-                    accepted_at: record.head.time.get(),
+                    accepted_at,
                     encoded,
                 });
                 return Ok(Some(self.next_version()));

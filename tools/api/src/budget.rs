@@ -70,7 +70,7 @@ impl Budget {
     }
 
     /// Reserves a share for a write. One party's writes to one set of destinations may together hold no
-    /// more of the budget than they leave free. Writes that wait thus leave room for other destinations,
+    /// more of the budget, or of the party's half, than they leave free. Writes that wait thus leave room for other destinations,
     /// and for other parties.
     pub(crate) fn take_for(
         self: &Arc<Self>,
@@ -89,7 +89,7 @@ impl Budget {
             .as_ref()
             .map(|all| taken.by_destinations.get(all).unwrap_or(&0) + amount);
         if taken.by_all + amount + alike.unwrap_or(0) > self.total
-            || own.is_some_and(|own| own > self.total / 2)
+            || own.is_some_and(|own| own + alike.unwrap_or(0) > self.total / 2)
         {
             return Err(BUSY.because(format!("{}; repeat the request later", self.refusal)));
         }
@@ -177,6 +177,23 @@ fn writes_that_wait_leave_room_for_other_clients_in_the_same_group() {
     };
     assert_eq!(
         ["app", "shop"].map(fill).each_ref().map(Vec::len),
-        [500, 250]
+        [250, 250]
     );
+}
+
+#[test]
+fn a_client_whose_writes_wait_for_one_group_can_still_write_to_another() {
+    let (budget, client) = (
+        Budget::new(1_000, "it is full"),
+        Label::new("app").map(Holder::Client),
+    );
+    let take = |group| {
+        budget.take_for(
+            client,
+            1,
+            Some(Destinations::from([Destination::Group(group)])),
+        )
+    };
+    let waiting = Vec::from_iter(std::iter::from_fn(|| take(1).ok()));
+    assert!(!waiting.is_empty() && take(2).is_ok());
 }

@@ -27,7 +27,8 @@ use crate::stopping::Stop;
 
 /// The time between two polls of the groups while nothing changes.
 const POLL: Duration = Duration::from_millis(100);
-/// The time after which a silent stream sends a comment, so that proxies keep it open.
+/// The time after which a silent stream sends a comment and its position, so that proxies keep it open, and a
+/// reader that reconnects does not scan the skipped events again.
 const HEARTBEAT_NS: u64 = 15_000_000_000;
 /// The number of changes that a stream of events reads ahead.
 const AHEAD: usize = 2_000;
@@ -268,7 +269,7 @@ fn follow(
         );
         if !chunk.is_empty() || now.since(sent_at) >= HEARTBEAT_NS {
             let chunk = if chunk.is_empty() {
-                b":\n\n".to_vec()
+                format!(":\nid: {}\n\n", feed.stream.position()).into()
             } else {
                 chunk
             };

@@ -169,8 +169,8 @@ impl Handler {
                 } else {
                     &self.reads
                 };
-                let (text, _shares) = admitted.receive(caller, budget, request, body).await?;
-                self.parse(&admitted, element, text, timing).await?
+                let received = admitted.receive(caller, budget, request, body).await?;
+                self.parse(&admitted, element, received, timing).await?
             }
             Form::Resource(resource)
                 if resource.has_body() || route.writes() && !body.is_end_stream() =>
@@ -301,13 +301,13 @@ impl Handler {
                 drop(reply.await);
             }
         });
-        let (result, share) =
+        let (result, mut share) =
             (answer.await).map_err(|_| outcome_unknown("the cluster has not answered in time"))?;
         let results = result.map_err(failed_write)?;
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
         if !options.is_plain() {
-            text = self.adorn_results(admitted, events, text).await?;
+            (text, share) = self.adorn_results(admitted, events, (text, share)).await?;
         }
         text.push(b'\n');
         Ok(response::json(text, share))
@@ -388,7 +388,7 @@ impl Handler {
         rows: usize,
         page: Option<Page>,
     ) -> Result<Response, Problem> {
-        let (route, share) = (admitted.route, admitted.reserve(&self.reads, rows)?);
+        let (route, mut share) = (admitted.route, admitted.reserve(&self.reads, rows)?);
         let client = self.reader(admitted)?;
         let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
@@ -431,7 +431,9 @@ impl Handler {
             encode()?
         };
         if is_hold || !admitted.parameters.options.is_plain() {
-            text = self.adorn_rows(admitted, client, row, text).await?;
+            (text, share) = self
+                .adorn_rows(admitted, client, row, (text, share))
+                .await?;
         }
         text.push(b'\n');
         let mut response = response::json(text, share);

@@ -20,6 +20,8 @@ pub(crate) const INLINE_ROWS_MAX: usize = 256;
 pub(crate) const INLINE_DETAILED_ROWS_MAX: usize = 4;
 /// The most bytes of a body that a connection's own thread parses.
 pub(crate) const INLINE_BODY_BYTES_MAX: usize = 32 << 10;
+/// The same for a transaction, whose attachment is repeated in each of its legs.
+pub(crate) const INLINE_RESOURCE_BYTES_MAX: usize = 2 << 10;
 /// The most further threads of a connection's thread, which is more than the budgets admit requests.
 pub(crate) const BLOCKING_THREADS_MAX: usize = 4 * WRITE_MEMORY_BYTES_MAX / REQUEST_BYTES;
 

@@ -54,6 +54,7 @@ fn read_groups(
 fn unanswered(error: ReadError) -> Problem {
     match error {
         ReadError::Client(error) => unread(error),
+        ReadError::Lost(_) => NOT_FOUND.because(error.to_string()),
         error => unavailable(error),
     }
 }

@@ -224,10 +224,13 @@ fn view(records: &mut [u8]) -> &mut [Transfer] {
 impl Exchange {
     pub(crate) async fn create_transaction(&self, body: &[u8]) -> Result<Value, Problem> {
         let (id, head, legs) = parse(body)?;
-        let chain = self.prepare(id, head, legs).await?;
-        let conflict = match self.book_and_show(&chain).await {
-            Err(problem) if *problem.kind == CONFLICT => problem,
-            outcome => return outcome,
+        let conflict = match self.prepare(id, head, legs).await {
+            // The hold of a booked post may be lost, and with it the ledger that the request leaves out.
+            Err(problem) if *problem.kind == IMPLAUSIBLE => problem,
+            chain => match self.book_and_show(&chain?).await {
+                Err(problem) if *problem.kind == CONFLICT => problem,
+                outcome => return outcome,
+            },
         };
         match self.prepare_as_first_time(body).await {
             Ok(chain) => self.book_and_show(&chain).await,
@@ -239,10 +242,15 @@ impl Exchange {
     /// Prepares a repeated request again, with the name and the omitted ledgers taken from the stored transaction. A
     /// genuine repetition can differ from the first request in both. It may give the id as a name where the first gave
     /// a number, or the reverse. And the lookup of an omitted ledger may give another result once another group has a
-    /// hold with the same id.
+    /// hold with the same id. The legs in other regions are those of the first time too, because the map may have changed.
     async fn prepare_as_first_time(&self, body: &[u8]) -> Result<Chain, Problem> {
         let (id, mut head, mut legs) = parse(body)?;
-        let RequestNote { ledgers, name, .. } = self.request_note(id).await?;
+        let RequestNote {
+            ledgers,
+            name,
+            remote,
+            ..
+        } = self.request_note(id).await?;
         head.attachment.name = name;
         for (leg, ledger) in view(&mut legs.records)
             .iter_mut()
@@ -251,7 +259,14 @@ impl Exchange {
         {
             leg.ledger.set(*ledger);
         }
-        self.prepare(id, head, legs).await
+        let mut chain = self.prepare(id, head, legs).await?;
+        for (index, ..) in &remote {
+            if let Some(details) = chain.details.get_mut(*index) {
+                details.attachment.clear();
+            }
+        }
+        chain.note.remote = remote;
+        Ok(chain)
     }
 
     async fn prepare(&self, id: u128, head: Given, mut legs: Parsed) -> Result<Chain, Problem> {

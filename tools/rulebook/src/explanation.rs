@@ -264,7 +264,7 @@ impl Versions {
 /// nothing, the newest 10,000 audit records of each group are therefore scanned.
 ///
 /// # Errors
-/// Fails if a group does not answer.
+/// Fails if a group does not answer, or if nothing is found and a group has lost old rows.
 pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explanation>, ReadError> {
     let (mut versions, mut found) = (Versions::default(), Vec::new());
     // Skip duplicates, because after a split both groups have the earlier records.
@@ -292,6 +292,11 @@ pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explan
         ))?;
         if let Some(record) = newest.filter(|record| seen.insert(record.hash)) {
             found.push(versions.explain(source, &record)?);
+        }
+    }
+    for group in 0..if found.is_empty() { groups } else { 0 } {
+        if stored::last_loss(source, group)?.is_some() {
+            return Err(ReadError::Lost(group));
         }
     }
     Ok(found)

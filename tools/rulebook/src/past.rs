@@ -7,10 +7,8 @@ use std::ops::Range;
 use engine::changes::Source;
 use engine::{Change, ChangeKind, GroupId};
 use ledger::change::{ChangeEvent, ChangedAccount, ChangesFilter};
-use ledger::detail_lookup::DetailKey;
 use ledger::instruction::operation::GET_CHANGES;
 use ledger::limits::CHANGES_MAX;
-use ledger::pieces;
 use rules::facts::{Facts, Party};
 use rules::trail::{Event, Subject};
 use zerocopy::{FromZeros, IntoBytes};
@@ -75,9 +73,8 @@ impl<'a> Follower<'a> {
             }
         });
         if stored::is_cut(read)? {
-            let key = DetailKey::new(pieces::Subject::LastLoss, 0, 0);
-            let loss = source.details(GroupId(group), vec![key])?.remove(0);
-            if needs_marks || loss.is_none_or(|loss| times.start <= loss.timestamp) {
+            let loss = stored::last_loss(source, group)?;
+            if needs_marks || loss.is_none_or(|loss| times.start <= loss) {
                 return Err(ReadError::Lost(group));
             }
             let has_switched =

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::changes::Source;
 use engine::{ClientError, GroupId};
+use ledger::detail_lookup::DetailKey;
 use ledger::directory::Directory;
 use ledger::instruction::operation::{GET_RESIDENCY, GET_RULES, GET_TRAIL};
+use ledger::pieces::Subject;
 use ledger::regime::{RECORD_LOST, RulesState, TrailFilter};
 use rules::policy::Policy;
 use rules::residency::CopyDemands;
@@ -30,7 +32,7 @@ pub enum ReadError {
     #[error("the answer of group {0} is malformed; use the version that the nodes run")]
     Malformed(u64),
     /// The answer needs an audit record that is among the rows whose loss this group has accepted.
-    #[error("this needs audit records that were among the old rows which group {0} has lost")]
+    #[error("the audit records that this needs may be among the old rows which group {0} has lost")]
     #[doc(hidden)]
     Lost(u64),
 }
@@ -227,6 +229,22 @@ pub(crate) fn newest_records(
         }
     }
     Ok(())
+}
+
+/// Returns the time of the last row whose loss a group has accepted.
+pub(crate) fn last_loss(source: &mut impl Source, group: u64) -> Result<Option<u64>, ReadError> {
+    let key = DetailKey::new(Subject::LastLoss, 0, 0);
+    Ok(source
+        .details(GroupId(group), vec![key])?
+        .remove(0)
+        .map(|loss| loss.timestamp))
+}
+
+/// Returns whether the record of this version is among the rows whose loss group 0 has accepted.
+#[doc(hidden)]
+pub fn is_version_lost(source: &mut impl Source, number: u64) -> bool {
+    matches!(last_loss(source, 0), Ok(Some(_)))
+        && matches!(version(source, 0, number), Err(ReadError::Lost(_)))
 }
 
 /// Returns whether a read of the trail has ended at a lost record. That is no failure for a caller who can do with the

@@ -140,7 +140,7 @@ impl Connection {
                 Failure::new(&cluster::RULES_UNREADABLE, error.to_string(), location)
             }
             error @ ReadError::Lost(_) => {
-                let fix = "ask about a time or a version after the loss, or leave out a checkpoint from before it";
+                let fix = "consult the exports, the reports and the signed files that you have kept; `quorate rules log` without a checkpoint shows the records that remain";
                 Failure::new(&cluster::NOT_RECORDED, error.to_string(), location)
                     .with_fix(vec![fix.to_owned()])
             }

@@ -55,6 +55,7 @@ impl Books {
             (Step::Adopt, None) => {
                 self.ownership.own = Some(OwnLedgers::new(next.last().to, next.clone()))
             }
+            (Step::ShareLess, _) => self.share_at_most(next),
             (Step::Publish | Step::Withdraw, _) => {
                 let is_next =
                     |one: &mut Directory| one.version() == next.version() && one.has(next);
@@ -67,6 +68,19 @@ impl Books {
             }
         }
         (StepStatus::Done, next.clone())
+    }
+
+    fn share_at_most(&mut self, other: &Directory) {
+        if let Some(own) = &mut self.ownership.own
+            && let Some(lowered) = own.directory.sharing_at_most(other)
+        {
+            *own = OwnLedgers::new(own.group, lowered);
+        }
+        if let Some(listing) = &mut self.ownership.listing
+            && let Some(lowered) = listing.published.sharing_at_most(other)
+        {
+            listing.published = lowered;
+        }
     }
 
     fn propose(&mut self, next: &Directory, now: u64) -> StepStatus {
@@ -85,10 +99,10 @@ impl Books {
             return StepStatus::Busy;
         }
         let are_parted = |ledgers: &_| next.parts(ledgers);
-        if self
-            .rules
-            .editions()
-            .any(|one| one.policy().total_over(are_parted).is_some())
+        // A split that has a time has happened, and group 0 has lost it, perhaps with the rules that allowed it.
+        let is_new = next.last().time == 0;
+        if is_new
+            && (self.rules.editions()).any(|one| one.policy().total_over(are_parted).is_some())
         {
             return StepStatus::PartsTotal;
         }
@@ -329,7 +343,7 @@ fn a_split_is_not_repeated_by_a_group_that_has_lost_the_shared_history() {
         .dated(1, 8, 1);
     for (next, expected) in [
         (split.clone(), StepStatus::LacksSharedHistory),
-        (split.without_shared_files(), StepStatus::Done),
+        (split.clone().without_shared_files(), StepStatus::Done),
     ] {
         let (payload, mut reply) = (next.encode(Step::Release as u8), Vec::new());
         let command = Command {
@@ -343,5 +357,34 @@ fn a_split_is_not_repeated_by_a_group_that_has_lost_the_shared_history() {
             StepStatus::decode(&reply).map(|(status, _)| status),
             Some(expected)
         );
+    }
+}
+
+#[test]
+fn a_group_stops_sharing_the_files_that_its_parent_has_lost() {
+    use raft::state_machine::{Command, StateMachine};
+
+    let mut child = crate::Ledger::new(crate::limits::Limits::default()).expect("valid limits");
+    child.assign_group(1, 1);
+    child.raise(u8::MAX);
+    let original = Directory::new(1)
+        .with(&[2], None)
+        .expect("a split")
+        .dated(1, 16, 2);
+    let repeated = original.clone().dated(2, 8, 1);
+    for (step, next, shared) in [
+        (Step::Adopt, &original, 16),
+        (Step::ShareLess, &repeated, 8),
+        (Step::ShareLess, &original, 8),
+    ] {
+        let command = Command {
+            index: raft::ids::Index(1),
+            time: 1_000,
+            operation: crate::instruction::operation::REASSIGN,
+            payload: &next.encode(step as u8),
+        };
+        child.apply(command, &mut Vec::new());
+        let splits = child.ownership().expect("it was split off").splits();
+        assert_eq!((splits[0].first_chapter, splits[0].time), (shared, 1));
     }
 }

@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use raft::caller::{self, Caller};
 use raft::residency::Residency;
 use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
 
+use crate::execute::new_transfer;
 use crate::instruction::operation::CREATE_TRANSFERS;
 use crate::ledger::Ledger;
 use crate::records::pieces::is_piece;
@@ -35,17 +37,31 @@ impl Ledger {
         if books.transfers.find_mapped(event.id.get()).is_some() {
             return Some(books.rules.sites_max());
         }
-        let transfer = match flags.has(TransferFlags::RESOLVING) {
-            false => *event,
-            true if flags.has(TransferFlags::VOID_PENDING_TRANSFER) => return None,
-            true => books.open_pending(event.pending_id.get())?,
+        let sides = |one: &Transfer| {
+            let find = |id: U128| books.accounts.find(id.get());
+            (find(one.debit_account_id), find(one.credit_account_id))
         };
-        let [debit, credit] = [transfer.debit_account_id, transfer.credit_account_id]
-            .map(|id| books.accounts.find(id.get()));
-        let (facts, judge) = (
-            books.facts(&transfer, debit?, credit?),
-            &books.rules.in_force.as_ref()?.judge,
-        );
+        let facts = if !flags.has(TransferFlags::RESOLVING) {
+            // This gives the amount of a balancing transfer, and leaves out a transfer that would fail.
+            // The check of an import's timestamp could read old history.
+            let plain = Transfer {
+                flags: (flags.0 & !TransferFlags::IMPORTED.0 & !TransferFlags::OF_ROW.0).into(),
+                ..*event
+            };
+            let movement = new_transfer::judge(books, &plain, sides(event), self.timestamp).ok()?;
+            books.facts(
+                &event.with_amount(movement.amount),
+                movement.debit,
+                movement.credit,
+            )
+        } else if flags.has(TransferFlags::POST_PENDING_TRANSFER) {
+            let hold = books.open_pending(event.pending_id.get())?;
+            let (debit, credit) = sides(&hold);
+            books.facts(&hold, debit?, credit?)
+        } else {
+            return None;
+        };
+        let judge = &books.rules.in_force.as_ref()?.judge;
         let rules = judge.policy().rules.iter().enumerate();
         let matching =
             rules.filter(|(at, rule)| rule.sites > 0 && judge.matches(*at, Some(caller), &facts));

@@ -326,6 +326,27 @@ impl Directory {
         self.dated(time, 0, 0)
     }
 
+    /// Returns the directory with fewer shared files for each split for which `other` has fewer, or `None` if there
+    /// is no such split.
+    #[must_use]
+    pub fn sharing_at_most(&self, other: &Self) -> Option<Self> {
+        let is_less = |own: &Reassignment, other: &Reassignment| {
+            own.is_split
+                && (own.from, own.to) == (other.from, other.to)
+                && other.volumes < own.volumes
+        };
+        let mut pairs = self.reassignments.iter().zip(&other.reassignments);
+        let mut lowered = pairs
+            .any(|(own, other)| is_less(own, other))
+            .then(|| self.clone())?;
+        for (own, other) in lowered.reassignments.iter_mut().zip(&other.reassignments) {
+            if is_less(own, other) {
+                (own.first_chapter, own.volumes) = (other.first_chapter, other.volumes);
+            }
+        }
+        Some(lowered)
+    }
+
     /// Encodes the byte `tag`, followed by the directory. The tag's meaning depends on the request or
     /// the reply.
     #[must_use]
@@ -396,6 +417,8 @@ pub enum Step {
     Publish,
     /// Group 0 drops a version whose ledgers can never be released.
     Withdraw,
+    /// Any group learns that a repeated split shares fewer files of old history than the original did.
+    ShareLess,
 }
 
 /// The result of a step. A reply encodes it in the tag byte before the directory.
@@ -444,6 +467,7 @@ impl Framed<'_> for NextVersion<'_> {
             Step::Adopt,
             Step::Publish,
             Step::Withdraw,
+            Step::ShareLess,
         ];
         Some((*all.get(usize::from(tag))?, Box::new(directory)))
     }

@@ -198,7 +198,7 @@ impl Replies {
 
     fn queue_refusal(&mut self, connection: ConnectionId, reply: ReplyHead, status: Status) {
         match status {
-            Status::Busy => self.counts.busy += 1,
+            Status::Busy if !reply.is_deferred() => self.counts.busy += 1,
             _ => self.counts.refused += 1,
         }
         let head = reply.encode().to_vec();

@@ -73,8 +73,11 @@ fn late_change(
     directory: &Directory,
     group: GroupId,
 ) -> Result<(Option<Cursor>, u64), ChangesError> {
+    // The rows that a group has inherited are not in its stream.
+    let mut newest = newest_one();
+    newest.timestamp_min.set(directory.born_at(group.0));
     let transfer = client
-        .records::<Transfer>(group, QUERY_TRANSFERS, newest_one().as_bytes())?
+        .records::<Transfer>(group, QUERY_TRANSFERS, newest.as_bytes())?
         .pop();
     let time = transfer.map_or(0, |one| one.timestamp.get());
     // The query above omits the ledgers that splits have moved to other groups, but their earlier changes are still in

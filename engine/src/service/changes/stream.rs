@@ -254,7 +254,7 @@ impl Stream {
         // A restore can take the directory back, even to before the first split.
         let first = || Directory::new(self.directory.founding_groups());
         let directory = source.reassignments(GroupId(0))?.unwrap_or_else(first);
-        if directory.version() == self.directory.version() {
+        if directory == self.directory {
             return Ok(false);
         }
         *self = Self {

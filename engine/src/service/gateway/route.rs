@@ -273,6 +273,12 @@ fn by_ledger<T: Event>(body: &Bytes, batches: &Batches<'_>, ledgers: Ledgers<'_>
     })
 }
 
+fn ledgers_of<T: Event>(events: &[u8]) -> Vec<u32> {
+    let mut ledgers = Vec::from_iter(view::<T>(events).iter().map(|event| event.seen().ledger));
+    ledgers.dedup();
+    ledgers
+}
+
 macro_rules! split_write {
     (@element [$element:ident; $max:ident]) => { ledger::operations::records::$element };
     ($($section:ident {$(
@@ -292,6 +298,14 @@ macro_rules! split_write {
                     Some(by_ledger::<split_write!(@element $body)>(body, batches, ledgers))
                 })?)*)*
                 _ => None,
+            }
+        }
+
+        /// Returns the ledgers that the events of a write name, and none for any other operation.
+        pub(crate) fn ledgers_of_write(operation: u8, events: &[u8]) -> Vec<u32> {
+            match operation {
+                $($($($number | $once => ledgers_of::<split_write!(@element $body)>(events),)?)*)*
+                _ => Vec::new(),
             }
         }
     };

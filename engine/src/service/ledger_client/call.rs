@@ -17,6 +17,10 @@ use crate::service::gateway::limits::{PAUSE_NS_MAX, PAUSE_NS_MIN};
 use crate::service::ledger_client::LedgerClientError;
 use crate::service::ledger_client::slot::{Filled, Pending, Slot};
 
+/// A call that waits for long, as for a failed site, pauses for this share of its wait so far, up to the maximum.
+const LONG_WAIT_SHARE: u64 = 16;
+const LONG_PAUSE_NS_MAX: u64 = 2_000_000_000;
+
 /// A call's operation and the id of its first event. This key finds the call that a new one may repeat,
 /// without hashing all events.
 pub(super) type Key = (u8, u128);
@@ -60,7 +64,9 @@ pub(super) struct QueuedCall {
     fingerprint: Option<u128>,
     /// True if repetitions of the call wait for its end.
     pub(super) is_original: bool,
+    /// The pause before the next attempt, and the sum of the earlier ones.
     pause_ns: u64,
+    paused_ns: u64,
     /// The results so far, if some events came back unexecuted.
     results: Vec<CreateResult>,
     /// The number of pieces of each event, if the events may have details.
@@ -103,6 +109,7 @@ impl QueuedCall {
             fingerprint: None,
             is_original: false,
             pause_ns: PAUSE_NS_MIN,
+            paused_ns: 0,
             results: Vec::new(),
             piece_counts: Vec::new(),
         };
@@ -194,7 +201,9 @@ impl QueuedCall {
         self.calls_max = withdrawn.div_ceil(2);
         if withdrawn == 1 {
             self.held_until = Some(now.plus(self.pause_ns));
-            self.pause_ns = (2 * self.pause_ns).min(PAUSE_NS_MAX);
+            self.paused_ns += self.pause_ns;
+            let most = (self.paused_ns / LONG_WAIT_SHARE).clamp(PAUSE_NS_MAX, LONG_PAUSE_NS_MAX);
+            self.pause_ns = (2 * self.pause_ns).min(most);
         }
     }
 }

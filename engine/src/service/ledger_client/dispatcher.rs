@@ -15,8 +15,8 @@
 //! - A slow read request is abandoned as soon as it holds up another call. Each of its calls is then
 //!   sent again in a request without a session.
 //! - A write that was executed cannot leave its session. If its reply is long overdue, as when its group or a site
-//!   has failed, a new session takes the place of that *stalled* one. Until it is answered, new transfers and accounts
-//!   are sent without a session, so that they cannot stall the new ones.
+//!   has failed, a new session takes the place of that *stalled* one. The new sessions do not stall too, because
+//!   writes to a [silent group](super::silent_groups) are parked, and a leader defers those that would wait for a site.
 //! - Callers that share the client take turns with their reads.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
@@ -29,17 +29,17 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use ledger::operations::selection;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Message, Reason, Request};
-use net::tigerbeetle::operation::{
-    BODY_BYTES_MAX, CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER, REGISTER_BYTES,
-};
+use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
 use raft::caller::Caller;
 use raft::ids::Time;
 
+use crate::client::search::OVERDUE_NS;
 use crate::service::gateway::coordinator::rerouting::{naming, take_version};
 use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
 use crate::service::ledger_client::sessionless::Sessionless;
+use crate::service::ledger_client::silent_groups::SilentGroups;
 use crate::service::ledger_client::slot::Filled;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
 
@@ -88,6 +88,8 @@ struct Session {
     calls: Vec<QueuedCall>,
     /// The time at which the request in flight was sent, if there is one.
     sent_at: Option<Time>,
+    /// True once the groups of that request have been probed.
+    is_probed: bool,
 }
 
 /// The calls of one ledger client that have no result yet.
@@ -107,8 +109,7 @@ pub struct Dispatcher {
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
     /// True once a gateway of an earlier release has refused a read without a session.
     reads_need_session: bool,
-    /// True if the cluster has several groups, and can run any transfer as a transaction without a session.
-    pub(super) may_bypass_sessions: bool,
+    pub(super) silent_groups: SilentGroups,
     /// The caller of the last request that was made from the queue.
     last_caller: Option<Caller>,
     /// The last client id that was used. Each session and each request without one gets its own.
@@ -133,7 +134,7 @@ impl Dispatcher {
             sessionless: Sessionless::default(),
             originals: BTreeMap::new(),
             reads_need_session: false,
-            may_bypass_sessions: false,
+            silent_groups: SilentGroups::default(),
             last_caller: None,
             identity,
             answered: 0,
@@ -255,9 +256,6 @@ impl Dispatcher {
 
     /// Returns the next request that can be sent. A session is registered before its first use.
     pub fn next_request(&mut self, now: Time) -> Option<Outgoing> {
-        if self.sessions.len() > SESSIONS && self.may_bypass_sessions {
-            self.bypass_sessions();
-        }
         if self.sessionless.may_send(now) {
             let client = self.new_client();
             let mut outgoing = self.sessionless.send(client, now);
@@ -268,6 +266,7 @@ impl Dispatcher {
             .sessions
             .iter()
             .position(|session| session.sent_at.is_none())?;
+        self.silent_groups.park(&mut self.queue);
         let has_held = self.next_held_until().is_some_and(|until| until <= now);
         if self.queue.is_empty() && !has_held {
             return None;
@@ -284,22 +283,9 @@ impl Dispatcher {
         Some(self.send(at, operation, body, now))
     }
 
-    /// Lets the queued calls that create transfers or accounts run as transactions.
-    fn bypass_sessions(&mut self) {
-        for call in std::mem::take(&mut self.queue) {
-            if ![CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&call.operation)
-                || call.elements.is_empty()
-            {
-                self.queue.push_back(call);
-            } else if let Some(call) = self.begin_waiting(call) {
-                self.sessionless.push(call);
-            }
-        }
-    }
-
     fn send(&mut self, at: usize, operation: u8, body: Vec<u8>, now: Time) -> Outgoing {
         let (session, has_session) = (&mut self.sessions[at], operation != REGISTER);
-        session.sent_at = Some(now);
+        (session.sent_at, session.is_probed) = (Some(now), false);
         session.last_request += u32::from(has_session);
         let request = Request {
             parent: if has_session {
@@ -423,6 +409,7 @@ impl Dispatcher {
         if let Some(stalled) = session.filter(|at| *at >= SESSIONS) {
             self.sessions.swap_remove(stalled);
         }
+        self.silent_groups.release(&mut self.queue);
     }
 
     fn answered(&mut self, calls: Vec<QueuedCall>, body: &[u8], now: Time) {
@@ -503,6 +490,7 @@ impl Dispatcher {
 
     /// Fails the calls that are in no request.
     pub(super) fn fail_queued(&mut self, error: impl Fn() -> LedgerClientError) {
+        self.queue.append(&mut self.silent_groups.parked);
         while let Some(call) = self.held.pop_front().or_else(|| self.queue.pop_front()) {
             self.end(call, Err(error()));
         }
@@ -518,6 +506,7 @@ impl Dispatcher {
         self.sessions.truncate(SESSIONS);
         self.fail(calls, &error);
         self.fail_queued(error);
+        self.silent_groups.release(&mut self.queue);
     }
 
     /// Drops the reads and the repetitions that nobody waits for, and takes slow reads out of their
@@ -558,10 +547,26 @@ impl Dispatcher {
                 }
             }
         }
+        self.probe_overdue_writes(now);
         if is_wanted && !self.has_idle_session() {
             self.replace_stalled_session(now);
         }
         cancelled
+    }
+
+    fn probe_overdue_writes(&mut self, now: Time) {
+        for session in &mut self.sessions {
+            let is_overdue = session
+                .sent_at
+                .is_some_and(|at| now.since(at) >= OVERDUE_NS);
+            if is_overdue && !std::mem::replace(&mut session.is_probed, true) {
+                let probes = session
+                    .calls
+                    .iter()
+                    .flat_map(|call| self.silent_groups.probes_for(call));
+                probes.for_each(|probe| self.sessionless.push(probe));
+            }
+        }
     }
 
     fn replace_stalled_session(&mut self, now: Time) {

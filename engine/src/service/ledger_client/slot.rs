@@ -138,6 +138,10 @@ impl<R> Pending<R> {
         self.slot.state().is_repetition
     }
 
+    pub(super) fn is_ready(&self) -> bool {
+        self.slot.state().result.is_some()
+    }
+
     pub(super) fn of(slot: Arc<Slot>) -> Self {
         Self {
             slot,

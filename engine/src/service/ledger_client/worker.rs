@@ -334,8 +334,9 @@ impl Work {
     fn sweep(&mut self, now: Time) {
         if Duration::from_nanos(now.since(self.swept_at)) >= LOOK {
             self.swept_at = now;
-            self.dispatcher.may_bypass_sessions =
-                self.coordinator.routing().features.sessionless_chains;
+            let directory = &self.coordinator.routing().directory;
+            self.dispatcher.silent_groups.directory =
+                (directory.groups() > 1).then(|| Arc::clone(directory));
             for client in self.dispatcher.sweep(now) {
                 self.route.end_request(client);
                 match &mut self.route {

@@ -53,7 +53,7 @@ pub(super) async fn carry_out(calls: Calls, has_store: bool) {
 /// accepted a loss of data.
 ///
 /// A group refuses to repeat a split if it has lost files that the store keeps for both groups. Without a store
-/// no files are shared, and there is no backup to restore instead.
+/// there is no backup to restore instead, and the two groups stop sharing the lost files.
 async fn repair(calls: &Calls, published: &Directory, group: u64, has_store: bool) -> Option<()> {
     let repeated = |directory: Directory| match has_store {
         true => directory,
@@ -64,7 +64,14 @@ async fn repair(calls: &Calls, published: &Directory, group: u64, has_store: boo
         .read_local(group, GET_DIRECTORY, Vec::new())
         .await
         .ok()?;
-    (version(&Listing::decode(&local)?) != published.version_of(group)).then_some(())?;
+    let local = Listing::decode(&local)?;
+    // A repeated split may share fewer files than the original. The parent tells group 0, and that tells the others.
+    if published.sharing_at_most(&local.published).is_some() {
+        take(calls, 0, Step::ShareLess, &local.published).await;
+    } else if local.published.sharing_at_most(published).is_some() {
+        take(calls, group, Step::ShareLess, published).await;
+    }
+    (version(&local) != published.version_of(group)).then_some(())?;
     // The versions most likely differ only because a local replica lags, so read both again from the
     // leaders.
     let read =
@@ -101,6 +108,7 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<(StepStatus, Di
         take(calls, from, Step::Release, proposed).await?;
     }
     let (_, adopted) = take(calls, last.to, Step::Adopt, &released).await?;
+    let adopted = adopted.sharing_at_most(&released).unwrap_or(adopted);
     take(calls, 0, Step::Publish, &adopted).await
 }
 

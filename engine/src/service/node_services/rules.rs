@@ -1,6 +1,10 @@
-//! The procedure that carries the newest version of the rules from group 0 to the other groups.
+//! The procedure that carries the newest version of the rules from group 0 to the other groups,
+//! and back to a group 0 that has lost it.
 
-use transaction::versions::VersionCarrier;
+use ledger::instruction::operation::{GET_RULES, PUT_RULES};
+use ledger::regime::RulesState;
+use transaction::versions::{VersionCarrier, version_in};
+use zerocopy::FromBytes;
 
 use crate::service::background::Calls;
 
@@ -9,7 +13,7 @@ const EVERY_NS: u64 = 500_000_000;
 
 pub(super) async fn carry_versions(calls: Calls) {
     let (mut groups, mut carrier) = (1, VersionCarrier::new(1));
-    loop {
+    for round in 0.. {
         while calls.groups() == 1 {
             calls.pause(EVERY_NS).await;
         }
@@ -26,6 +30,26 @@ pub(super) async fn carry_versions(calls: Calls) {
                 .request(request.group, request.operation, request.body)
                 .await;
         }
+        carry_back(&calls, 1 + round % (groups - 1)).await;
         calls.pause(EVERY_NS).await;
     }
+}
+
+/// Gives group 0 its next version if `group` has that version already, which happens only after an accepted loss. An
+/// officer could otherwise put other rules under the same number.
+async fn carry_back(calls: &Calls, group: u64) -> Option<()> {
+    let newest = |reply: &[u8]| Some(RulesState::read_from_prefix(reply).ok()?.0.newest.get());
+    let get = |version: u64| version.to_le_bytes().to_vec();
+    let own =
+        newest(&calls.read_local(group, GET_RULES, get(0)).await.ok()?).filter(|own| *own > 0)?;
+    let local = calls.read_local(0, GET_RULES, get(0)).await.ok();
+    local
+        .and_then(|reply| newest(&reply))
+        .is_none_or(|first| first < own)
+        .then_some(())?;
+    let first =
+        newest(&calls.request(0, GET_RULES, get(0)).await.ok()?).filter(|first| *first < own)?;
+    let reply = calls.request(group, GET_RULES, get(first + 1)).await.ok()?;
+    let (_, encoded) = version_in(&reply)?;
+    calls.request(0, PUT_RULES, encoded).await.ok().map(drop)
 }

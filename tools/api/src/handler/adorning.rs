@@ -1,21 +1,26 @@
 //! The extra steps for a request that has details, or that asks for decimal amounts, ISO times or UUIDs. Any other
 //! request skips them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::{Account, Details, LedgerClient, LedgerClientError, Pending, Transfer, TransferFlags};
+use futures_lite::FutureExt;
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use ledger::period::{BalanceAt, Moment};
 use serde_json::Value;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::{Admitted, Handler, memory_for, outcome_unknown};
 use crate::books::History;
-use crate::clients::{Class, blocking, call, caller_of};
+use crate::budget::Share;
+use crate::clients::{Class, blocking, call, caller_of, unavailable};
 use crate::limits::{
-    DETAILED_ROW_WEIGHT, INLINE_BODY_BYTES_MAX, INLINE_DETAILED_ROWS_MAX, INLINE_ROWS_MAX, ROWS_MAX,
+    DETAILED_ROW_WEIGHT, INLINE_BODY_BYTES_MAX, INLINE_DETAILED_ROWS_MAX,
+    INLINE_RESOURCE_BYTES_MAX, INLINE_ROWS_MAX, ROWS_MAX,
 };
 use crate::problem::{IMPLAUSIBLE, Problem, TOO_LARGE};
 use crate::records::{ACCOUNT, Options, Record, TRANSFER};
@@ -107,6 +112,35 @@ pub(super) async fn by_value_date(
     Ok(())
 }
 
+/// Returns the ledger of each of these transfers. One that was left out comes from the stored transfer, because the hold
+/// that it has ended may be in old history.
+async fn stored_ledgers(client: &LedgerClient, events: &[u8]) -> Result<Vec<u32>, Problem> {
+    let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+    let ids = Vec::from_iter(
+        events
+            .iter()
+            .filter(|one| one.ledger == 0)
+            .map(|one| one.id.get()),
+    );
+    let stored = match ids[..] {
+        [] => Vec::new(),
+        _ => client.lookup_holds(&ids).await?,
+    };
+    let known = BTreeMap::from_iter(
+        stored
+            .iter()
+            .rev()
+            .map(|one| ((one.id, one.pending_id), one.ledger)),
+    );
+    let ledger_of = |one: &Transfer| {
+        known
+            .get(&(one.id, one.pending_id))
+            .unwrap_or(&one.ledger)
+            .get()
+    };
+    Ok(events.iter().map(ledger_of).collect())
+}
+
 fn rows_of(reply: &mut Value) -> &mut [Value] {
     match reply {
         Value::Array(rows) => rows,
@@ -119,10 +153,16 @@ async fn run<T: Send + 'static>(
     is_long: bool,
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Result<T, Problem> {
-    match is_long {
-        true => blocking(|| Handle::current().block_on(work)).await,
-        false => work.await,
+    if !is_long {
+        return work.await;
     }
+    // The sender is dropped with this future, which happens when the request's client has gone.
+    let (_is_awaited, is_abandoned) = oneshot::channel::<()>();
+    let abandoned = async {
+        _ = is_abandoned.await;
+        Err(unavailable("the client has gone"))
+    };
+    blocking(|| Handle::current().block_on(abandoned.or(work))).await
 }
 
 /// Returns whether adorning these rows of JSON would delay payments.
@@ -143,13 +183,14 @@ impl Handler {
         self: &Arc<Self>,
         admitted: &Admitted,
         of: &'static Record,
-        text: Vec<u8>,
+        (text, shares): (Vec<u8>, Vec<Share>),
         timing: &mut Timing<'_>,
     ) -> Result<(Vec<u8>, Vec<Details>), Problem> {
         let (handler, most) = (Arc::clone(self), admitted.route.elements_max());
         let is_long = text.len() > INLINE_BODY_BYTES_MAX;
-        let (mut parsed, details) =
-            run(is_long, async move { handler.decode(of, most, &text) }).await?;
+        // The body's memory stays reserved while it is decoded, even if its client has gone.
+        let decoding = async move { Ok((handler.decode(of, most, &text)?, shares)) };
+        let ((mut parsed, details), _shares) = run(is_long, decoding).await?;
         timing.has_body();
         let scales = admitted
             .parameters
@@ -203,8 +244,8 @@ impl Handler {
         admitted: &Admitted,
         client: LedgerClient,
         of: &'static Record,
-        text: Vec<u8>,
-    ) -> Result<Vec<u8>, Problem> {
+        (text, share): (Vec<u8>, Share),
+    ) -> Result<(Vec<u8>, Share), Problem> {
         let (options, scales, deadline) = (
             admitted.parameters.options,
             Arc::clone(&self.scales),
@@ -240,7 +281,7 @@ impl Handler {
                 _ => {}
             }
             options.present(&client, &scales, &mut reply).await?;
-            Ok(details::to_text(&reply))
+            Ok((details::to_text(&reply), share))
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?
@@ -253,8 +294,8 @@ impl Handler {
         &self,
         admitted: &Admitted,
         events: Vec<u8>,
-        text: Vec<u8>,
-    ) -> Result<Vec<u8>, Problem> {
+        (text, share): (Vec<u8>, Share),
+    ) -> Result<(Vec<u8>, Share), Problem> {
         let (options, deadline) = (admitted.parameters.options, admitted.deadline);
         let adds_balances = options.details != 0 && admitted.route.operation == CREATE_TRANSFERS;
         let (client, scales) = (self.reader(admitted), Arc::clone(&self.scales));
@@ -267,7 +308,7 @@ impl Handler {
                 let found = client
                     .transfer_details(<[Transfer]>::ref_from_bytes(&events).unwrap_or_default())
                     .await?;
-                let ledgers = extras::ledgers(&client, &TRANSFER, &events).await?;
+                let ledgers = stored_ledgers(&client, &events).await?;
                 for ((result, stored), ledger) in
                     rows_of(&mut reply).iter_mut().zip(found).zip(ledgers)
                 {
@@ -280,7 +321,7 @@ impl Handler {
                 }
             }
             options.present(&client, &scales, &mut reply).await?;
-            Ok(details::to_text(&reply))
+            Ok((details::to_text(&reply), share))
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?
@@ -317,6 +358,12 @@ impl Handler {
                 .plain(Class::Write)
                 .acting_for(caller_of(admitted.holder)),
         );
+        let is_long = match resource {
+            Resource::Available | Resource::Ledger => false,
+            Resource::Statement | Resource::TrialBalance | Resource::Ledgers => true,
+            Resource::Transaction | Resource::ReverseTransaction => true,
+            _ => body.len() > INLINE_RESOURCE_BYTES_MAX,
+        };
         let exchange = Exchange {
             handler: self,
             admitted,
@@ -331,10 +378,6 @@ impl Handler {
             ))
         };
         if !writes {
-            let is_long = matches!(
-                resource,
-                Resource::Statement | Resource::TrialBalance | Resource::Ledgers
-            );
             return run(is_long, async move {
                 timeout_at(deadline, work).await.map_err(super::late)?
             })
@@ -344,7 +387,7 @@ impl Handler {
         // refusal is still stored.
         let detached = tokio::spawn(timeout_at(
             deadline + std::time::Duration::from_secs(2),
-            work,
+            run(is_long, work),
         ));
         let ended = timeout_at(deadline, detached)
             .await

@@ -141,7 +141,16 @@ pub(super) fn review_in(
         in_force: active.in_force(),
     };
     let has_tls = connection.nodes.contact()?.tls.is_some();
-    review(file, path, known, Some(has_tls))
+    let (mut review, in_force) = (
+        review(file, path, known, Some(has_tls))?,
+        active.state.in_force.get(),
+    );
+    if !is_known && in_force > 0 && stored::is_version_lost(client, in_force) {
+        review.warnings.push(format!(
+            "The record of version {in_force} is lost. Once it is replaced, `quorate rules report` and `why` cannot answer for its time, so make those reports first."
+        ));
+    }
+    Ok(review)
 }
 
 pub(super) fn refused(cause: impl Into<String>, path: &Path) -> Failure {

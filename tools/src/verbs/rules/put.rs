@@ -95,7 +95,12 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             .extend(check_residency(&survey, file.policy(), path)?);
         send(connection, &mut client, &file.version, path)?;
     }
-    let is_in_force = wait(connection, &mut client, groups, review.version)?;
+    let is_in_force = wait(
+        connection,
+        &mut client,
+        groups,
+        (review.version, file.version.hash()),
+    )?;
     Ok(Answer::done(formatted(
         output,
         &PutReport {
@@ -221,14 +226,25 @@ fn wait(
     connection: &Connection,
     client: &mut Client,
     groups: u64,
-    version: u64,
+    (version, hash): (u64, [u8; 32]),
 ) -> Result<bool, Failure> {
     let timeout = u64::try_from(connection.timeout.as_nanos()).unwrap_or(u64::MAX);
     let (mut group, mut since, mut is_in_force) = (0, SystemClock.now(), true);
     while group < groups {
         let (state, _) =
             stored::version(client, group, 0).map_err(|error| connection.failure(error))?;
-        if state.newest >= version {
+        if state.newest == version && state.newest_hash != hash {
+            let cause = format!(
+                "group {group} has other rules as version {version}, which group 0 has lost"
+            );
+            let fix = format!("put the file again as version {}", version + 1);
+            let failure = Failure::new(
+                &cluster::RULES_REFUSED,
+                cause,
+                connection.nodes.addresses_text(),
+            );
+            return Err(failure.with_fix(vec![fix]));
+        } else if state.newest >= version {
             is_in_force &= state.in_force >= version;
             confirm(connection, client, group)?;
             (group, since) = (group + 1, SystemClock.now());

@@ -130,7 +130,7 @@ impl Coordinator {
             _ if is_remote => self.sub_requests.retry_later(head.id, now),
             _ if is_misrouted => self.part_done(head.id, head, body, now, out),
             _ if is_refused => self.refused(head.id, head.status, now, out),
-            Status::Unavailable => self.sub_requests.retry_later(head.id, now),
+            Status::Unavailable => self.sub_requests.retry_alone(head.id, now),
             _ => self.wait_or_withdraw(head.id, false, now, out),
         }
     }

@@ -99,6 +99,15 @@ fn answer_bytes(sub_request: &SubRequest) -> usize {
 }
 
 impl SubRequests {
+    /// Repeats a sub-request later in a message of its own. The reply to a joined message waits for the most sites
+    /// that any of its members needs.
+    pub(super) fn retry_alone(&mut self, id: u64, now: Time) {
+        if let Some(sub_request) = self.all.get_mut(&id) {
+            sub_request.may_join = false;
+        }
+        self.retry_later(id, now);
+    }
+
     pub(super) fn send_joined(&mut self, requests: &Requests, now: Time, out: &mut Vec<Effect>) {
         // Reserve requests are sent before resolve requests, because a decision may refer to a reservation of
         // the same round.

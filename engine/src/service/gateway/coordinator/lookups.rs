@@ -141,9 +141,15 @@ impl Lookups {
                 }
             }
         }
+        for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
+            for id in <[U128]>::ref_from_bytes(answer).ok()? {
+                used.entry(id.get()).or_insert(group);
+            }
+        }
         let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
-        let is_missing =
-            |(_, event): (usize, &Transfer)| !pendings.contains_key(&event.pending_id.get());
+        let is_missing = |(_, event): (usize, &Transfer)| {
+            !pendings.contains_key(&event.pending_id.get()) && !used.contains_key(&event.id.get())
+        };
         match &self.round {
             Round::Local if !transfers.is_empty() && without_ledger(&batches).any(is_missing) => {
                 let (lookups, planned) = Self::of_round(&batches, ledgers, Round::Whole(pendings))?;
@@ -151,11 +157,6 @@ impl Lookups {
             }
             Round::Local => {}
             Round::Whole(found) => pendings.extend(found),
-        }
-        for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
-            for id in <[U128]>::ref_from_bytes(answer).ok()? {
-                used.entry(id.get()).or_insert(group);
-            }
         }
         let mut local = FxHashSet::default();
         for answer in accounts {

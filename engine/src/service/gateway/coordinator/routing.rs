@@ -46,7 +46,7 @@ pub(crate) struct Routing {
     pub(super) cores: FxHashMap<usize, u16>,
     pub(super) view: u32,
     /// The features of the format level that group 0 has last reported with a session.
-    pub(crate) features: raft::levels::Features,
+    pub(super) features: raft::levels::Features,
     /// The newest term of group 0.
     term: u64,
 }

@@ -98,9 +98,37 @@ fn a_new_session_is_registered_when_stalled_writes_have_all_others() {
         let next = dispatcher.next_request(Time(now));
         assert_eq!(next.map(|one| one.request.operation), expected);
     }
-    dispatcher.may_bypass_sessions = true;
-    assert_eq!(
-        sent(&mut dispatcher, Time(STALLED_NS)),
-        [(CREATE_TRANSFERS, false)]
-    );
+}
+
+#[test]
+fn writes_to_a_silent_group_take_no_further_session_until_it_answers() {
+    use zerocopy::IntoBytes;
+
+    let mut dispatcher = with_sessions();
+    dispatcher.silent_groups.directory = Some(ledger::directory::Directory::new(2).into());
+    let pay = |dispatcher: &mut Dispatcher, id, ledger| {
+        let transfer = ledger::transfer::Transfer::new(id, ledger, 1);
+        dispatcher.call(CREATE_TRANSFERS, transfer.as_bytes().to_vec())
+    };
+    let (_first, now) = (pay(&mut dispatcher, 1, 1), Time(OVERDUE_NS));
+    sent(&mut dispatcher, Time(0));
+    dispatcher.sweep(now);
+    let probe = dispatcher
+        .next_request(now)
+        .expect("group 1 is probed")
+        .request;
+    assert_eq!((probe.parent, probe.latency), (WITHOUT_SESSION, 1));
+
+    let _parked = pay(&mut dispatcher, 2, 3);
+    assert_eq!(sent(&mut dispatcher, now), []);
+    let _elsewhere = pay(&mut dispatcher, 3, 2);
+    assert_eq!(sent(&mut dispatcher, now), [(CREATE_TRANSFERS, true)]);
+
+    let answered = dispatcher
+        .sessionless
+        .take(probe.client)
+        .expect("it is in flight");
+    dispatcher.end(answered, Ok(Vec::new()));
+    dispatcher.silent_groups.release(&mut dispatcher.queue);
+    assert_eq!(sent(&mut dispatcher, now), [(CREATE_TRANSFERS, true)]);
 }
