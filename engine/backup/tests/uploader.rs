@@ -485,5 +485,7 @@ fn chores_keep_up_with_a_group_that_always_uploads_and_rewrite_its_entries_only_
     leader.run();
     let counts = leader.uploader.counts();
     assert!(leader.stored_log().len() < 40, "{:?}", leader.stored_log());
-    assert!(counts.downloaded_bytes < 3 * bytes, "{counts:?}, {bytes}");
+    // Every upload is read back once.
+    let reread = counts.downloaded_bytes - counts.uploaded_bytes;
+    assert!(reread < 3 * bytes, "{counts:?}, {bytes}");
 }

@@ -169,8 +169,8 @@ impl Handler {
                 } else {
                     &self.reads
                 };
-                let received = admitted.receive(caller, budget, request, body).await?;
-                self.parse(&admitted, element, received, timing).await?
+                let (text, shares) = admitted.receive(caller, budget, request, body).await?;
+                self.parse(&admitted, element, text, shares, timing).await?
             }
             Form::Resource(resource)
                 if resource.has_body() || route.writes() && !body.is_end_stream() =>
@@ -307,7 +307,7 @@ impl Handler {
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
         if !options.is_plain() {
-            (text, share) = self.adorn_results(admitted, events, (text, share)).await?;
+            (text, share) = self.adorn_results(admitted, events, text, share).await?;
         }
         text.push(b'\n');
         Ok(response::json(text, share))
@@ -431,9 +431,7 @@ impl Handler {
             encode()?
         };
         if is_hold || !admitted.parameters.options.is_plain() {
-            (text, share) = self
-                .adorn_rows(admitted, client, row, (text, share))
-                .await?;
+            (text, share) = self.adorn_rows(admitted, client, row, text, share).await?;
         }
         text.push(b'\n');
         let mut response = response::json(text, share);

@@ -208,14 +208,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.disk_loss.admission.is_withheld
     }
 
-    /// Returns whether the operator has declared this node to be a survivor of a loss, and no peer takes it for a
-    /// duplicate. It must then name the members even if it may be a copy, because the new disks are formatted from it.
-    pub(super) fn is_sole_survivor(&self) -> bool {
-        let mut slots = 0..self.shared.groups.replicas.len() as u32;
-        self.disk_loss.admission.was_refused.is_none()
-            && slots.any(|slot| self.disk_loss.comparisons.is_accepting(slot))
-    }
-
     /// Returns whether this node knows that its log is complete, and would still know it after a
     /// power failure.
     #[must_use]

@@ -76,6 +76,7 @@ impl Clients {
             }
             return true;
         };
+        let placements = &shared.cluster.placements;
         if head.operation == history::ENTRIES && shared.groups[slot].is_outside() {
             receive::redirect(
                 &shared.groups[slot],
@@ -89,12 +90,7 @@ impl Clients {
             archived_log.queue_read(context, connection, &head, &frame, slot, now);
         } else if head.operation == UNFINISHED {
             (self.reports).queue_request(&mut shared.turn, connection, &head, &frame.bulk);
-        } else if held_replies::lacks_sites(
-            &shared.groups[slot],
-            &shared.cluster.placements,
-            head.operation,
-            &frame.bulk,
-        ) {
+        } else if held_replies::lacks_sites(&shared.groups[slot], placements, &head, &frame.bulk) {
             (shared.turn.replies).defer(connection, &head, Some(shared.setup.node));
         } else {
             let replica = &mut shared.groups[slot];

@@ -7,6 +7,7 @@ pub(crate) mod peer_positions;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
 
+use crate::group::Groups;
 use crate::io::DynIo;
 use crate::shard::disk_loss::admission::Admission;
 use crate::shard::disk_loss::comparison::Comparisons;
@@ -27,6 +28,14 @@ impl DiskLoss {
             comparisons: Comparisons::default(),
             admission: Admission::default(),
         }
+    }
+
+    /// Returns whether the operator has declared this node to be a survivor of a loss, and no peer takes it for a
+    /// duplicate. It must then name the members even if it may be a copy, because the new disks are formatted from it.
+    pub(super) fn is_of_survivor<M>(&self, groups: &Groups<M>) -> bool {
+        let mut slots = 0..groups.replicas.len() as u32;
+        self.admission.was_refused.is_none()
+            && slots.any(|slot| self.comparisons.is_accepting(slot))
     }
 
     /// Begins the checks of this node's disk, once all replicas have started.

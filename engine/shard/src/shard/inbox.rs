@@ -279,7 +279,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             // replies contain.
             (CORE, NODES) if self.is_withheld() => Err(Status::Unavailable),
             (CORE, ORDER)
-                if self.is_withheld() && !(body.is_empty() && self.is_sole_survivor()) =>
+                if self.is_withheld()
+                    && !(body.is_empty() && self.disk_loss.is_of_survivor(&self.shared.groups)) =>
             {
                 Err(Status::Unavailable)
             }

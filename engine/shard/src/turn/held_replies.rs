@@ -5,6 +5,7 @@
 //! - If the copies are not made in time, the client learns that the outcome is unknown, and repeats
 //!   its request.
 
+use net::request::RequestHead;
 use raft::effects::Role;
 use raft::ids::Time;
 use raft::residency::Residency;
@@ -26,7 +27,7 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 pub(crate) fn lacks_sites<M: StateMachine>(
     replica: &Replica<M>,
     placements: &Placements,
-    operation: u8,
+    head: &RequestHead,
     payload: &[u8],
 ) -> bool {
     let (raft, machine) = (&replica.raft, &replica.machine);
@@ -36,7 +37,7 @@ pub(crate) fn lacks_sites<M: StateMachine>(
     }
     let live = raft.peers().filter(|peer| peer.live && !peer.damaged);
     let alive = placements.count_sites(raft.id(), live.map(|peer| peer.node));
-    alive < most.into() && alive < machine.expected_sites(operation, payload).into()
+    alive < most.into() && alive < machine.expected_sites(head.operation, payload).into()
 }
 
 /// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that

@@ -183,7 +183,8 @@ impl Handler {
         self: &Arc<Self>,
         admitted: &Admitted,
         of: &'static Record,
-        (text, shares): (Vec<u8>, Vec<Share>),
+        text: Vec<u8>,
+        shares: Vec<Share>,
         timing: &mut Timing<'_>,
     ) -> Result<(Vec<u8>, Vec<Details>), Problem> {
         let (handler, most) = (Arc::clone(self), admitted.route.elements_max());
@@ -244,7 +245,8 @@ impl Handler {
         admitted: &Admitted,
         client: LedgerClient,
         of: &'static Record,
-        (text, share): (Vec<u8>, Share),
+        text: Vec<u8>,
+        share: Share,
     ) -> Result<(Vec<u8>, Share), Problem> {
         let (options, scales, deadline) = (
             admitted.parameters.options,
@@ -294,7 +296,8 @@ impl Handler {
         &self,
         admitted: &Admitted,
         events: Vec<u8>,
-        (text, share): (Vec<u8>, Share),
+        text: Vec<u8>,
+        share: Share,
     ) -> Result<(Vec<u8>, Share), Problem> {
         let (options, deadline) = (admitted.parameters.options, admitted.deadline);
         let adds_balances = options.details != 0 && admitted.route.operation == CREATE_TRANSFERS;

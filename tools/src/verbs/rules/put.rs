@@ -95,12 +95,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             .extend(check_residency(&survey, file.policy(), path)?);
         send(connection, &mut client, &file.version, path)?;
     }
-    let is_in_force = wait(
-        connection,
-        &mut client,
-        groups,
-        (review.version, file.version.hash()),
-    )?;
+    let is_in_force = wait(connection, &mut client, groups, &file.version)?;
     Ok(Answer::done(formatted(
         output,
         &PutReport {
@@ -226,8 +221,9 @@ fn wait(
     connection: &Connection,
     client: &mut Client,
     groups: u64,
-    (version, hash): (u64, [u8; 32]),
+    put: &Version,
 ) -> Result<bool, Failure> {
+    let (version, hash) = (put.policy().version, put.hash());
     let timeout = u64::try_from(connection.timeout.as_nanos()).unwrap_or(u64::MAX);
     let (mut group, mut since, mut is_in_force) = (0, SystemClock.now(), true);
     while group < groups {
