@@ -8,9 +8,10 @@
 use std::fmt;
 
 use ledger::instruction::operation::{
-    CLOSE_TIME, GET_DIRECTORY, GET_LOST_ROWS, GET_MARKS, REASSIGN,
+    CLOSE_TIME, GET_DIRECTORY, GET_LOST_ROWS, GET_MARKS, LOOKUP_LOCAL_TRANSFERS, REASSIGN,
 };
 use ledger::ledger::Ledger;
+use ledger::transfer::Transfer;
 use raft::ids::Index;
 use raft::levels::BACKUP_LEVEL;
 use raft::state_machine::{Asker, Command};
@@ -227,7 +228,15 @@ impl Chronicle {
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {
             twin.machine.query(operation, payload, &mut own);
-            if own != reply {
+            let is_true = match raft::caller::split(operation, payload).1 {
+                // The twin has no old history, and so finds transfers that the replica leaves out.
+                LOOKUP_LOCAL_TRANSFERS => {
+                    let mut all = own.chunks(size_of::<Transfer>());
+                    (reply.chunks(size_of::<Transfer>())).all(|row| all.any(|one| one == row))
+                }
+                _ => own == reply,
+            };
+            if !is_true {
                 let request = operation.into();
                 inner.broken.get_or_insert(Broken::ReadWrong {
                     scope,
