@@ -57,7 +57,7 @@ const PAUSE_NS_MAX: u64 = 3_600 * SECOND;
 
 /// The pause between attempts while an entry is yet to be uploaded, and the longest wait for one entry.
 const UPLOAD_PAUSE_NS: u64 = 5 * SECOND;
-const UPLOAD_NS_MAX: u64 = 300 * SECOND;
+const UPLOAD_NS_MAX: u64 = 15 * SECOND;
 
 /// A replay is abandoned after this many consecutive checks find that its group lacks no chapter.
 const LOOKS_UNWANTED: u32 = 30;
@@ -96,24 +96,19 @@ enum NotExamined {
     FullDisk(u64),
 }
 
-/// The first chapter of a group that no node or store has, and the first entry of the leader's own log.
-struct Lost {
-    chapter: u64,
-    log_first: u64,
-}
-
 /// A group's last attempt.
 struct Tried {
     chapter: u64,
     next_at: u64,
     /// The pause after the attempt, or 0 while an upload is awaited.
     pause: u64,
-    /// The entry that the store lacked although the node's own log has it, and the time since which it is awaited.
+    /// The entry that the store lacked, and the time since which it is awaited.
     awaited: Option<(u64, u64)>,
 }
 
 impl Tried {
-    /// An attempt that has only come before the upload of an entry, as to a new store, is soon repeated and not reported.
+    /// An attempt may have come before the upload of the entry that it lacks, as to a new store. So it is soon
+    /// repeated, and reported only when the stored log has stopped growing.
     fn after(last: Option<&Self>, chapter: u64, awaited: Option<u64>, now: u64) -> Self {
         let earlier = last.and_then(|last| last.awaited);
         let awaited =
@@ -144,15 +139,15 @@ impl Rebuilding {
         let mut client = self.node.client();
         let mut tried = BTreeMap::<u64, Tried>::new();
         while !stop.load(Ordering::Acquire) {
-            for (group, lost) in self.lost_chapters(&mut client) {
-                let (chapter, now) = (lost.chapter, SystemClock.now().0);
+            for (group, chapter) in self.lost_chapters(&mut client) {
+                let now = SystemClock.now().0;
                 let last = tried.get(&group).filter(|last| last.chapter == chapter);
                 if last.is_some_and(|last| now < last.next_at) {
                     continue;
                 }
                 let mut gap = None;
                 let result = self.attempt(&mut client, stop, group, chapter, &mut gap);
-                let awaited = gap.filter(|index| result.is_err() && *index >= lost.log_first);
+                let awaited = gap.filter(|_| result.is_err());
                 let next = Tried::after(last, chapter, awaited, SystemClock.now().0);
                 if stop.load(Ordering::Acquire) {
                     return;
@@ -173,7 +168,7 @@ impl Rebuilding {
     }
 
     /// Returns, for each group that this node leads, the first chapter that no node or store has.
-    fn lost_chapters(&self, client: &mut Client) -> BTreeMap<u64, Lost> {
+    fn lost_chapters(&self, client: &mut Client) -> BTreeMap<u64, u64> {
         let list = |status: &Value, name| status[name].as_array().cloned().unwrap_or_default();
         let mut lost = BTreeMap::new();
         for core in 0..self.node.layout.cores {
@@ -184,13 +179,8 @@ impl Rebuilding {
             while let Some(status) = from.and_then(&mut page) {
                 let groups = list(&status, "groups");
                 let led = groups.iter().filter(|group| group["role"] == "leader");
-                lost.extend(led.filter_map(|group| {
-                    let chapter = group["lost_file"]
-                        .as_u64()
-                        .filter(|file| *file < INDEX_FILES)?;
-                    let log_first = group["log_first"].as_u64()?;
-                    Some((group["group"].as_u64()?, Lost { chapter, log_first }))
-                }));
+                let files = led.filter_map(|it| it["group"].as_u64().zip(it["lost_file"].as_u64()));
+                lost.extend(files.filter(|(_, file)| *file < INDEX_FILES));
                 from = status["next"].as_u64();
             }
         }
