@@ -16,7 +16,7 @@
 //!   sent again in a request without a session.
 //! - A write that was executed cannot leave its session. If its reply is long overdue, as when its group or a site
 //!   has failed, a new session takes the place of that *stalled* one. The new sessions do not stall too, because
-//!   writes to a [silent group](super::silent_groups) are parked, and a leader defers those that would wait for a site.
+//!   writes to a silent group are parked, and a leader defers those that would wait for a site.
 //! - Callers that share the client take turns with their reads.
 //! - A repetition of a call that waits is sent only when that call has ended.
 //! - If no session can be registered, all queued calls fail at once.
