@@ -22,7 +22,8 @@ pub(crate) const INLINE_DETAILED_ROWS_MAX: usize = 4;
 pub(crate) const INLINE_BODY_BYTES_MAX: usize = 32 << 10;
 /// The same for a transaction, whose attachment is repeated in each of its legs.
 pub(crate) const INLINE_RESOURCE_BYTES_MAX: usize = 2 << 10;
-/// The most further threads of a connection's thread, which is more than the budgets admit requests.
+/// Each thread that serves connections may start this many threads for blocking work. The limit exceeds the
+/// number of requests that the memory budgets admit.
 pub(crate) const BLOCKING_THREADS_MAX: usize = 4 * WRITE_MEMORY_BYTES_MAX / REQUEST_BYTES;
 
 /// The memory limit for all reads, and also for all writes to one set of groups or regions.

@@ -99,7 +99,8 @@ impl Books {
             return StepStatus::Busy;
         }
         let are_parted = |ledgers: &_| next.parts(ledgers);
-        // A split that has a time has happened, and group 0 has lost it, perhaps with the rules that allowed it.
+        // A split that carries a timestamp was committed earlier, and group 0 repeats it after a loss of data. The
+        // rules that allowed it may have been lost too, so only a new split is checked against the rules.
         let is_new = next.last().time == 0;
         if is_new
             && (self.rules.editions()).any(|one| one.policy().total_over(are_parted).is_some())

@@ -14,7 +14,7 @@ use crate::service::gateway::route::ledgers_of_write;
 use crate::service::ledger_client::Pending;
 use crate::service::ledger_client::call::QueuedCall;
 
-/// What must answer before a write can end.
+/// A write cannot complete until this Raft group, or every group, has replied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Needed {
     Group(u64),
@@ -31,7 +31,7 @@ pub(super) struct SilentGroups {
 }
 
 impl SilentGroups {
-    /// Returns what a call needs, each with a ledger that leads there.
+    /// Returns the groups that must reply to a call. Each maps to a ledger whose requests are routed to it.
     fn needed_by(&self, call: &QueuedCall) -> BTreeMap<Needed, u32> {
         let Some(directory) = &self.directory else {
             return BTreeMap::new();

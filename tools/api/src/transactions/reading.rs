@@ -19,7 +19,7 @@ const CLOCK_SKEW_NS: u64 = 1_000_000_000;
 /// The number of attempts that are searched for a booked reversal if the notes of refused ones may be lost.
 const LOST_ATTEMPTS_MAX: usize = 256;
 
-/// Whether a transaction has been reversed.
+/// This is the result of looking up the transaction that reverses a given transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reversal {
     None,

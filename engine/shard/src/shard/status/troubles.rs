@@ -247,7 +247,7 @@ fn of_progress<M: StateMachine>(
     since: &impl Fn(Time) -> Option<u64>,
 ) -> Option<Trouble> {
     let (group, commit) = (replica.group, replica.raft.commit());
-    // Such a group refuses its writes at once, so they do not count as stalled.
+    // A group that has lost a split refuses writes at once. They never count as stalled, so it needs this report.
     let is_settled = now.since(replica.led_since) >= REPEAT_SPLIT_NS;
     if replica.raft.role() == Role::Leader && is_settled && replica.lacks_split() {
         let text =

@@ -37,16 +37,17 @@ pub(super) struct Lookups {
     round: Round,
 }
 
-/// Where the pending transfers are searched.
+/// The gateway looks up pending transfers in at most two rounds, which differ in how much history they search.
 #[derive(Debug)]
 enum Round {
-    /// Everywhere but in the old history.
+    /// The first round searches everything but the old history.
     Local,
-    /// Everywhere, except for those that the first round has found. These are their ledgers by id.
+    /// The second round searches the whole history for the transfers that the first did not find. The map holds
+    /// the ledger of each transfer that the first round found, by transfer id.
     Whole(FxHashMap<u128, u32>),
 }
 
-/// What follows a round of lookups.
+/// After a round of lookups, the gateway either runs another round or distributes the request to its groups.
 pub(super) enum Next {
     Round(Lookups, Vec<PlannedRequest>),
     Spread(Spread),
