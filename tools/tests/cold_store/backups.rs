@@ -64,6 +64,8 @@ fn back_up(base: &Path, cold: &str) -> u64 {
     create_transfers(&mut client, &transfers(1, 100));
     create_transfers(&mut client, &transfers(101, 100));
     let paid = engine::clock::SystemClock.wall();
+    // A restore point may already cover both requests, and an idle cluster stores the next only after a minute.
+    create_transfers(&mut client, &transfers(201, 1));
     until("the transfers can be restored", || {
         let report = json(&quorate(&format!("cold ls {cold} --output json")));
         let last = report["backup"]["periods"][0].get("last");
