@@ -487,7 +487,15 @@ impl Stack {
             !world.plan.has_backup() && restored.any(|cluster| cluster_id(*cluster) as u32 == owner)
         };
         if !self.disasters.are_over() {
-            let text = format!("restores and reconciliations end: not within {waited_ms} ms");
+            let mut text = format!("restores and reconciliations end: not within {waited_ms} ms");
+            let mut cases = self
+                .disasters
+                .report
+                .iter()
+                .flat_map(|report| &report.cases);
+            if let Some(case) = cases.find(|case| case.obstacle.is_some()) {
+                text += &format!("; this payment is not settled: {case:?}");
+            }
             return Some(Broken::Panicked(text));
         }
         if let Some(broken) = world.lagging_rules() {

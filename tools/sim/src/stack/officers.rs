@@ -12,6 +12,7 @@ use std::fmt::Write;
 
 use ledger::amendment::Amendment;
 use ledger::instruction::operation::{AMEND_ACCOUNTS, PUT_RULES};
+use ledger::status::CreateTransferStatus;
 use raft::ids::NodeId;
 use rulebook::file::File;
 use rulebook::keys;
@@ -19,6 +20,7 @@ use rulebook::words::moment;
 use rules::trail::Subject;
 use rules::version::{SigningKey, Version};
 use transaction::Ask;
+use transaction::reconcile::Obstacle;
 use zerocopy::IntoBytes;
 
 use crate::chance::Chance;
@@ -169,7 +171,9 @@ impl Stack {
             };
             let is_due = match &newest {
                 Some(policy) if world.is_calm => {
-                    policy.residency.sites.is_some() || policy.clients.is_some()
+                    policy.residency.sites.is_some()
+                        || policy.clients.is_some()
+                        || self.is_counter_entry_refused_by_rule() && self.chance.permille(70)
                 }
                 Some(_) => self.chance.permille(70),
                 None => !world.is_calm && self.chance.permille(400),
@@ -196,6 +200,25 @@ impl Stack {
                 world.note_action(node, name);
             }
         }
+    }
+
+    /// Returns whether a rule has refused a counter-entry of the last reconciliation. Counter-entries count towards the
+    /// total of their account, so the reconciliation may need a version with a higher limit.
+    fn is_counter_entry_refused_by_rule(&self) -> bool {
+        let mut cases = self
+            .disasters
+            .report
+            .iter()
+            .flat_map(|report| &report.cases);
+        cases.any(|case| {
+            matches!(
+                case.obstacle,
+                Some(Obstacle::Refused(
+                    ..,
+                    CreateTransferStatus::CreditAccountNotFound
+                ))
+            )
+        })
     }
 
     fn draw_mark(&mut self, world: &World, cluster: usize) -> Ask {
