@@ -195,11 +195,13 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
 
     // More large payments wait than a ledger client has sessions.
     let client = engine::LedgerClient::connect(CLUSTER, &[cluster.address(0)]).expect("it is up");
-    let pay = |id, amount| {
+    let durable = client.with_durability(engine::Durability::Copies(2));
+    let clients = [client, durable.expect("the cluster has three nodes")];
+    let pay = |id: u128, amount| {
         let transfer = Transfer::new(id, 1, 1).between(1, 2).with_amount(amount);
-        client.create_transfers(&[transfer])
+        clients[id as usize % 2].create_transfers(&[transfer])
     };
-    let waiting = Vec::from_iter((100..120).map(|id| {
+    let waiting = Vec::from_iter((100..140).map(|id| {
         let large = pay(id, 101);
         assert_eq!(
             results_of(pay(id + 100, 1))[0].transfer_status(),

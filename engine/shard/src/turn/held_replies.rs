@@ -35,9 +35,17 @@ pub(crate) fn lacks_sites<M: StateMachine>(
     if most == 0 || raft.role() != Role::Leader {
         return false;
     }
-    let live = raft.peers().filter(|peer| peer.live && !peer.damaged);
-    let alive = placements.count_sites(raft.id(), live.map(|peer| peer.node));
+    let alive = live_sites(replica, placements);
     alive < most.into() && alive < machine.expected_sites(head.operation, payload).into()
+}
+
+/// Returns the number of sites at which a leader can now have an entry stored.
+pub(crate) fn live_sites<M>(leader: &Replica<M>, placements: &Placements) -> usize {
+    let live = leader
+        .raft
+        .peers()
+        .filter(|peer| peer.live && !peer.damaged);
+    placements.count_sites(leader.raft.id(), live.map(|peer| peer.node))
 }
 
 /// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that

@@ -64,6 +64,15 @@ impl Reads {
                         .refuse(connection, &head, Status::Busy, raft.leader());
                     return None;
                 }
+                if held_replies::lacks_sites(
+                    replica,
+                    &shared.cluster.placements,
+                    &head,
+                    &frame.bulk,
+                ) {
+                    turn.replies.defer(connection, &head, raft.leader());
+                    return None;
+                }
             }
         }
         let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);

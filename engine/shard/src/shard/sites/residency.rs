@@ -26,7 +26,7 @@ use crate::peers::request_kinds::SITE;
 use crate::setup::Setup;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
-use crate::turn::decide;
+use crate::turn::{decide, held_replies};
 
 const MOVE_NODE: &str = "start the node at a permitted site with its `location` and keys, replace it with \
     `quorate cluster members`, or put a version of the rules that permits it";
@@ -228,8 +228,7 @@ impl Sites {
         found.extend(replicas.iter().find_map(|replica| {
             let demanded = replica.machine.residency()?.sites_max();
             let is_settled = replica.raft.role() == Role::Leader && is_lasting(&replica.led_since);
-            let live = replica.raft.peers().filter(|peer| peer.live && !peer.damaged);
-            let sites = is_settled.then(|| known.count_sites(setup.node, live.map(|peer| peer.node)))?;
+            let sites = is_settled.then(|| held_replies::live_sites(replica, known))?;
             let text = || format!("a rule demands copies at {demanded} sites and {sites} are alive, so the payments that it matches wait");
             (sites < demanded.into()).then(|| trouble(kinds::COPIES_WAIT, text(), ADD_SITES))
         }));
