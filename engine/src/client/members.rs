@@ -74,9 +74,11 @@ pub fn send_change(
             serde_json::from_slice(&frame.bulk).map_err(Error::from)?,
         )),
         Ok(Status::UnknownGroup) => Ok(None),
-        Ok(Status::Unavailable) => Err(Error::other(
-"it is starting, or its data folder was moved and it has not yet seen a leader; if most disks are lost, start it with --accept-loss",
-).into()),
+        Ok(Status::Unavailable) => {
+            let cause = "it is starting, or its data folder was moved and it has not yet seen a \
+                         leader; if most disks are lost, start it with --accept-loss";
+            Err(Error::other(cause).into())
+        }
         _ => Err(Error::from(ErrorKind::InvalidData).into()),
     }
 }

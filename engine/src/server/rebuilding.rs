@@ -96,6 +96,15 @@ enum NotExamined {
     FullDisk(u64),
 }
 
+/// The error of an attempt that has examined the stored log, and cannot rebuild the chapter from it.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+struct NotInLog {
+    cause: String,
+    /// The entry that the node's store lacks, if that is the cause.
+    missing_entry: Option<u64>,
+}
+
 /// A group's last attempt.
 struct Tried {
     chapter: u64,
@@ -145,9 +154,9 @@ impl Rebuilding {
                 if last.is_some_and(|last| now < last.next_at) {
                     continue;
                 }
-                let mut gap = None;
-                let result = self.attempt(&mut client, stop, group, chapter, &mut gap);
-                let awaited = gap.filter(|_| result.is_err());
+                let result = self.attempt(&mut client, stop, group, chapter);
+                let awaited = (result.as_ref().err())
+                    .and_then(|cause| cause.downcast_ref::<NotInLog>()?.missing_entry);
                 let next = Tried::after(last, chapter, awaited, SystemClock.now().0);
                 if stop.load(Ordering::Acquire) {
                     return;
@@ -187,15 +196,13 @@ impl Rebuilding {
         lost
     }
 
-    /// Rebuilds a chapter, and on the way all others of its group that the store lacks. `gap` is set to the entry that the
-    /// node's store lacks for it, if that is why it cannot be rebuilt.
+    /// Rebuilds a chapter, and on the way all others of its group that the store lacks.
     fn attempt(
         &self,
         client: &mut Client,
         stop: &AtomicBool,
         group: u64,
         chapter: u64,
-        gap: &mut Option<u64>,
     ) -> Result<(), Failure> {
         log::info!(target: TARGET,
             "no node and no store has chapter {chapter} of group {group}, so this node replays the stored log to rebuild it"
@@ -215,7 +222,7 @@ impl Rebuilding {
             own: self.node.open_store()?,
             archive: self.open_archive(&scratch)?,
         };
-        let result = attempt.run(chapter, gap);
+        let result = attempt.run(chapter);
         drop(attempt);
         // The next start removes what is left.
         let _ = fs::remove_dir_all(&scratch).and_then(|()| fs::remove_dir(self.dir.join(FOLDER)));
@@ -265,7 +272,7 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    fn run(&mut self, chapter: u64, gap: &mut Option<u64>) -> Result<(), Failure> {
+    fn run(&mut self, chapter: u64) -> Result<(), Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);
         self.own.store().learn_splits(&self.watch.splits()?);
         let listed = async |store: &Store| lost_chapters(store, group).await;
@@ -277,14 +284,20 @@ impl Attempt<'_> {
         let Some(failure) = failures.get(&chapter) else {
             return self.replay_previous(chapter, &mut wanted).map(drop);
         };
-        if let ReplayError::Gap { index, .. } = failure {
-            *gap = Some(*index);
+        let cause = match self.replay_previous(chapter, &mut wanted)? {
+            _ if !wanted.contains(&chapter) => return Ok(()),
+            Some(more) => format!("{failure}, and in the previous store: {more}"),
+            None => failure.to_string(),
+        };
+        let missing_entry = match failure {
+            ReplayError::Gap { index, .. } => Some(*index),
+            _ => None,
+        };
+        Err(NotInLog {
+            cause,
+            missing_entry,
         }
-        match self.replay_previous(chapter, &mut wanted)? {
-            _ if !wanted.contains(&chapter) => Ok(()),
-            Some(more) => Err(format!("{failure}, and in the previous store: {more}").into()),
-            None => Err(failure.to_string().into()),
-        }
+        .into())
     }
 
     /// Acts as [`Self::replay`] with the previous store, if there is one. Returns why `chapter` has failed there.
