@@ -549,6 +549,15 @@ fn an_open_pending_transfer_whose_row_is_lost_keeps_its_id_and_can_end() {
         status_of(&mut life, post),
         CreateTransferStatus::Created as u32
     );
+    assert_eq!(
+        status_of(&mut life, post),
+        CreateTransferStatus::Exists as u32
+    );
+    let second = transfer("transfer 1000002 1->2 9 post pending_id=1000000");
+    assert_eq!(
+        status_of(&mut life, second),
+        CreateTransferStatus::PendingTransferAlreadyPosted as u32
+    );
 }
 
 #[test]
