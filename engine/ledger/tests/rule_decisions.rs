@@ -5,10 +5,12 @@
 
 use ledger::account::Account;
 use ledger::amendment::Amendment;
+use ledger::detail_lookup::{DetailKey, DetailPart};
 use ledger::instruction::operation::*;
 use ledger::limits::Limits;
+use ledger::pieces;
 use ledger::regime::TrailFilter;
-use ledger::status::{CreateTransferStatus, PutRulesStatus};
+use ledger::status::{CreateTransferStatus, PutRulesStatus, PutStatus};
 use ledger::transaction::{Context, Reserve, Resolve};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::caller::{Caller, NAMED};
@@ -607,6 +609,38 @@ fn a_client_uses_up_no_id_of_a_ledger_in_which_it_may_not_pay() {
         ),
         [CREATED, CREATED, CREATED, CREATED, spent]
     );
+}
+
+#[test]
+fn a_client_of_one_ledger_reads_a_note_of_the_cluster_but_cannot_write_one() {
+    let (mut run, mut policy) = (RulesRun::new(0, false), empty_policy(1));
+    run.raise_to_level_6(0);
+    policy.clients = Some(vec![
+        Rights::new("client/a").with(Right::Pay, Numbers::from_iter([1..=1])),
+        Rights::new("client/b").with(Right::Read, Numbers::from_iter([0..=u32::MAX])),
+    ]);
+    assert_eq!(
+        run.send("local", PUT_RULES, &signed(&policy, &keys())),
+        [CREATED]
+    );
+    let key = pieces::cluster_note_key("a test", 7);
+    for (client, ledger, status) in [
+        ("client/a", 1, PutStatus::Forbidden),
+        ("client/b", 0, PutStatus::Created),
+    ] {
+        let mut events = pieces::Events::default();
+        events.note(key, &Transfer::new(key, ledger, 0), b"true");
+        assert_eq!(
+            run.send(client, PUT_ATTACHMENTS, &events.bytes),
+            [status.number(); 2]
+        );
+    }
+    let (key, mut reply) = (DetailKey::new(pieces::Subject::Note, key, 0), Vec::new());
+    let lookup = Caller::new("client/a")
+        .expect("a name")
+        .name(LOOKUP_DETAILS, key.as_bytes());
+    run.twin.ledger.query(NAMED, &lookup, &mut reply);
+    assert_eq!(reply.len(), size_of::<DetailPart>());
 }
 
 #[test]

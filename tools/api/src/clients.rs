@@ -226,6 +226,14 @@ impl Clients {
         (all, has_foreign || has_own && has_unmapped && has_chain())
     }
 
+    /// Returns whether the map of regions says that this cluster was restored from another.
+    pub(crate) fn is_successor(&self) -> bool {
+        let region = self.region.as_ref().map(|(region, _)| region.refreshed());
+        region.is_some_and(|region| {
+            (region.map().successions()).any(|(_, new)| new == self.layout.cluster)
+        })
+    }
+
     /// Returns the client for payments to other regions.
     pub(crate) async fn remote(&self) -> Result<LedgerClient, Problem> {
         let gateways = Vec::from_iter(self.region.iter().map(|(_, gateway)| *gateway));

@@ -271,3 +271,50 @@ fn an_attachment_leaves_its_region_only_if_the_rules_permit_it() {
             == "a secret purpose"
     });
 }
+
+#[test]
+fn a_restored_region_does_not_refuse_a_transaction_that_another_region_has_booked() {
+    let (files, [mut de, mut us]) = two_regions("");
+    let pay = |de: &Cluster, id: u64| {
+        let leg = |debit, ledger| json!({ "debit_account_id": debit, "credit_account_id": debit + 1, "amount": 5, "ledger": ledger });
+        let body = json!({ "id": id, "legs": [leg(1, 1), leg(3, 2)] });
+        Http::of(de, 0).request("POST /v1/transactions", JSON, &body.to_string())
+    };
+    let credited = |us: &Cluster| Http::of(us, 0).get("/v1/accounts/4")["credits_posted"].clone();
+    create_accounts(&mut Http::of(&de, 0), &[(1, 1), (2, 1)]);
+    create_accounts(&mut Http::of(&us, 0), &[(3, 2), (4, 2), (9, 2)]);
+    let (booked, new) = (70, 71);
+    assert_eq!(pay(&de, booked).1["status"], "booked");
+    until("the payee has the money", || credited(&us) == "5");
+
+    // The successor has lost the payer's accounts too, so it cannot book the first leg.
+    de.kill(0);
+    us.kill(0);
+    de.target.cluster = 50;
+    de.format(0);
+    let map = std::fs::read_to_string(files.folder().join("map")).expect("it was written");
+    let map = map
+        .replace("cluster = 1\n", "cluster = 50\nsucceeds = 1\n")
+        .replace("cluster = 2\n", "cluster = 2\nsuspense = [9]\n");
+    files.write_map("map", &map).expect("the folder is ours");
+    de.start(0, &files.flags("de", "map").join(" "));
+    us.start(0, &files.flags("us", "map").join(" "));
+    let read = |id| Http::of(&de, 0).request(&format!("GET /v1/transactions/{id}"), "", "");
+    for id in [booked, new] {
+        let (status, problem) = pay(&de, id);
+        assert_eq!(status, 504, "{problem}");
+        assert_contains!(problem.to_string(), "quorate payments reconcile");
+        assert_eq!(read(id).1["status"], "unfinished");
+    }
+
+    let (map, de_at, us_at) = (files.folder().join("map"), de.address(0), us.address(0));
+    de.local().text(&format!(
+        "payments reconcile --map {} --region de={de_at} --region us={us_at}",
+        map.display()
+    ));
+    assert_eq!([pay(&de, booked).0, read(booked).0], [409; 2]);
+    for (_, refused) in [pay(&de, new), read(new)] {
+        assert_eq!(refused["reason"], "debit_account_not_found", "{refused}");
+    }
+    assert_eq!(credited(&us), "5");
+}

@@ -151,9 +151,15 @@ impl Books {
     ) -> S {
         let (id, ledger) = (note_id(owner.id.get()), owner.user_data_32.get());
         let fingerprint = xxh3_128(&pieces::decode(own).1);
+        let is_allowed = match owner.id.get() {
+            pieces::CLUSTER_NOTE_KEY_MIN.. => {
+                (self.rules.acting.as_ref()).is_none_or(|acting| acting.permit.shows_all())
+            }
+            _ => self.rules.allows(Right::Pay, ledger),
+        };
         match self.transfers.event_of(id).map(|row| row.as_trail_key()) {
             Some(Some((known, _))) if known == fingerprint => S::Exists,
-            _ if !self.rules.allows(Right::Pay, ledger) => {
+            _ if !is_allowed => {
                 let facts = own_facts(&pieces::noted_transfer(owner));
                 self.forbid(digest, trail::Subject::Transfer, &facts, at)
             }

@@ -11,7 +11,7 @@ use crate::chapter::event_row::RowKind;
 use crate::execute::attachments::note_id;
 use crate::records::detail_lookup::{DetailKey, DetailPart};
 use crate::records::details::{HoldState, LedgerDefinition};
-use crate::records::pieces::{PIECE_BYTES, Subject};
+use crate::records::pieces::{CLUSTER_NOTE_KEY_MIN, PIECE_BYTES, Subject};
 use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
 use crate::tables::active_rules::Permit;
@@ -119,7 +119,9 @@ impl Found {
             Subject::Note if is_first_group => {
                 let row = books.transfers.row_of(note_id(id))?;
                 let event = books.transfers.event(row);
-                event.note_ledger().filter(|ledger| may_use(*ledger))?;
+                event
+                    .note_ledger()
+                    .filter(|ledger| id >= CLUSTER_NOTE_KEY_MIN || may_use(*ledger))?;
                 found.part.timestamp.set(event.as_trail_key()?.1);
                 books.transfers.pieces_at(row.0 as usize + 1).1
             }

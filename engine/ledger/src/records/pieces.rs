@@ -348,6 +348,17 @@ impl Events {
     }
 }
 
+/// Returns the key of a note that concerns the whole cluster instead of one ledger. Every client may read such a note.
+/// To write it, a client must have the right to read all ledgers, as it must for a reconciliation.
+#[must_use]
+pub fn cluster_note_key(purpose: &str, subject: u128) -> u128 {
+    let hash = blake3::derive_key(purpose, &subject.to_le_bytes());
+    u128::from_le_bytes(std::array::from_fn(|at| hash[at])) | CLUSTER_NOTE_KEY_MIN
+}
+
+/// The keys from this one on are those of [`cluster_note_key`].
+pub(crate) const CLUSTER_NOTE_KEY_MIN: u128 = u128::MAX << 64;
+
 /// Returns the transfer that was given to [`Events::note`], as far as the note's event has it.
 pub(crate) fn noted_transfer(note: &Transfer) -> Transfer {
     let code = note.user_data_64.get() as u16;

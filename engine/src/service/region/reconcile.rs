@@ -5,6 +5,9 @@
 //! with an older map would still accept payments and decisions from a surviving node of a replaced
 //! cluster.
 
+#[doc(hidden)]
+pub mod notes;
+
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
@@ -263,11 +266,7 @@ pub fn reconcile(
         // Read the directory of ledgers, so that any later split of a group makes the reconciliation
         // fail. The reconciliation would otherwise miss the parts of payments that are in the new
         // group.
-        let silent = |error| ReconcileError::GroupSilent {
-            region: region.name.clone(),
-            group: 0,
-            source: Some(error),
-        };
+        let silent = |error| group_0_failed(&region.name, error);
         region.groups = client.directory().map_err(silent)?.groups();
         for group in 0..region.groups {
             let end = end_of_losses(&mut client, GroupId(group)).map_err(silent)?;
@@ -283,7 +282,7 @@ pub fn reconcile(
         );
     }
     let result = Reconciler::new(&map, options).run(|requests| round(&mut links, requests));
-    result.map_err(|Interrupted { group, .. }| {
+    let report = result.map_err(|Interrupted { group, .. }| {
         let cluster = address::cluster(group);
         ReconcileError::GroupSilent {
             region: map
@@ -293,7 +292,33 @@ pub fn reconcile(
             group: address::group(group),
             source: links.remove(&cluster).and_then(|link| link.error),
         }
-    })
+    })?;
+    if !options.is_dry_run {
+        write_notes(&map, &mut links, &report)?;
+    }
+    Ok(report)
+}
+
+fn write_notes(
+    map: &Regions,
+    links: &mut BTreeMap<u32, Link>,
+    report: &Report,
+) -> Result<(), ReconcileError> {
+    for region in map.all.iter().filter(|region| !region.decides) {
+        let link = links.get_mut(&(region.cluster as u32));
+        let client = &mut link.expect("every region has a link").client;
+        notes::write(client, map, region, report)
+            .map_err(|error| group_0_failed(&region.name, error))?;
+    }
+    Ok(())
+}
+
+fn group_0_failed(region: &str, error: ClientError) -> ReconcileError {
+    ReconcileError::GroupSilent {
+        region: region.to_owned(),
+        group: 0,
+        source: Some(error),
+    }
 }
 
 /// Returns a time after all payments whose parts may lie in a group's lost rows, or 0 if it has accepted no loss.

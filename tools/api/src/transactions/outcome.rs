@@ -12,7 +12,7 @@ use super::{Chain, REFUSAL_NOTE, REQUEST_NOTE, Refusal, derived};
 use crate::clients::{caller_of, unavailable};
 use crate::extras;
 use crate::handler::{memory_for, outcome_unknown};
-use crate::problem::{CONFLICT, FORBIDDEN, Problem};
+use crate::problem::{CONFLICT, FORBIDDEN, Problem, UNAVAILABLE};
 use crate::resources::{Exchange, stored};
 
 /// How many times, and at what interval, a request polls for the reason of a refusal that a concurrent copy of the same
@@ -21,6 +21,8 @@ const LOOKS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
 const CHANGED: &str = "this id belongs to a transaction with other legs or another description; read it before you book yours under a new id";
+
+const UNRECONCILED: &str = "this region was restored, so it does not know whether another region has booked the transaction until an operator runs `quorate payments reconcile`";
 
 impl Refusal {
     /// Returns whether the leg has failed because a transfer with its id is stored.
@@ -94,23 +96,14 @@ impl Exchange {
             return Err(CONFLICT.because(CHANGED));
         }
         let outcome = async {
-            if noted == PutStatus::Exists {
-                if let Some(refusal) = self.refusal(chain.id).await? {
-                    return Ok(Some(refusal));
+            let refusal = self
+                .decide(&client, chain, noted == PutStatus::Exists)
+                .await?;
+            match refusal {
+                Some(_) if !self.is_refusal_certain(chain.id, &chain.note).await? => {
+                    Err(UNAVAILABLE.because(UNRECONCILED))
                 }
-                // The ledger has forgotten the id of a lost leg, and would book that leg again.
-                if self.may_have_lost_legs(chain.id, &chain.note).await? {
-                    let legs = self.legs(chain.id, &chain.note).await?;
-                    return chain
-                        .note
-                        .is_complete(&legs)
-                        .then_some(None)
-                        .ok_or_else(lost);
-                }
-            }
-            match send(&client, chain).await? {
-                Some(refusal) => self.refuse(&client, chain, refusal).await,
-                None => Ok(None),
+                refusal => Ok(refusal),
             }
         };
         // These two errors arise only when this request is known to have booked nothing.
@@ -120,6 +113,33 @@ impl Exchange {
                 false => outcome_unknown(&problem.detail),
             },
         )
+    }
+
+    /// Returns the stored outcome of a repeated transaction, and otherwise sends its legs.
+    async fn decide(
+        &self,
+        client: &LedgerClient,
+        chain: &Chain,
+        is_repeated: bool,
+    ) -> Result<Option<Refusal>, Problem> {
+        if is_repeated {
+            if let Some(refusal) = self.refusal(chain.id).await? {
+                return Ok(Some(refusal));
+            }
+            // The ledger has forgotten the id of a lost leg, and would book that leg again.
+            if self.may_have_lost_legs(chain.id, &chain.note).await? {
+                let legs = self.legs(chain.id, &chain.note).await?;
+                return chain
+                    .note
+                    .is_complete(&legs)
+                    .then_some(None)
+                    .ok_or_else(lost);
+            }
+        }
+        match send(client, chain).await? {
+            Some(refusal) => self.refuse(client, chain, refusal).await,
+            None => Ok(None),
+        }
     }
 
     /// Makes a refusal final, and returns the refusal that was stored first, which may be that of another copy of the

@@ -1,6 +1,7 @@
 //! Reads a transaction back from its notes and its legs.
 
 use engine::Transfer;
+use engine::region::reconcile::notes;
 use ledger::detail_lookup::DetailKey;
 use ledger::pieces::Subject;
 use serde::de::DeserializeOwned;
@@ -109,6 +110,42 @@ impl Exchange {
         Ok(self.notes(REFUSAL_NOTE, &[id]).await?.remove(0))
     }
 
+    /// Returns whether a refusal proves that no leg is booked in another region. In a restored region, that is unknown
+    /// until the reconciliation. Fails if a reconciliation has found such a leg.
+    pub(super) async fn is_refusal_certain(
+        &self,
+        id: u128,
+        note: &RequestNote,
+    ) -> Result<bool, Problem> {
+        if note.remote.is_empty() {
+            return Ok(true);
+        }
+        let has_any = async |keys: Vec<u128>| {
+            let keys = Vec::from_iter(
+                keys.into_iter()
+                    .map(|key| DetailKey::new(Subject::Note, key, 0)),
+            );
+            let found = self.reader.details(keys, |_| Some(())).await;
+            found.map(|found| found.contains(&Some(())))
+        };
+        // A reconciliation writes this note last, so it is read first.
+        let clients = &self.handler.clients;
+        let is_reconciled = !clients.is_successor()
+            || has_any(vec![notes::reconciled(clients.layout.cluster)]).await?;
+        let legs = Vec::from_iter(
+            note.remote
+                .iter()
+                .map(|leg| notes::booked_elsewhere(leg_id(id, note.ledgers[0], leg.0))),
+        );
+        if has_any(legs).await? {
+            return Err(CONFLICT.because(
+                "another region has booked its leg of this transaction, but a restore has removed the legs in this \
+                 region; do not book the transaction under a new id, because the reconciliation has listed it",
+            ));
+        }
+        Ok(is_reconciled)
+    }
+
     /// Returns how many attempts to reverse the transaction with this first leg were refused, which is also the number
     /// of the next attempt.
     async fn refused_reversals(&self, first_leg: &Transfer) -> Result<usize, Problem> {
@@ -206,8 +243,10 @@ impl Exchange {
         if !note.is_complete(&legs) {
             return Ok(match self.refusal(id).await? {
                 None if self.may_have_lost_legs(id, &note).await? => return Err(lost()),
-                None => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
-                refusal => to_value(id, &note, refusal, Vec::new()),
+                refusal @ Some(_) if self.is_refusal_certain(id, &note).await? => {
+                    to_value(id, &note, refusal, Vec::new())
+                }
+                _ => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
             });
         }
         let first_leg = legs

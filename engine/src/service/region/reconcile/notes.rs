@@ -1,0 +1,78 @@
+//! The notes with which a reconciliation tells a region which of its payments have survived elsewhere.
+//!
+//! A restored region has forgotten its last payments, and may refuse the repetition of one without contacting the
+//! payee's region, for example because it has lost the funds too. The HTTP API reads these notes before it reports a
+//! refusal, which would invite the client to pay again under a new key.
+
+use ledger::instruction::operation::PUT_ATTACHMENTS;
+use ledger::limits::EVENTS_MAX;
+use ledger::pieces::{Events, cluster_note_key};
+use ledger::status::{CreateResult, PutStatus};
+use ledger::transfer::Transfer;
+use net::request::Status;
+use raft::ids::GroupId;
+use transaction::address;
+use transaction::reconcile::{Outcome, Report};
+use transaction::regions::{Region, Regions};
+use zerocopy::FromBytes;
+
+use crate::client::{Client, ClientError};
+
+/// Returns the key of the note which says that another region has booked this transfer of a partial payment.
+#[must_use]
+pub fn booked_elsewhere(transfer: u128) -> u128 {
+    cluster_note_key("quorate transfer booked elsewhere", transfer)
+}
+
+/// Returns the key of the note which says that this restored cluster has the notes of all its partial payments.
+#[must_use]
+pub fn reconciled(cluster: u64) -> u128 {
+    cluster_note_key("quorate cluster reconciled", cluster.into())
+}
+
+/// Writes the notes of one region. A region below level 6 has no transactions, and gets no notes.
+pub(super) fn write(
+    client: &mut Client,
+    map: &Regions,
+    region: &Region,
+    report: &Report,
+) -> Result<(), ClientError> {
+    let is_own = |cluster| {
+        map.answering_for(cluster)
+            .is_some_and(|one| one.cluster == region.cluster)
+    };
+    let partial = (report.cases.iter())
+        .filter(|case| case.outcome == Outcome::Partial && is_own(address::owner(case.number)));
+    let remote = partial
+        .flat_map(|case| &case.legs)
+        .filter(|leg| !is_own(address::cluster(leg.group)));
+    let keys = Vec::from_iter(remote.map(|leg| booked_elsewhere(leg.transfer.id.get())));
+    // Each note takes two events.
+    for keys in keys.chunks(EVENTS_MAX / 2) {
+        put(client, keys)?;
+    }
+    if report.is_settled() && !map.recovery(region).succeeds.is_empty() {
+        put(client, &[reconciled(region.cluster)])?;
+    }
+    Ok(())
+}
+
+fn put(client: &mut Client, keys: &[u128]) -> Result<(), ClientError> {
+    let mut events = Events::default();
+    for key in keys {
+        events.note(*key, &Transfer::new(*key, 0, 0), b"true");
+    }
+    let reply = match client.request(GroupId(0), PUT_ATTACHMENTS, events.bytes) {
+        Err(error) if error.is_unknown_operation() => return Ok(()),
+        reply => reply?,
+    };
+    let results = <[CreateResult]>::ref_from_bytes(&reply)
+        .map_err(|_| ClientError::Refused(Status::Malformed))?;
+    results
+        .iter()
+        .try_for_each(|result| match result.put_status() {
+            Some(PutStatus::Created | PutStatus::Exists) => Ok(()),
+            Some(PutStatus::Full) => Err(ClientError::Refused(Status::Busy)),
+            _ => Err(ClientError::Refused(Status::Malformed)),
+        })
+}
