@@ -496,7 +496,7 @@ mod list {
         (
             "horizon-trusts-damaged-pages",
             Books(B::PagesUnchecked),
-            &[30_000_006],
+            &[30_000_042],
         ),
         (
             "last-copy-is-evicted-on-trust",
