@@ -176,6 +176,26 @@ fn nothing_leaves_the_disk_while_the_store_is_in_doubt() {
 }
 
 #[test]
+fn a_replica_that_crashed_after_an_eviction_and_fell_behind_evicts_its_old_chapters() {
+    const PROGRESS_FILE: u64 = INDEX_FILES;
+    let mut life = with_volumes(rising, 5, Some(0));
+    let saved = life.aged.disk[&PROGRESS_FILE].clone();
+    pay(&mut life, 5 * VOLUME..6 * VOLUME);
+    let mut crashed = life.aged.disk.clone();
+    crashed.insert(PROGRESS_FILE, saved);
+
+    // The replica returns with the chapters of a peer's snapshot.
+    pay(&mut life, 6 * VOLUME..20 * VOLUME);
+    let needed = life.aged.needed_chapters();
+    life.aged.disk.retain(|file, _| needed.contains(file));
+    life.aged.disk.extend(crashed);
+    life.aged.restart();
+    life.aged.settle();
+    let chapters = life.aged.disk.range(..INDEX_FILES).map(|(file, _)| *file);
+    assert_eq!(Vec::from_iter(chapters), Vec::from_iter(needed));
+}
+
+#[test]
 fn the_scrub_makes_lost_indexes_again_and_leaves_none_of_them_on_the_disk() {
     let mut life = with_volumes(scattered, 70, Some(0));
     let (whole, files) = (life.aged.store.clone(), life.aged.disk.len());

@@ -155,6 +155,12 @@ impl Tasks {
             self.evict_part(Volume::new(height, ordinal), part).await?;
         }
         self.remove(&self.own_head(volume).await?, part).await?;
+        // A replica that has crashed and fallen behind still has the chapters between its last eviction
+        // and the volumes that it has missed.
+        let unsaved = self.look(|state| state.evicted_unsaved);
+        if (height, part) == (1, Part::Rows) && unsaved > volume.ordinal {
+            end = end.min(unsaved);
+        }
         // Exclude the newest volumes if they are on the disk after all. Marked as evicted, they
         // would never be removed.
         while let last = Volume::new(height, end - 1)
