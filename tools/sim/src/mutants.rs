@@ -490,7 +490,7 @@ mod list {
         (
             "horizon-evicts-before-it-stores",
             Books(B::EvictsUnstored),
-            &[30_000_009],
+            &[30_000_028],
         ),
         ("horizon-never-evicts", Books(B::NeverEvicts), &[30_000_003]),
         (
@@ -558,7 +558,7 @@ mod list {
             Books(B::RingCutShort),
             &[41_000_006],
         ),
-        ("rules-skip-posts", Books(B::PostsNotJudged), &[40_000_001]),
+        ("rules-skip-posts", Books(B::PostsNotJudged), &[40_000_008]),
         (
             "rules-skip-outgoing-transfers",
             Books(B::OutgoingNotJudged),

@@ -23,6 +23,10 @@ use crate::{address, numbers};
 /// reports an entry that needed more attempts as new.
 const ATTEMPTS_LOOKED_UP: u32 = 8;
 
+/// The number of times that a counter-entry is sent again while its result depends on an open chain. Each takes a
+/// commit. There is a limit, because the chain may be one that only a later step of this reconciliation ends.
+const WAITS_MAX: u32 = 200;
+
 /// A counter-entry that the repair of a payment needs.
 struct Due {
     case: usize,
@@ -31,6 +35,7 @@ struct Due {
     /// the original transfer. The second says the same for its credit account.
     sides: [bool; 2],
     attempt: u32,
+    waits: u32,
 }
 
 /// The accounts and the connection with which counter-entries are booked.
@@ -240,6 +245,7 @@ impl Bookkeeper {
                         leg,
                         sides,
                         attempt: 0,
+                        waits: 0,
                     }));
                 }
                 Err(obstacle) => case.obstacle = Some(obstacle),
@@ -297,7 +303,7 @@ impl Bookkeeper {
         Ok(())
     }
 
-    /// Tries to book these counter-entries, and returns those whose id an earlier refusal used up.
+    /// Tries to book these counter-entries, and returns those that must be sent again.
     async fn attempt(
         &self,
         cases: &mut [&mut Case],
@@ -339,6 +345,14 @@ impl Bookkeeper {
                     CreateTransferStatus::IdAlreadyFailed => {
                         due.attempt += 1;
                         again.push(due);
+                    }
+                    // A request without a session gets this status instead of waiting for an open chain.
+                    CreateTransferStatus::PendingsFull if due.waits < WAITS_MAX => {
+                        due.waits += 1;
+                        again.push(due);
+                    }
+                    CreateTransferStatus::PendingsFull => {
+                        case.obstacle = Some(Obstacle::Waits(self.region_of(leg).name.clone()));
                     }
                     status => {
                         let region = self.region_of(leg).name.clone();

@@ -119,4 +119,8 @@ pub enum Obstacle {
         "region {0} refuses the counter-entry for transfer {1} with {2}; check the limits and flags of its settlement and suspense accounts, and the region's rules"
     )]
     Refused(String, u128, CreateTransferStatus),
+    /// A counter-entry in this region depends on a chain that is still open.
+    #[doc(hidden)]
+    #[error("a counter-entry in region {0} waits for an open chain; run the command again")]
+    Waits(String),
 }

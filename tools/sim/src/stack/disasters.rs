@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use backup::runner::{InOrder, Procedure, Runner};
-use transaction::reconcile::Report;
+use transaction::reconcile::{Obstacle, Report};
 use transaction::regions::Regions;
 use wal::archive::memory::MemoryStore;
 
@@ -292,8 +292,11 @@ impl Stack {
                 Some(Ok(report)) => {
                     world.note_action(node, "reconciled");
                     // The reconciliation may have to be repeated, because rules can refuse its
-                    // correcting transfers until the compliance officers change them.
-                    disasters.needs_reconciliation = world.plan.has_rules() && !report.is_settled();
+                    // correcting transfers until the compliance officers change them, and an open chain can delay them.
+                    let waits = (report.cases.iter())
+                        .any(|case| matches!(case.obstacle, Some(Obstacle::Waits(_))));
+                    disasters.needs_reconciliation =
+                        waits || world.plan.has_rules() && !report.is_settled();
                     disasters.report = Some(report);
                 }
                 Some(Err(_)) => world.note_action(node, "reconcile-interrupted"),
