@@ -51,7 +51,14 @@ impl World {
         if membership.member(other).is_none() {
             return false;
         }
-        let damaged = self.damaged_of(scope.cluster);
+        let mut damaged = self.damaged_of(scope.cluster);
+        if self.plan.has_stack_seed() && self.scattered.contains(&scope.cluster) {
+            // A restored node that is down or has just started may still find that it has lost its votes.
+            let unconfirmed = members.iter().filter(|member| !self.is_whole(**member));
+            damaged.extend(unconfirmed.map(|member| self.nodes[*member].id));
+            damaged.sort_unstable();
+            damaged.dedup();
+        }
         let quorum = self.quorum(&membership);
         let change = self.change(&membership, other);
         let next = match kind {
