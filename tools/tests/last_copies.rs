@@ -16,6 +16,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
+use crate::export::rows_in;
 use crate::processes::{
     count_found, create_accounts, create_transfers, files_below, transfers, until,
 };
@@ -27,6 +28,8 @@ const TRANSFERS: u128 = 1_640_000;
 /// The number of further transfers that cause a snapshot, but add nothing to the old history.
 const LATER_TRANSFERS: u128 = 440_000;
 const VOLUME_ROWS: u64 = 524_288;
+/// The number of transfers in the first volume, whose other two rows have the accounts' attachments.
+const VOLUME_TRANSFERS: u128 = VOLUME_ROWS as u128 - 2;
 
 /// Formats a cluster whose nodes take snapshots and truncate their logs early.
 fn formatted(nodes: u32) -> Cluster {
@@ -65,9 +68,6 @@ fn await_trouble(cluster: &Cluster, kind: &str, words: &str) {
 
 fn pay(cluster: &Cluster, first: u128, count: u128) {
     let mut client = cluster.client(first + 10);
-    if first == 1 {
-        create_accounts(&mut client);
-    }
     for next in (first..first + count).step_by(8_000) {
         create_transfers(&mut client, &transfers(next, 8_000.min(count)));
     }
@@ -116,6 +116,14 @@ fn evicted_history_survives_an_operators_slips_and_its_loss_can_be_accepted() {
     let mut cluster = formatted(1);
     cluster.start(0, "--cold @store --cold-disk 1GiB");
     drop_start_of_log(&cluster);
+    create_accounts(&mut cluster.client(1));
+    for command in [
+        "account describe 1 --description Savings",
+        "account describe 2 --description Private",
+        "export --to lake",
+    ] {
+        cluster.remote().json(command);
+    }
     pay(&cluster, 1, TRANSFERS);
     let history = |status: &Value, name: &str| status["nodes"][0]["history"][name].as_u64();
     cluster
@@ -169,7 +177,7 @@ fn a_move_is_healthy_only_when_the_new_store_has_every_row(cluster: &mut Cluster
     evict_and_stop(cluster, "--cold @next --cold-previous @store");
     fs::remove_dir_all(cluster.path("store")).unwrap();
     cluster.start(0, "--cold @next --cold-disk 1MiB");
-    assert!(finds(cluster, 5) && finds(cluster, VOLUME_ROWS.into()));
+    assert!(finds(cluster, 5) && finds(cluster, VOLUME_TRANSFERS));
 }
 
 fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
@@ -188,7 +196,7 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
     let (rows, loss) = (report["rows_lost"].as_u64().unwrap(), &report["losses"][0]);
     assert_eq!((shown.status.code(), rows), (Some(3), VOLUME_ROWS));
     assert!(
-        loss["id_min"] == "1" && loss["id_max"] == "524288",
+        loss["id_min"] == "1" && loss["id_max"] == "524286",
         "{loss}"
     );
     cluster.remote().refused("cold accept-loss --rows 1", &[]);
@@ -200,12 +208,17 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
             .local()
             .succeeds("cold verify --cold @last --replay")
     });
+    cluster.remote().json("account describe 2 --erase");
     let exported = cluster.remote().document("export --to lake");
     assert_eq!(exported["rows_lost"]["0"], rows, "{exported}");
     assert_eq!(
         exported["transfers"],
-        (TRANSFERS + LATER_TRANSFERS) as u64 - rows
+        (TRANSFERS + LATER_TRANSFERS - VOLUME_TRANSFERS) as u64
     );
+    // The export keeps its copy of the lost attachment, but not of the erased one.
+    let details = rows_in(&cluster.path("lake/account_details/group=0/accounts.parquet"));
+    let descriptions = Vec::from_iter(details.map(|row| row["description"].to_string()));
+    assert_eq!(descriptions, ["\"Savings\""]);
     cluster.kill(0);
     cluster.wipe(0).unwrap();
     cluster.target.cluster = 6;
@@ -213,13 +226,14 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
     cluster.restore(&store, None, &["--segment=4MiB"]).unwrap();
     cluster.start(0, "");
     cluster.remote().await_health();
-    assert!(!finds(cluster, rows.into()) && finds(cluster, u128::from(rows) + 1));
+    assert!(!finds(cluster, VOLUME_TRANSFERS) && finds(cluster, VOLUME_TRANSFERS + 1));
 }
 
 #[test]
 fn a_cluster_that_was_formatted_again_leaves_its_forerunners_store_alone() {
     let mut cluster = formatted(1);
     cluster.start(0, "--cold @store");
+    create_accounts(&mut cluster.client(1));
     pay(&cluster, 1, 10);
     until("an identity", || cluster.path("store/identity").exists());
     cluster.kill(0);
@@ -232,6 +246,7 @@ fn a_cluster_that_was_formatted_again_leaves_its_forerunners_store_alone() {
         0,
         "--cold @store --cold-retention expire:1s --cold-chores-every 1s",
     );
+    create_accounts(&mut cluster.client(1));
     pay(&cluster, 1, 100);
     cluster
         .remote()

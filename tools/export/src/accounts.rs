@@ -1,5 +1,7 @@
 //! Exports a group's accounts, with the balances that they had at one time.
 
+use std::collections::BTreeSet;
+
 use engine::GroupId;
 use engine::changes::Source;
 use ledger::account::Account;
@@ -18,6 +20,8 @@ use crate::folder::{self, Folder};
 
 /// The footer key whose value shows whether the file's content is out of date.
 const VERSION: &str = "quorate.version";
+/// The text in that value which precedes the time of the last change of an attachment.
+const ATTACHED_AT: &str = "-a";
 
 /// An account, its balances, and the time at which it had them.
 struct Row(Account, BalanceAt, u64);
@@ -83,16 +87,18 @@ pub(crate) fn update(
         0 => format!("{time}-{newest}"),
         _ => format!("{time}-{newest}-{directory_version}"),
     };
-    let last = source.details(group, vec![DetailKey::new(Subject::LastReplacement, 0, 0)])?;
-    let attached_at = last
-        .into_iter()
-        .flatten()
-        .map(|one| one.timestamp)
-        .find(|time| *time > 0);
-    version.extend(attached_at.map(|time| format!("-a{time}")));
-    if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
+    let attached_at = time_of(source, group, Subject::LastReplacement)?;
+    version.extend(attached_at.map(|time| format!("{ATTACHED_AT}{time}")));
+    let exported_version = folder::footer(&path)?.values.remove(VERSION);
+    if exported_version.as_ref() == Some(&version) {
         return Ok(0);
     }
+    // An attachment whose rows are lost reads as empty, and the folder may have its last copy. That copy is still
+    // valid if the attachment has not been replaced or erased since it was exported.
+    let exported_until =
+        exported_version.and_then(|old| old.split_once(ATTACHED_AT)?.1.parse::<u64>().ok());
+    let lost_until = time_of(source, group, Subject::LastLoss)?;
+    let (kept_until, mut kept) = (exported_until.min(lost_until), BTreeSet::new());
     (filter.limit, filter.flags) = ((RESULTS_MAX as u32).into(), 0.into());
     filter.timestamp_max = newest;
     let (mut file, mut rows) = (folder.begin(COLUMNS)?, 0);
@@ -108,15 +114,31 @@ pub(crate) fn update(
             .filter(|_| attached_at.is_some())
             .map(|one| DetailKey::new(Subject::Account, one.id.get(), 0));
         for (account, stored) in page.iter().zip(source.details(group, keys.collect())?) {
+            let is_kept = (stored.as_ref())
+                .is_some_and(|one| one.attachment.is_empty() && Some(one.timestamp) <= kept_until);
+            kept.extend(is_kept.then(|| account.id.get()));
             details.push(account.id.get(), account.ledger.get(), stored)?;
         }
         filter.timestamp_min = last.timestamp + 1;
         rows += page.len() as u64;
         progress(page.len() as u64);
     }
-    details.finish(&folder.path.join("account_details").join(name))?;
+    let details_path = folder.path.join("account_details").join(name);
+    details.copy_accounts(&details_path, &kept)?;
+    details.finish(&details_path)?;
     file.finish(&path, &[(VERSION, version)])?;
     Ok(rows)
+}
+
+/// Returns the time of a group's last change of an attachment or of its last lost row, if there is one.
+fn time_of(
+    source: &mut impl Source,
+    group: GroupId,
+    subject: Subject,
+) -> Result<Option<u64>, ExportError> {
+    let found = source.details(group, vec![DetailKey::new(subject, 0, 0)])?;
+    let mut times = found.into_iter().flatten().map(|one| one.timestamp);
+    Ok(times.find(|time| *time > 0))
 }
 
 fn with_balances(

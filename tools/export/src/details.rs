@@ -3,12 +3,16 @@
 //! They have tables of their own. As further columns they would give the old and the new files of one folder
 //! different schemas, which most readers refuse.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
 
 use engine::changes::Source;
 use engine::{GroupId, LedgerDefinition, StoredDetails};
 use ledger::detail_lookup::DetailKey;
 use ledger::pieces::Subject;
+use parquet::file::reader::SerializedFileReader;
+use parquet::record::RowAccessor;
 use tables::attachment::Attachment;
 
 use crate::columns::{Column, ColumnKind, Row};
@@ -21,6 +25,24 @@ struct Described {
     value_date: u64,
     transaction: u128,
     texts: [Option<String>; 4],
+}
+
+impl Described {
+    /// Reads an account's row of a file with the [`COLUMNS`].
+    fn of_account(row: &parquet::record::Row) -> Option<Self> {
+        let id = |at| {
+            Some(u128::from_be_bytes(
+                row.get_bytes(at).ok()?.data().try_into().ok()?,
+            ))
+        };
+        Some(Self {
+            ledger: row.get_long(0).ok()?.try_into().ok()?,
+            id: id(1)?,
+            texts: [2, 3, 4, 5].map(|at| row.get_string(at).ok().cloned()),
+            value_date: 0,
+            transaction: id(7).unwrap_or(0),
+        })
+    }
 }
 
 impl Row for Described {
@@ -65,17 +87,41 @@ impl<'a> DetailsFile<'a> {
             .transaction_id
             .and_then(|id| id.parse().ok())
             .unwrap_or(0);
-        let file = match &mut self.1 {
-            Some(file) => file,
-            none => none.insert(self.0.begin(COLUMNS)?),
-        };
-        file.push(Described {
+        self.writer()?.push(Described {
             id,
             ledger,
             value_date: details.value_date,
             transaction,
             texts: [one.name, one.description, one.metadata, one.attachment_hex],
         })
+    }
+
+    fn writer(&mut self) -> Result<&mut Writer<'a, Described>, ExportError> {
+        match &mut self.1 {
+            Some(file) => Ok(file),
+            none => Ok(none.insert(self.0.begin(COLUMNS)?)),
+        }
+    }
+
+    /// Adds the rows that an earlier file has for these accounts.
+    pub(crate) fn copy_accounts(
+        &mut self,
+        earlier: &Path,
+        accounts: &BTreeSet<u128>,
+    ) -> Result<(), ExportError> {
+        if accounts.is_empty() || !earlier.exists() {
+            return Ok(());
+        }
+        let damaged = || ExportError::Foreign(earlier.to_owned());
+        let file = File::open(earlier).map_err(ExportError::at(earlier))?;
+        for row in SerializedFileReader::new(file).map_err(|_| damaged())? {
+            let row = row.ok().filter(|row| row.len() == COLUMNS.len());
+            let row = (row.as_ref().and_then(Described::of_account)).ok_or_else(damaged)?;
+            if accounts.contains(&row.id) {
+                self.writer()?.push(row)?;
+            }
+        }
+        Ok(())
     }
 
     /// Finishes the file of details. Call it before finishing the corresponding file of accounts or transfers, because
