@@ -35,6 +35,7 @@ use crate::presentation::Scales;
 use crate::problem::*;
 use crate::records::{FROM_LEADERS, Options, Record};
 use crate::resources::Resource;
+use crate::resources::turns::Turns;
 use crate::response::{self, Body, JSON, Response};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 use crate::stopping::{REQUEST_GRACE, Stop};
@@ -49,6 +50,7 @@ pub(crate) struct Handler {
     pub(crate) clients: Clients,
     pub(crate) stop: Stop,
     pub(crate) scales: Arc<Scales>,
+    pub(crate) turns: Turns,
     front_ends: FrontEnds,
     description: Bytes,
     reads: Arc<Budget>,
@@ -85,6 +87,7 @@ impl Handler {
             clients,
             stop,
             scales: Arc::default(),
+            turns: Turns::default(),
             front_ends,
             description: format!("{:#}\n", openapi::description(has_tokens)).into(),
             reads: Budget::new(

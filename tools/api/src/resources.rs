@@ -1,6 +1,7 @@
 //! The routes whose answers take several calls of the ledger.
 
 mod reports;
+pub(crate) mod turns;
 
 use std::sync::Arc;
 
@@ -192,6 +193,7 @@ impl Exchange {
         let (id, ledger) = (account.id.get(), account.ledger.get());
         let demanded = Some(self.admitted.parameters.options.attachment_version.get())
             .filter(|version| *version != 0);
+        let _turn = self.handler.turns.take(id, turns::TURN_WAIT_MAX).await;
         // The write is conditional, so that it cannot bring back a name that was erased meanwhile.
         loop {
             let (present, changed_at) = books::attachment_of(
