@@ -9,7 +9,9 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
 use crate::history::stored;
-use crate::processes::{TIMEOUT, count_found, create_accounts, large_transfers, status};
+use crate::processes::{
+    TIMEOUT, count_found, create_accounts, eventually, large_transfers, status,
+};
 use crate::shell::Shell;
 
 /// The number of transfers in a request, which take almost a mebibyte.
@@ -115,12 +117,12 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let count = send(&mut admin);
     let found = count_found(&mut admin, (0..count).map(|nth| 1 + nth * BATCH));
     assert_eq!(found, count as usize);
-    check_commands(&cluster.remote());
+    check_commands(&cluster.remote(), || _ = send(&mut admin));
 }
 
 /// Checks that `quorate status` shows the store's counters as text and JSON, and that
 /// `quorate debug log` shows the gap.
-fn check_commands(shell: &Shell) {
+fn check_commands(shell: &Shell, mut write: impl FnMut()) {
     let report = shell.document("status");
     let sum = |of: &dyn Fn(&Value) -> Option<u64>| -> u64 {
         let nodes = report["nodes"].as_array().expect("a list").iter();
@@ -147,9 +149,15 @@ fn check_commands(shell: &Shell) {
         "hits",
         "unused",
     );
-    // The command may query a node that has not dropped the first entry yet.
-    let report = shell.until("history --count 1", |_, report| {
-        report["gaps"][0].is_object()
+    // The command may query a follower that still has the first entry. A follower keeps a segment
+    // until the store has all of its entries, and only further writes make the leader upload more.
+    let report = eventually(|| {
+        write();
+        let report = shell.report("history --count 1").1;
+        match report["gaps"][0].is_object() {
+            true => Ok(report),
+            false => Err(format!("no gap: {report}")),
+        }
     });
     let gap = &report["gaps"][0];
     assert_eq!(gap["first"], 1, "{report}");

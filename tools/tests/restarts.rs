@@ -9,8 +9,8 @@ use std::process::Command;
 use crate::cluster::Cluster;
 use crate::corruption::flip;
 use crate::processes::{
-    archive_files, create_accounts, create_transfers, credits, large_transfers, limited, until,
-    wrapped,
+    archive_files, create_accounts, create_transfers, credits, files_below, large_transfers,
+    limited, until, wrapped,
 };
 
 const BATCH: u128 = 8_000;
@@ -52,9 +52,14 @@ fn a_wrong_bit_in_a_different_chapter_of_each_node_is_repaired() {
     cluster.start_all("");
     assert_eq!(credits(&mut cluster.client(2)), paid);
     for (node, (path, bytes)) in intact.iter().enumerate() {
+        // The chapter moves to the folder of the old history if the horizon has passed it.
+        let is_repaired = |file: &PathBuf| {
+            file.file_name() == path.file_name()
+                && fs::read(file).is_ok_and(|found| found == *bytes)
+        };
         until("the chapter is as it was", || {
-            cluster.status(node)["troubles_total"] == 0
-                && fs::read(path).is_ok_and(|found| found == *bytes)
+            let files = files_below(&cluster.folder_of(node));
+            cluster.status(node)["troubles_total"] == 0 && files.iter().any(is_repaired)
         });
     }
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 
-use engine::{Account, CreateTransferStatus as Status, LedgerClient, Transfer, TransferFlags};
+use engine::{
+    Account, CreateTransferStatus as Status, LedgerClient, LedgerClientError, Transfer,
+    TransferFlags,
+};
 use ledger::filter::AccountFilter;
 use net::dice::Dice;
 use net::tigerbeetle::batches::Batches;
@@ -16,7 +19,7 @@ use super::deployment::{Deployment, Node, Release, SHOP};
 use super::model::{Balances, DOLLARS, Row, row_of};
 use crate::caller::{Caller, batch};
 use crate::http::client::Http;
-use crate::processes::results_of;
+use crate::processes::{TIMEOUT, eventually, results_of};
 use crate::regions::bank::look_up;
 use crate::shell::Shell;
 
@@ -203,7 +206,15 @@ impl Interface for LedgerClient {
     }
 
     fn send(&mut self, chain: &[Transfer]) -> String {
-        let results = results_of(self.create_transfers(chain));
+        // Every command with the same certificate registers sessions, which may evict this client's.
+        // An application repeats the call then.
+        let results = eventually(|| {
+            let call = self.create_transfers(chain);
+            match call.and_then(|pending| pending.wait_for(TIMEOUT)) {
+                Err(error @ LedgerClientError::Forgotten) => Err(error.to_string()),
+                results => Ok(results.expect("an answer")),
+            }
+        });
         deciding(results.iter().map(|one| status_name(one.status.get())))
     }
 
