@@ -18,7 +18,8 @@ use crate::summary::{Summary, Trouble};
 use crate::words::{count, ratio};
 use crate::{SECOND, kinds, troubles};
 
-/// The time without a report after which a core counts as stuck. After `DEAD_NS` `/live` fails.
+/// The time without progress after which a core or a disk counts as stuck. If a core is stuck for
+/// `DEAD_NS`, `/live` fails.
 pub(crate) const STUCK_NS: u64 = 5 * SECOND;
 const DEAD_NS: u64 = 60 * SECOND;
 /// The time for which a ready node stays ready after it has lost contact with the majority.
@@ -241,7 +242,19 @@ impl Watch {
             || "the HTTP API lacks the identity provider's keys or a valid certificate".to_owned();
         self.absent()
             .or_else(|| (stalled > 0).then(stalls))
+            .or_else(|| self.hanging_disk())
             .or_else(|| refuses_clients.then(refuses))
+    }
+
+    /// Describes a disk that has completed no write for [`STUCK_NS`]. A lagging follower on such a disk
+    /// gets no entries, so it cannot notice that its group is stalled.
+    fn hanging_disk(&self) -> Option<String> {
+        let troubles = self.reading.troubles.iter();
+        let slow = troubles.filter(|trouble| trouble.what == kinds::DISK_SLOW);
+        let since = slow.filter_map(|trouble| trouble.since_ns).min()?;
+        let lasted = self.wall.saturating_sub(since);
+        (lasted >= STUCK_NS)
+            .then(|| format!("the disk has completed no write for {} s", lasted / SECOND))
     }
 
     /// Returns why the node does not take part in the cluster, whatever the state of its groups.

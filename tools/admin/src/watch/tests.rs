@@ -108,6 +108,27 @@ fn a_node_is_not_ready_while_writes_to_one_of_its_groups_stall() {
 }
 
 #[test]
+fn a_node_is_not_ready_while_its_disk_hangs() {
+    let mut watch = healthy();
+    let since_ns = Some(watch.wall);
+    let hangs = |reading: &mut NodeReading, _| {
+        reading.troubles.push(Trouble {
+            since_ns,
+            ..Trouble::warning(kinds::DISK_SLOW, String::new(), "")
+        });
+    };
+    pass(&mut watch, 4, hangs);
+    assert_eq!(watch.unready(), None);
+    pass(&mut watch, 1, hangs);
+    assert_eq!(
+        (watch.dead(), watch.unready().as_deref()),
+        (None, Some("the disk has completed no write for 5 s"))
+    );
+    pass(&mut watch, 1, |_, _| {});
+    assert_eq!(watch.unready(), None);
+}
+
+#[test]
 fn a_core_that_stands_for_a_minute_is_dead_and_a_paused_process_is_not() {
     let stands = |reading: &mut NodeReading, _| reading.cores[1].heartbeats = SECOND;
     let mut watch = healthy();
