@@ -22,13 +22,18 @@ use crate::world::World;
 /// The number of groups after the last split.
 pub(crate) const GROUPS: u64 = 4;
 
-/// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do. From 95,000 on, the cluster
-/// is the first of several regions.
+/// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do.
 pub(crate) fn are_made_with(seed: u64, options: &Asked) -> bool {
     (FIRST_SEED..FIRST_STORE_SEED).contains(&seed)
         && seed / 10_000 % 10 == 9
         && options.workload == Workload::Chains
-        && (options.topology.clusters.len() > 1) == (seed % 10_000 >= 5_000)
+        && (options.topology.clusters.len() > 1) == are_in_a_region(seed)
+}
+
+/// Returns whether the seed splits a cluster that is the first of several regions, which the seeds from 95,000 to 99,999
+/// of each hundred thousand do.
+pub(crate) const fn are_in_a_region(seed: u64) -> bool {
+    seed % 100_000 >= 95_000
 }
 
 impl Plan {

@@ -106,6 +106,8 @@ pub(crate) fn cache_bytes(seed: u64) -> usize {
         // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
         // at once.
         _ if seed >= super::FIRST_RULES_SEED => return 8 << 20,
+        // These seeds skip the worlds without regions, so their index says nothing.
+        _ if super::splits::are_in_a_region(seed) => 1 << 20,
         Some((2.., ..)) => 1 << 20,
         _ => 128 << 10,
     };
