@@ -91,7 +91,7 @@ pub(crate) struct SegmentBuilder {
     pub(crate) slot: u32,
     pub(crate) name: Name,
     pub(crate) first: u64,
-    /// The index of the last entry to seal. The file ends earlier if it reaches its size limit.
+    /// The index of the last entry to seal. The file ends earlier if it reaches `file_bytes`.
     pub(crate) last: u64,
     file_bytes: u64,
     writer: SegmentWriter,
@@ -124,18 +124,19 @@ impl SegmentBuilder {
     ) -> Result<Self, SegmentError> {
         let mut spec = SegmentSpec::new(options.cluster, group);
         spec.codec = options.codec;
-        let source = if files.is_empty() {
-            Source::Log
+        let (source, file_bytes) = if files.is_empty() {
+            (Source::Log, options.file_bytes)
         } else {
+            // The new file replaces these files, so it must hold the whole range, whatever its size.
             let next = files.into();
-            Source::Files { next, walk: None }
+            (Source::Files { next, walk: None }, u64::MAX)
         };
         Ok(Self {
             slot,
             name: sealed_segment_name(group, first),
             first,
             last,
-            file_bytes: options.file_bytes,
+            file_bytes,
             writer: SegmentWriter::new(spec, first)?,
             source,
             entries: VecDeque::new(),
@@ -330,4 +331,46 @@ pub(crate) fn options_with_mutant(options: &History, node: NodeId) -> History {
         };
     }
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::archive::memory::MemoryStore;
+
+    use super::*;
+
+    /// Returns a segment of group 0 with the entries `1..=last`, of 10,000 bytes each.
+    fn segment(options: &History, last: u64) -> SealedSegment {
+        let mut writer = SegmentWriter::new(SegmentSpec::new(options.cluster, 0), 1).unwrap();
+        let (payload, mut bytes) = (vec![7; 10_000], Vec::new());
+        for index in 1..=last {
+            let entry = Entry {
+                index,
+                term: 1,
+                time: 0,
+                head: &[],
+                payload: &payload,
+                payload_crc: crc32fast::hash(&payload),
+            };
+            writer.append(&entry, usize::MAX, &mut bytes).unwrap();
+        }
+        while !writer.finish(usize::MAX, &mut bytes).unwrap() {}
+        SealedSegment::open(options.cluster, 0, Arc::new(bytes)).unwrap()
+    }
+
+    #[test]
+    fn a_part_of_a_segment_is_sealed_whole_beyond_the_size_limit() {
+        let options = History {
+            codec: Codec::Plain,
+            file_bytes: 16 << 10,
+            ..History::of(1)
+        };
+        for (first, last) in [(2, 50), (1, 49)] {
+            let files = vec![segment(&options, 50)];
+            let mut builder = SegmentBuilder::new(0, 0, first, last, files, &options).unwrap();
+            let mut archive = MemoryStore::new(0).archive();
+            while let BuildStep::Continues(_) = builder.step(&mut archive, Time(0)) {}
+            assert_eq!(builder.writer.next_index(), last + 1, "{first}..={last}");
+        }
+    }
 }
