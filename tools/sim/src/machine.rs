@@ -63,19 +63,24 @@ impl Machine {
     /// Creates an empty state machine for a group.
     #[must_use]
     pub fn new(model: Model, group: u64) -> Self {
-        Self::for_seed(model, group, 0)
+        Self::for_seed(model, group, 0, None)
     }
 
-    /// Creates an empty state machine with the chapter size that this seed uses.
-    pub(crate) fn for_seed(model: Model, group: u64, seed: u64) -> Self {
+    /// Creates an empty state machine with the chapter size that this seed uses, and with this cache of
+    /// old history.
+    pub(crate) fn for_seed(
+        model: Model,
+        group: u64,
+        seed: u64,
+        cache_bytes: Option<usize>,
+    ) -> Self {
         let mut limits = limits();
         if seed >= SMALL_CHAPTERS {
             limits.chapter_rows = SMALL_CHAPTER_ROWS;
         }
         let new_ledger = || {
             let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
-            if seed >= crate::stack::FIRST_HORIZON_SEED {
-                let bytes = crate::stack::worlds::cache_bytes(seed);
+            if let Some(bytes) = cache_bytes {
                 ledger.read_through(PageCache::of_exactly(bytes));
             }
             ledger

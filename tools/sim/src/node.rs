@@ -302,9 +302,10 @@ impl Node {
             ..
         } = *self;
         let (model, seed, chronicle) = (plan.model(), plan.seed, chronicle.clone());
+        let cache_bytes = plan.cache_bytes();
         move |group| {
             let (program, scope) = ((model, Build::new(is_older)), Scope::new(cluster, group.0));
-            Watched::new(program, &chronicle, scope, number, flaw).for_seed(seed)
+            Watched::new(program, &chronicle, scope, number, flaw).for_seed(seed, cache_bytes)
         }
     }
 

@@ -91,10 +91,10 @@ impl Watched {
     }
 
     /// Replaces the empty state machine by one with the chapter size and the speed of reads that
-    /// this seed uses.
+    /// this seed uses, and with this cache of old history.
     #[must_use]
-    pub(crate) fn for_seed(mut self, seed: u64) -> Self {
-        self.machine = Machine::for_seed(self.model, self.scope.group, seed);
+    pub(crate) fn for_seed(mut self, seed: u64, cache_bytes: Option<usize>) -> Self {
+        self.machine = Machine::for_seed(self.model, self.scope.group, seed, cache_bytes);
         self.reads_slowly = seed >= SMALL_CHAPTERS;
         self.has_horizon = seed >= crate::stack::FIRST_HORIZON_SEED;
         self.notes_books = seed >= crate::stack::FIRST_BACKUP_SEED;

@@ -25,6 +25,7 @@ use crate::world::World;
 pub(super) struct Restorer {
     model: Model,
     seed: u64,
+    cache_bytes: Option<usize>,
     members: Membership,
 }
 
@@ -49,12 +50,13 @@ impl Restorer {
         Self {
             model: world.plan.model(),
             seed: world.plan.seed,
+            cache_bytes: world.plan.cache_bytes(),
             members: Membership::of_voters(&voters).expect("a cluster has founders"),
         }
     }
 
     pub(super) fn machine(&self, group: u64) -> Sessions<Ledger> {
-        match Machine::for_seed(self.model, group, self.seed) {
+        match Machine::for_seed(self.model, group, self.seed, self.cache_bytes) {
             Machine::Held(sessions) => *sessions,
             _ => unreachable!("the production stack has sessions"),
         }

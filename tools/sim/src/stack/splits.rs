@@ -32,7 +32,7 @@ pub(crate) fn are_made_with(seed: u64, options: &Asked) -> bool {
 
 /// Returns whether the seed splits a cluster that is the first of several regions, which the seeds from 95,000 to 99,999
 /// of each hundred thousand do.
-pub(crate) const fn are_in_a_region(seed: u64) -> bool {
+const fn are_in_a_region(seed: u64) -> bool {
     seed % 100_000 >= 95_000
 }
 

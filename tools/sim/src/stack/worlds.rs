@@ -4,7 +4,7 @@
 use crate::chance::Chance;
 use crate::faults::Kind;
 use crate::machine::Workload;
-use crate::plan::{Asked, Planted};
+use crate::plan::{Asked, Plan, Planted};
 use crate::stack::operator::Action;
 use crate::stack::{FIRST_BACKUP_SEED, MILLISECOND, SECOND};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
@@ -98,20 +98,20 @@ const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving
 /// twenty index volumes.
 const HORIZON_RATE: u64 = 40;
 
-/// Returns the size of each ledger's cache of old history. It must hold what any read needs for one
-/// step. The reads of a reconciliation between regions need the most.
-pub(crate) fn cache_bytes(seed: u64) -> usize {
-    let index = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
-    let least = match HORIZON_WORLDS.get(index as usize) {
-        // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
-        // at once.
-        _ if seed >= super::FIRST_RULES_SEED => return 8 << 20,
-        // These seeds skip the worlds without regions, so their index says nothing.
-        _ if super::splits::are_in_a_region(seed) => 1 << 20,
-        Some((2.., ..)) => 1 << 20,
-        _ => 128 << 10,
-    };
-    Chance::named(seed, "cache").magnitude(least, 2 << 20) as usize
+impl Plan {
+    /// Returns the size of each ledger's cache of old history, if the run has old history. The cache must
+    /// hold what any read needs for one step. The reads of a reconciliation between regions need the most.
+    pub(crate) fn cache_bytes(&self) -> Option<usize> {
+        let least = match self.asked.topology.clusters.len() {
+            _ if self.seed < super::FIRST_HORIZON_SEED => return None,
+            // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
+            // at once.
+            _ if self.seed >= super::FIRST_RULES_SEED => return Some(8 << 20),
+            1 => 128 << 10,
+            _ => 1 << 20,
+        };
+        Some(Chance::named(self.seed, "cache").magnitude(least, 2 << 20) as usize)
+    }
 }
 
 /// Returns the worlds that move old history out of memory. A seed selects one in the same way as in
