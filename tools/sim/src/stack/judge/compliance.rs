@@ -312,7 +312,7 @@ impl Payments {
                         {
                             let failed = payments
                                 .get(&void.number.get())
-                                .and_then(|at| self.all[*at].events.get(void.event.get() as usize));
+                                .and_then(|at| self.transfer_at(*at, void.event.get() as usize));
                             if let Some((_, event)) =
                                 failed.filter(|one| one.0.cluster != scope.cluster)
                             {

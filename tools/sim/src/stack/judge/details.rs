@@ -135,6 +135,15 @@ impl Payments {
             .to_vec()
     }
 
+    /// Returns the transfer at a position of a payment's chain, in which the pieces of details count too.
+    pub(super) fn transfer_at(&self, number: usize, position: usize) -> Option<&(Scope, Transfer)> {
+        let events = &self.all[number].events;
+        let encoded = self.encode(&[number], events.iter().map(|(_, event)| event));
+        (events.iter().zip(encoded.counts))
+            .flat_map(|(event, pieces)| std::iter::repeat_n(event, pieces as usize + 1))
+            .nth(position)
+    }
+
     /// Returns one result for each transfer. For the other judges, a failed condition becomes an ordinary status that spends the id.
     pub(super) fn without_pieces(
         &self,
