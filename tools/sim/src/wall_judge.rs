@@ -53,11 +53,14 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
         }
         for (scope, group) in groups {
             let (nodes, written) = (world.nodes_of(scope.cluster), &written[&scope.cluster]);
+            // A restored cluster is new, and its first entry has the time of the restore point.
+            let restored = group.values().next().filter(|_| nodes[0].is_restored());
+            let begun_at = restored.map_or(0, |first| first.seen_at) + BEGUN_NS;
             if only_clocks {
                 let mut wrong: Vec<u64> = nodes.iter().map(|node| node.clock_wrong_at).collect();
                 wrong.sort_unstable();
                 let until = wrong[(wrong.len() - 1) / 2];
-                entries(*scope, group, written, BEGUN_NS..until, 0)?;
+                entries(*scope, group, written, begun_at..until, 0)?;
             }
             let ahead = nodes.iter().map(|node| node.clock.wall_ahead_ns);
             let mut ahead: Vec<i64> = ahead.collect();
@@ -72,9 +75,6 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
                 .count();
             if agreeing + ahead.iter().filter(alike).count() > ahead.len() {
                 let settled_at = world.rosters.done_at.max(world.actions.repaired_at);
-                // A restored cluster is new, and may have started after the faults.
-                let restored = group.values().next().filter(|_| nodes[0].is_restored());
-                let begun_at = restored.map_or(0, |first| first.seen_at + BEGUN_NS);
                 let from = from.max(settled_at + SECOND).max(begun_at);
                 entries(*scope, group, written, from..u64::MAX, median)?;
             }
