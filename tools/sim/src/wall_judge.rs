@@ -55,12 +55,12 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
             let (nodes, written) = (world.nodes_of(scope.cluster), &written[&scope.cluster]);
             // A restored cluster is new, and its first entry has the time of the restore point.
             let restored = group.values().next().filter(|_| nodes[0].is_restored());
-            let begun_at = restored.map_or(0, |first| first.seen_at) + BEGUN_NS;
+            let begun_at = restored.map_or(0, |first| first.seen_at + BEGUN_NS);
             if only_clocks {
                 let mut wrong: Vec<u64> = nodes.iter().map(|node| node.clock_wrong_at).collect();
                 wrong.sort_unstable();
                 let until = wrong[(wrong.len() - 1) / 2];
-                entries(*scope, group, written, begun_at..until, 0)?;
+                entries(*scope, group, written, begun_at.max(BEGUN_NS)..until, 0)?;
             }
             let ahead = nodes.iter().map(|node| node.clock.wall_ahead_ns);
             let mut ahead: Vec<i64> = ahead.collect();
