@@ -49,7 +49,7 @@ pub use crate::records::{
     selection, status, transaction, transfer,
 };
 #[doc(hidden)]
-pub use crate::records::{detail_lookup, directory, lost_rows, pieces};
+pub use crate::records::{detail_lookup, directory, lost_rows, pieces, value_dates};
 pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;

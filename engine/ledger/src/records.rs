@@ -27,3 +27,4 @@ pub mod selection;
 pub mod status;
 pub mod transaction;
 pub mod transfer;
+pub mod value_dates;

@@ -5,6 +5,7 @@ pub(crate) mod account_details;
 pub(crate) mod account_table;
 pub(crate) mod active_rules;
 pub(crate) mod books;
+pub(crate) mod by_account;
 pub(crate) mod common_values;
 pub(crate) mod cursors;
 pub(crate) mod definitions;

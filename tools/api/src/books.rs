@@ -1,8 +1,7 @@
 //! Computes statements and past balances, by the time of booking or by value date. The commands use it too.
 //!
-//! The history is in the order of booking. The ledger records each account's *spread*, which is the furthest that its
-//! value dates lie from their booking times. A result by value date therefore needs only the transfers that were booked
-//! in its period, widened by that spread.
+//! The history is in the order of booking. A result by value date reads only those periods of it in which, by the
+//! account's [`ValueDates`], a transfer can count.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,6 +21,7 @@ use ledger::filter::AccountFilter;
 use ledger::limits::TIMESTAMP_MAX;
 use ledger::period::{BalanceAt, Moment};
 use ledger::pieces::Subject;
+use ledger::value_dates::ValueDates;
 use tables::attachment::Attachment;
 use zerocopy::FromZeros;
 
@@ -241,8 +241,8 @@ pub struct History {
     client: LedgerClient,
     account: Account,
     until: u64,
-    /// The most nanoseconds by which a transfer's value date lies before its booking, and after it.
-    spread: [u64; 2],
+    /// It is empty if the history is in the order of booking.
+    value_dates: ValueDates,
     /// The time of the last row that the account's group has lost.
     last_loss: Option<u64>,
 }
@@ -260,19 +260,18 @@ impl History {
             client,
             account: *account,
             until: 0,
-            spread: [0; 2],
+            value_dates: ValueDates::default(),
         };
         history.until = history.booked_at(0).await?.1;
-        // The spread is read second, so that it covers every transfer up to the end.
-        let key = by_value_date
-            .then(|| DetailKey::new(Subject::Account, account.id.get(), account.ledger.get()));
-        let spread = history
-            .client
-            .details(key.map(DetailKey::without_attachment), |found| {
-                Some(found.value_date_spread)
-            })
-            .await?;
-        history.spread = spread.into_iter().flatten().next().unwrap_or_default();
+        // The value dates are read second, so that they cover every transfer up to the end.
+        if by_value_date {
+            let keys = [Subject::Account, Subject::DistantDates].map(|subject| {
+                DetailKey::new(subject, account.id.get(), account.ledger.get()).without_attachment()
+            });
+            let mut found = history.client.details(keys, Some).await?;
+            let [near, distant] = [0, 1].map(|at| found[at].take().unwrap_or_default());
+            history.value_dates = ValueDates::new(near.value_date_spread, &distant.attachment);
+        }
         Ok(history)
     }
 
@@ -351,7 +350,7 @@ impl History {
         limit: usize,
     ) -> Result<Vec<(u64, Transfer)>> {
         let page = self.transfers(period, limit).await?;
-        let dated = if self.spread == [0; 2] {
+        let dated = if self.value_dates.is_empty() {
             &[][..]
         } else {
             &page
@@ -374,15 +373,6 @@ impl History {
             .collect())
     }
 
-    /// Returns the period in which the transfers with an effective time from `first` to `last` were booked.
-    fn booked_around(&self, first: u64, last: u64, until: u64) -> RangeInclusive<u64> {
-        first.saturating_sub(self.spread[1]).max(1)
-            ..=last
-                .saturating_add(self.spread[0])
-                .min(until)
-                .min(self.until)
-    }
-
     /// Returns the cursor after all transfers whose effective time is at most `time`.
     pub async fn at(&self, time: u64) -> Result<StatementCursor> {
         let mut cursor = StatementCursor {
@@ -394,8 +384,8 @@ impl History {
             return Ok(cursor);
         }
         (cursor.posted, _) = self.booked_at(time.min(self.until)).await?;
-        let mut period = self.booked_around(time.saturating_add(1), time, self.until);
-        while !period.is_empty() {
+        let (after, mut from) = (time.saturating_add(1), 1);
+        while let Some(mut period) = self.value_dates.next_period(after, time, from..=self.until) {
             for (counts_at, transfer) in self.read(&mut period, PAGE).await? {
                 match (transfer.timestamp <= time, counts_at <= time) {
                     (true, false) => {
@@ -411,6 +401,7 @@ impl History {
                     _ => {}
                 }
             }
+            from = *period.start();
         }
         Ok(cursor)
     }
@@ -420,19 +411,17 @@ impl History {
     pub async fn page(
         &self,
         cursor: &mut StatementCursor,
-        last: u64,
+        mut last: u64,
         limit: usize,
     ) -> Result<Vec<(Transfer, Posted)>> {
-        let (mut period, mut next) = (
-            self.booked_around(cursor.after.0, last, cursor.until),
-            BTreeMap::new(),
-        );
-        let at_once = if self.spread == [0; 2] {
+        let (first, until) = (cursor.after.0, cursor.until.min(self.until));
+        let (mut from, mut next) = (1, BTreeMap::new());
+        let at_once = if self.value_dates.is_empty() {
             PAGE.min(limit + 1)
         } else {
             PAGE
         };
-        while !period.is_empty() {
+        while let Some(mut period) = self.value_dates.next_period(first, last, from..=until) {
             for (time, transfer) in self.read(&mut period, at_once).await? {
                 let order = (time, transfer.timestamp.get());
                 next.extend((order > cursor.after && time <= last).then_some((order, transfer)));
@@ -441,8 +430,9 @@ impl History {
                 }
             }
             if let Some(((time, _), _)) = next.last_key_value().filter(|_| next.len() == limit) {
-                period = *period.start()..=*self.booked_around(0, *time, cursor.until).end();
+                last = *time;
             }
+            from = *period.start();
         }
         let line = |(order, transfer)| {
             cursor.after = order;

@@ -23,6 +23,7 @@
 //! former accounts 60 bytes for each account that was given to another group; from version 7 on
 //! account details 64 bytes for each account that has had details; from version 7 on
 //! definitions     the names, currencies and scales of ledgers; from version 7 on
+//! distant dates   256 bytes for each account that has had a distant value date; from version 7 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -51,7 +52,7 @@ use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
-use crate::tables::account_details::AccountEntry;
+use crate::tables::account_details::{AccountEntry, DistantDates};
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -131,11 +132,12 @@ pub(crate) enum Section {
     FormerAccounts = 25,
     AccountDetails = 26,
     Definitions = 27,
+    DistantDates = 28,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -161,6 +163,7 @@ impl Section {
         Self::FormerAccounts,
         Self::AccountDetails,
         Self::Definitions,
+        Self::DistantDates,
         Self::Rows,
         Self::End,
     ];
@@ -182,6 +185,7 @@ impl Section {
             Self::Horizon => size_of::<HorizonFrame>(),
             Self::PackedAccounts | Self::Rules | Self::Ownership | Self::Definitions => 1,
             Self::AccountDetails => size_of::<AccountEntry>(),
+            Self::DistantDates => size_of::<DistantDates>(),
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::FormerAccounts => size_of::<FormerAccount>(),
@@ -468,7 +472,8 @@ impl Snapshot {
                 take(&mut rows.map_while(|row| all.get(row).copied()), count, out)
             }
             Section::Definitions => take(&mut self.definitions, count, out),
-            Section::AccountDetails => books.account_details.take_frozen(count, out),
+            Section::AccountDetails => books.account_details.entries.take_frozen(count, out),
+            Section::DistantDates => books.account_details.distant_dates.take_frozen(count, out),
             Section::Sums => books.rules.totals.take_frozen_sums(count, out),
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::OwnerMarks => books.rules.owner_marks.take_frozen(count, out),

@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use crate::records::account::AccountBalance;
 use crate::records::details::{HoldState, StoredDetails};
 use crate::records::pieces::Subject;
-use crate::records::transfer::NANOS_PER_SECOND;
+use crate::records::value_dates::Spread;
 
 /// The most keys in one request, whose results fit into one reply.
 pub const DETAIL_KEYS_MAX: usize = 2_000;
@@ -84,9 +84,7 @@ pub struct DetailPart {
     pub(crate) timestamp: U64,
     pub(crate) value_date: U64,
     pub(crate) ended_at: U64,
-    /// Upper bounds on the seconds by which a value date on the account lies before its booking, and after it.
-    /// `u32::MAX` means that there is no bound.
-    pub(crate) value_date_spread: [U32; 2],
+    pub(crate) value_date_spread: Spread,
     /// The length of the whole attachment.
     pub(crate) length: U16,
     pub(crate) hold: U16,
@@ -123,10 +121,7 @@ impl DetailPart {
             ended_at: self.ended_at.get(),
             balances: (self.key.subject == Subject::Transfer as u16)
                 .then(|| self.balances.map(balance)),
-            value_date_spread: self.value_date_spread.map(|seconds| match seconds.get() {
-                u32::MAX => u64::MAX,
-                seconds => u64::from(seconds) * NANOS_PER_SECOND,
-            }),
+            value_date_spread: self.value_date_spread.nanoseconds(),
         }
     }
 }

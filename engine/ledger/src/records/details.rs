@@ -64,7 +64,7 @@ pub struct StoredDetails {
     pub ended_at: u64,
     /// The balances that the transfer has left in its debit account and in its credit account.
     pub balances: Option<[AccountBalance; 2]>,
-    /// Upper bounds on the nanoseconds by which a value date on this account lies before its booking, and after it.
+    /// Upper bounds on the nanoseconds by which a near value date on this account lies before its booking, and after it.
     #[doc(hidden)]
     pub value_date_spread: [u64; 2],
 }

@@ -203,6 +203,9 @@ pub enum Subject {
     Readable,
     /// The timestamp of the newest row of the group whose loss an operator has accepted.
     LastLoss,
+    /// The [stretches](crate::value_dates) of the account with this id, in place of an attachment. They are not found
+    /// if it has no distant value date.
+    DistantDates,
 }
 
 impl Subject {
@@ -217,6 +220,7 @@ impl Subject {
             Self::LastReplacement,
             Self::Readable,
             Self::LastLoss,
+            Self::DistantDates,
         ];
         all.into_iter().find(|one| *one as u16 == number)
     }

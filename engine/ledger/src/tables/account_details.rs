@@ -3,14 +3,17 @@
 //! An account's attachment lies in rows of the history, which never change. So that it can still be erased,
 //! those rows are encrypted with a key that only this table has (crypto-shredding).
 
-use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::memory::freezing::{Freeze, Freezing};
-use crate::memory::id_index::{IdHasher, IdIndex};
+use crate::memory::freezing::Freeze;
+use crate::memory::id_index::IdHasher;
+use crate::records::value_dates::{Spread, Stretches};
+use crate::tables::by_account::{ByAccount, OfAccount};
 
-/// The expected number of entries, which sets the number of the index's partitions.
+/// The expected numbers of accounts with details, and with distant value dates.
 const ENTRIES_EXPECTED: usize = 1 << 20;
+const DISTANT_DATES_EXPECTED: usize = 1 << 18;
 
 /// The details of one account, in memory and in a snapshot.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -23,11 +26,17 @@ pub(crate) struct AccountEntry {
     /// A keyed hash of the attachment. It lets a write compare a new attachment with this one without reading old rows.
     pub(crate) fingerprint: [u8; 8],
     pub(crate) changed_at: U64,
-    /// Upper bounds on the seconds by which a value date on the account lies before its booking, and after it.
-    pub(crate) value_date_spread: [U32; 2],
+    /// The spread of the account's near value dates.
+    pub(crate) value_date_spread: Spread,
 }
 
 impl Freeze for AccountEntry {}
+
+impl OfAccount for AccountEntry {
+    fn account(&self) -> u128 {
+        self.account.get()
+    }
+}
 
 /// Fills `out` with the BLAKE3 hash of the inputs, which is independent for each purpose.
 fn derive(purpose: &str, inputs: &[&[u8]], out: &mut [u8]) {
@@ -68,36 +77,41 @@ impl AccountEntry {
     }
 }
 
+/// The stretches of an account that has had a distant value date. Few accounts have, so they are kept apart.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct DistantDates {
+    account: U128,
+    pub(crate) stretches: Stretches,
+}
+
+impl Freeze for DistantDates {}
+
+impl OfAccount for DistantDates {
+    fn account(&self) -> u128 {
+        self.account.get()
+    }
+}
+
 pub(crate) struct AccountDetails {
-    pub(crate) entries: Freezing<AccountEntry>,
+    pub(crate) entries: ByAccount<AccountEntry>,
+    pub(crate) distant_dates: ByAccount<DistantDates>,
     /// The latest `changed_at` of all entries.
     pub(crate) changed_at: u64,
-    index: IdIndex,
-    hasher: IdHasher,
 }
 
 impl AccountDetails {
     pub(crate) fn new(hasher: IdHasher) -> Self {
         Self {
-            entries: Freezing::new(),
+            entries: ByAccount::new(hasher, ENTRIES_EXPECTED),
+            distant_dates: ByAccount::new(hasher, DISTANT_DATES_EXPECTED),
             changed_at: 0,
-            index: IdIndex::new(ENTRIES_EXPECTED),
-            hasher,
         }
-    }
-
-    fn row_of(&self, account: u128) -> Option<usize> {
-        let is_it = |row| self.entries.get(row as usize).account == account;
-        Some(self.index.find(self.hasher.hash(account), is_it)? as usize)
-    }
-
-    pub(crate) fn find(&self, account: u128) -> Option<AccountEntry> {
-        Some(*self.entries.get(self.row_of(account)?))
     }
 
     /// Returns an account's entry, which is empty if the table has none.
     pub(crate) fn of(&self, account: u128) -> AccountEntry {
-        self.find(account).unwrap_or(AccountEntry {
+        self.entries.find(account).unwrap_or(AccountEntry {
             account: account.into(),
             ..AccountEntry::new_zeroed()
         })
@@ -112,45 +126,60 @@ impl AccountDetails {
     }
 
     pub(crate) fn put(&mut self, entry: AccountEntry) {
-        match self.row_of(entry.account.get()) {
-            Some(row) => *self.entries.get_mut(row) = entry,
-            None => {
-                self.entries.push(entry);
-                self.enter(self.entries.len() - 1);
-            }
-        }
+        self.entries.put(entry);
         self.changed_at = self.changed_at.max(entry.changed_at.get());
     }
 
-    fn enter(&mut self, row: usize) {
-        let entry = self.entries.get(row);
-        self.index
-            .insert(self.hasher.hash(entry.account.get()), row as u32);
-        self.changed_at = self.changed_at.max(entry.changed_at.get());
+    /// Widens the bounds on an account's value dates, so that they cover this transfer.
+    pub(crate) fn cover(&mut self, account: u128, booked: u64, value_date: u64) {
+        let spread = Spread::of(booked, value_date);
+        if spread.is_near() {
+            let mut entry = self.of(account);
+            if !entry.value_date_spread.covers(spread) {
+                entry.value_date_spread = entry.value_date_spread.joined(spread);
+                self.put(entry);
+            }
+        } else {
+            let mut dates = self.distant_dates.find(account).unwrap_or(DistantDates {
+                account: account.into(),
+                stretches: Stretches::new_zeroed(),
+            });
+            dates.stretches.add(booked, spread);
+            self.distant_dates.put(dates);
+        }
     }
 
     /// Removes the entries of the accounts for which `keep` is false, and thus their keys.
     pub(crate) fn retain(&mut self, keep: impl Fn(u128) -> bool) {
-        self.entries.retain(|entry| keep(entry.account.get()));
-        (self.index, self.changed_at) = (IdIndex::new(ENTRIES_EXPECTED), 0);
-        (0..self.entries.len()).for_each(|row| self.enter(row));
+        self.distant_dates.retain(&keep);
+        self.entries.retain(&keep);
+        let times = self.entries.iter().map(|entry| entry.changed_at.get());
+        self.changed_at = times.max().unwrap_or(0);
     }
 
-    /// Appends up to `count` further entries of the snapshot to `out`. Returns false if none were left.
-    pub(crate) fn take_frozen(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
-        self.entries
-            .take_frozen(count, |entry| out.extend_from_slice(entry.as_bytes()))
+    pub(crate) fn freeze(&mut self) {
+        self.entries.rows.freeze();
+        self.distant_dates.rows.freeze();
+    }
+
+    pub(crate) fn thaw(&mut self) {
+        self.entries.rows.thaw();
+        self.distant_dates.rows.thaw();
     }
 
     /// Restores the entries in one frame of a snapshot.
     pub(crate) fn restore(&mut self, frame: &[u8]) {
-        <[AccountEntry]>::ref_from_bytes(frame)
-            .unwrap_or_default()
-            .iter()
-            .for_each(|entry| self.put(*entry));
+        let entries = <[AccountEntry]>::ref_from_bytes(frame).unwrap_or_default();
+        entries.iter().for_each(|entry| self.put(*entry));
+    }
+
+    /// Restores the distant dates in one frame of a snapshot.
+    pub(crate) fn restore_distant_dates(&mut self, frame: &[u8]) {
+        let all = <[DistantDates]>::ref_from_bytes(frame).unwrap_or_default();
+        all.iter().for_each(|dates| self.distant_dates.put(*dates));
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.entries.bytes() + self.index.bytes()
+        self.entries.bytes() + self.distant_dates.bytes()
     }
 }

@@ -287,7 +287,7 @@ impl Books {
         self.accounts.freeze();
         self.pendings.freeze();
         self.credit_limits.freeze();
-        self.account_details.entries.freeze();
+        self.account_details.freeze();
         self.rules.totals.freeze();
         self.rules.owner_marks.rows.freeze();
     }
@@ -298,7 +298,7 @@ impl Books {
         self.accounts.thaw();
         self.pendings.thaw();
         self.credit_limits.thaw();
-        self.account_details.entries.thaw();
+        self.account_details.thaw();
         self.rules.totals.thaw();
         self.rules.owner_marks.rows.thaw();
     }

@@ -10,7 +10,7 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::pieces::{self, CHANGED, Content, OTHER_ATTACHMENT, OTHER_VALUE_DATE, Terms};
 use crate::records::row::TransferRow;
 use crate::records::status::CreateTransferStatus as S;
-use crate::records::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags};
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::transfer_table::Known;
 
 impl TransferCreation<'_> {
@@ -130,16 +130,8 @@ impl TransferCreation<'_> {
     #[inline(never)]
     fn widen_spread(&mut self, row: TransferRow, value_date: u64) {
         let transfer = self.books.transfers.row(row);
-        let booked = transfer.timestamp.get();
-        let seconds = u32::try_from(booked.abs_diff(value_date).div_ceil(NANOS_PER_SECOND))
-            .unwrap_or(u32::MAX);
         for account in [transfer.debit_account_id, transfer.credit_account_id] {
-            let mut entry = self.books.account_details.of(account.get());
-            let bound = &mut entry.value_date_spread[usize::from(value_date > booked)];
-            if *bound < seconds {
-                bound.set(seconds);
-                self.books.account_details.put(entry);
-            }
+            (self.books.account_details).cover(account.get(), transfer.timestamp.get(), value_date);
         }
     }
 }

@@ -1,0 +1,236 @@
+//! Bounds on an account's value dates, which say where a statement by value date finds its transfers.
+//!
+//! The history is in the order of booking. Most value dates lie near their booking, so one *spread* for the whole
+//! history covers them. A distant date would widen that spread for ever, and every statement would read years of
+//! transfers. Distant dates are therefore covered by a few *stretches* of the history, each with a spread of its own.
+
+use std::ops::RangeInclusive;
+
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::records::transfer::NANOS_PER_SECOND;
+
+/// The most seconds between a booking and a value date that is near. It covers a settlement after a long weekend.
+const NEAR_SECONDS: u32 = 6 * 24 * 3_600;
+/// The most stretches of one account, which with its id fill a row of 256 bytes.
+const STRETCHES_MAX: usize = 10;
+
+/// Upper bounds on the seconds by which value dates lie before their booking, and after it. `u32::MAX` means that
+/// there is no bound.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Spread([U32; 2]);
+
+impl Spread {
+    /// Returns the spread of one transfer.
+    pub(crate) fn of(booked: u64, value_date: u64) -> Self {
+        let seconds = booked.abs_diff(value_date).div_ceil(NANOS_PER_SECOND);
+        let mut spread = Self::new_zeroed();
+        spread.0[usize::from(value_date > booked)].set(seconds.try_into().unwrap_or(u32::MAX));
+        spread
+    }
+
+    pub(crate) fn is_near(self) -> bool {
+        self.0.iter().all(|seconds| *seconds <= NEAR_SECONDS)
+    }
+
+    pub(crate) fn covers(self, other: Self) -> bool {
+        self.0[0] >= other.0[0] && self.0[1] >= other.0[1]
+    }
+
+    pub(crate) fn joined(self, other: Self) -> Self {
+        Self([0, 1].map(|side| self.0[side].max(other.0[side])))
+    }
+
+    pub(crate) fn nanoseconds(self) -> [u64; 2] {
+        self.0.map(|seconds| match seconds.get() {
+            u32::MAX => u64::MAX,
+            seconds => u64::from(seconds) * NANOS_PER_SECOND,
+        })
+    }
+}
+
+/// The booking times from `first` to `last`, and the spread of some transfers that were booked then. It is unused if
+/// `last` is 0.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Stretch {
+    first: U64,
+    last: U64,
+    spread: Spread,
+}
+
+impl Stretch {
+    fn joined(self, other: Self) -> Self {
+        Self {
+            first: self.first.min(other.first),
+            last: self.last.max(other.last),
+            spread: self.spread.joined(other.spread),
+        }
+    }
+
+    /// Returns a measure of the needless reads that the stretch causes. Its length says how much a statement reads,
+    /// and its spread says how many statements do.
+    fn cost(self) -> i128 {
+        let [before, after] = self.spread.0.map(|seconds| i128::from(seconds.get()));
+        i128::from(self.last.get() - self.first.get()) * (before + after)
+    }
+}
+
+/// The stretches that cover the distant value dates of one account. They may overlap.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Stretches([Stretch; STRETCHES_MAX]);
+
+impl Stretches {
+    /// Covers a further transfer. If no stretch is unused, the two are joined whose union adds the least cost.
+    pub(crate) fn add(&mut self, booked: u64, spread: Spread) {
+        let new = Stretch {
+            first: booked.into(),
+            last: booked.into(),
+            spread,
+        };
+        if let Some(unused) = self.0.iter_mut().find(|one| one.last == 0) {
+            *unused = new;
+            return;
+        }
+        let mut all = [new; STRETCHES_MAX + 1];
+        all[..STRETCHES_MAX].copy_from_slice(&self.0);
+        let pairs = (1..all.len()).flat_map(|high| (0..high).map(move |low| (low, high)));
+        let costs = all.map(Stretch::cost);
+        let added_cost = |&(low, high): &(usize, usize)| {
+            all[low].joined(all[high]).cost() - costs[low] - costs[high]
+        };
+        let (low, high) = pairs.min_by_key(added_cost).expect("there are pairs");
+        (all[low], all[high]) = (all[low].joined(all[high]), new);
+        self.0.copy_from_slice(&all[..STRETCHES_MAX]);
+    }
+}
+
+/// All that is known of where an account's value dates lie.
+#[derive(Clone, Debug, Default)]
+pub struct ValueDates {
+    /// The spread of the near value dates, in nanoseconds.
+    near: [u64; 2],
+    distant: Vec<Stretch>,
+}
+
+impl ValueDates {
+    /// Takes the spread in the details of [`Subject::Account`](crate::pieces::Subject::Account), and the attachment in
+    /// those of [`Subject::DistantDates`](crate::pieces::Subject::DistantDates).
+    #[must_use]
+    pub fn new(near: [u64; 2], distant: &[u8]) -> Self {
+        let stretches = <[Stretch]>::ref_from_bytes(distant).unwrap_or_default();
+        Self {
+            near,
+            distant: Vec::from_iter(stretches.iter().copied().filter(|one| one.last != 0)),
+        }
+    }
+
+    /// Returns whether every transfer takes effect when it is booked.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.near == [0; 2] && self.distant.is_empty()
+    }
+
+    /// Returns the earliest period within `booked` that may have transfers which take effect from `first` to `last`.
+    ///
+    /// If `first` is `last + 1`, the periods have the transfers that were booked on one side of that boundary and take
+    /// effect on the other.
+    #[must_use]
+    pub fn next_period(
+        &self,
+        first: u64,
+        last: u64,
+        booked: RangeInclusive<u64>,
+    ) -> Option<RangeInclusive<u64>> {
+        let distant = (self.distant.iter())
+            .map(|one| (one.first.get(), one.last.get(), one.spread.nanoseconds()));
+        distant
+            .chain([(0, u64::MAX, self.near)])
+            .map(|(start, end, [before, after])| {
+                let start = start.max(first.saturating_sub(after));
+                let end = end.min(last.saturating_add(before));
+                start.max(*booked.start())..=end.min(*booked.end())
+            })
+            .filter(|period| !period.is_empty())
+            .min_by_key(|period| *period.start())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const DAY: u64 = 24 * 3_600 * NANOS_PER_SECOND;
+    const YEAR: u64 = 365 * DAY;
+
+    /// Returns the bounds on transfers that are given by their booking times and their value dates.
+    fn bounds(transfers: &[(u64, u64)]) -> ValueDates {
+        let (mut near, mut distant) = (Spread::new_zeroed(), Stretches::new_zeroed());
+        for &(booked, value_date) in transfers {
+            match Spread::of(booked, value_date) {
+                spread if spread.is_near() => near = near.joined(spread),
+                spread => distant.add(booked, spread),
+            }
+        }
+        ValueDates::new(near.nanoseconds(), distant.as_bytes())
+    }
+
+    /// Returns the transfers that a statement from `first` to `last` reads.
+    fn read(transfers: &[(u64, u64)], first: u64, last: u64) -> Vec<(u64, u64)> {
+        let (bounds, mut from, mut found) = (bounds(transfers), 1, Vec::new());
+        while let Some(period) = bounds.next_period(first, last, from..=u64::MAX - 1) {
+            found.extend(transfers.iter().filter(|one| period.contains(&one.0)));
+            from = period.end() + 1;
+        }
+        found
+    }
+
+    #[test]
+    fn backdated_transfers_add_only_themselves_to_a_statement() {
+        // The account has a transfer a day for ten years, whose value date is near or distant.
+        for delay in [2, 30] {
+            let days = (0..3_650).map(|day| 50 * YEAR + day * DAY);
+            let mut transfers = Vec::from_iter(days.map(|booked| (booked, booked + delay * DAY)));
+            let corrections = (1_000..1_020).chain([2_000, 3_000, 3_649]);
+            corrections.for_each(|day| transfers[day].1 = 50 * YEAR);
+            let read = read(&transfers, 51 * YEAR, 51 * YEAR + 29 * DAY);
+            assert_eq!(read.len() as u64, 30 + delay + 23);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn a_statement_reads_each_of_its_transfers_once(
+            steps in prop::collection::vec((1..40 * DAY, any::<i64>(), 0..24_u32), 0..60),
+            first in 50 * YEAR..54 * YEAR,
+            length in 0..YEAR,
+        ) {
+            let (mut booked, last) = (50 * YEAR, first + length);
+            let transfers = Vec::from_iter(steps.into_iter().map(|(pause, distance, shift)| {
+                booked += pause;
+                (booked, booked.saturating_add_signed(distance >> shift))
+            }));
+            let of_statement = |mut all: Vec<(u64, u64)>| {
+                all.retain(|one| (first..=last).contains(&one.1));
+                all
+            };
+            prop_assert_eq!(of_statement(read(&transfers, first, last)), of_statement(transfers.clone()));
+
+            let crossing = |mut all: Vec<(u64, u64)>| {
+                all.retain(|one| (one.0 <= last) != (one.1 <= last));
+                all
+            };
+            prop_assert_eq!(crossing(read(&transfers, last + 1, last)), crossing(transfers));
+        }
+    }
+}
