@@ -139,6 +139,7 @@ fn evicted_history_survives_an_operators_slips_and_its_loss_can_be_accepted() {
     no_slip_at_a_start_looks_healthy(&mut cluster);
     a_move_is_healthy_only_when_the_new_store_has_every_row(&mut cluster);
     after_an_accepted_loss_there_is_a_backup_again(&mut cluster);
+    the_exports_copy_of_a_lost_attachment_moves_with_its_account(&cluster);
 }
 
 fn the_store_gets_back_what_it_has_lost_before_the_disk_lets_go(cluster: &mut Cluster) {
@@ -216,9 +217,7 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
         (TRANSFERS + LATER_TRANSFERS - VOLUME_TRANSFERS) as u64
     );
     // The export keeps its copy of the lost attachment, but not of the erased one.
-    let details = rows_in(&cluster.path("lake/account_details/group=0/accounts.parquet"));
-    let descriptions = Vec::from_iter(details.map(|row| row["description"].to_string()));
-    assert_eq!(descriptions, ["\"Savings\""]);
+    assert_eq!(exported_descriptions(cluster, 0), ["\"Savings\""]);
     cluster.kill(0);
     cluster.wipe(0).unwrap();
     cluster.target.cluster = 6;
@@ -227,6 +226,18 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
     cluster.start(0, "");
     cluster.remote().await_health();
     assert!(!finds(cluster, VOLUME_TRANSFERS) && finds(cluster, VOLUME_TRANSFERS + 1));
+}
+
+fn exported_descriptions(cluster: &Cluster, group: u64) -> Vec<String> {
+    let file = format!("lake/account_details/group={group}/accounts.parquet");
+    Vec::from_iter(rows_in(&cluster.path(&file)).map(|row| row["description"].to_string()))
+}
+
+fn the_exports_copy_of_a_lost_attachment_moves_with_its_account(cluster: &Cluster) {
+    cluster.remote().json("cluster split --ledgers 1");
+    cluster.remote().document("export --to lake");
+    assert_eq!(exported_descriptions(cluster, 0), [""; 0]);
+    assert_eq!(exported_descriptions(cluster, 1), ["\"Savings\""]);
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Exports a group's accounts, with the balances that they had at one time.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use engine::GroupId;
 use engine::changes::Source;
 use ledger::account::Account;
 use ledger::detail_lookup::DetailKey;
+use ledger::directory::{Directory, Reassignment};
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{GET_BALANCES_AT, QUERY_ACCOUNTS};
 use ledger::limits::{MOMENTS_MAX, RESULTS_MAX};
@@ -14,14 +16,12 @@ use ledger::pieces::Subject;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::columns::{Column, ColumnKind};
-use crate::details::DetailsFile;
+use crate::details::{self, DetailsFile};
 use crate::error::ExportError;
 use crate::folder::{self, Folder};
 
 /// The footer key whose value shows whether the file's content is out of date.
 const VERSION: &str = "quorate.version";
-/// The text in that value which precedes the time of the last change of an attachment.
-const ATTACHED_AT: &str = "-a";
 
 /// An account, its balances, and the time at which it had them.
 struct Row(Account, BalanceAt, u64);
@@ -60,8 +60,34 @@ const COLUMNS: &[Column<Row>] = &[
     ("as_of", ColumnKind::Time, |row| row.2.into()),
 ];
 
+/// Returns the paths of a group's file of accounts and of the file with their details.
+fn paths(folder: &Folder, group: u64) -> [PathBuf; 2] {
+    ["accounts", "account_details"]
+        .map(|table| (folder.path).join(format!("{table}/group={group}/accounts.parquet")))
+}
+
+/// For each split of this group, gives the new group the exported details of its accounts, unless it has files already.
+/// They may be the last copies of lost attachments, and the next file of the old group will lack them.
+pub(crate) fn hand_over_details(
+    folder: &Folder,
+    directory: &Directory,
+    group: GroupId,
+) -> Result<(), ExportError> {
+    let is_own_split = |one: &&Reassignment| one.is_split && [one.from, one.to].contains(&group.0);
+    for split in directory.reassignments().iter().filter(is_own_split) {
+        let ([_, from], [accounts, to]) = (paths(folder, split.from), paths(folder, split.to));
+        if !accounts.exists() && !to.exists() {
+            let ledgers = BTreeSet::from_iter(&split.ledgers);
+            let mut details = DetailsFile::new(folder);
+            details.copy_accounts(&from, |_, ledger| ledgers.contains(&ledger))?;
+            details.finish(&to, details::attached_at(&from)?)?;
+        }
+    }
+    Ok(())
+}
+
 /// Writes the file again if it is out of date, and returns the number of its rows. An account that
-/// was created after `time` has no balances.
+/// was created after `time` has no balances. Returns `None` and writes nothing if the group was split meanwhile.
 pub(crate) fn update(
     folder: &Folder,
     source: &mut impl Source,
@@ -69,9 +95,8 @@ pub(crate) fn update(
     directory_version: u32,
     time: u64,
     progress: &dyn Fn(u64),
-) -> Result<u64, ExportError> {
-    let name = format!("group={}/accounts.parquet", group.0);
-    let path = folder.path.join("accounts").join(&name);
+) -> Result<Option<u64>, ExportError> {
+    let [path, details_path] = paths(folder, group.0);
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
@@ -81,22 +106,20 @@ pub(crate) fn update(
         .map(|newest| newest.timestamp)
         .or(path.exists().then_some(1.into()));
     let Some(newest) = newest else {
-        return Ok(0);
+        return Ok(Some(0));
     };
     let mut version = match directory_version {
         0 => format!("{time}-{newest}"),
         _ => format!("{time}-{newest}-{directory_version}"),
     };
     let attached_at = time_of(source, group, Subject::LastReplacement)?;
-    version.extend(attached_at.map(|time| format!("{ATTACHED_AT}{time}")));
-    let exported_version = folder::footer(&path)?.values.remove(VERSION);
-    if exported_version.as_ref() == Some(&version) {
-        return Ok(0);
+    version.extend(attached_at.map(|time| format!("-a{time}")));
+    if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
+        return Ok(Some(0));
     }
     // An attachment whose rows are lost reads as empty, and the folder may have its last copy. That copy is still
     // valid if the attachment has not been replaced or erased since it was exported.
-    let exported_until =
-        exported_version.and_then(|old| old.split_once(ATTACHED_AT)?.1.parse::<u64>().ok());
+    let exported_until = details::attached_at(&details_path)?;
     let lost_until = time_of(source, group, Subject::LastLoss)?;
     let (kept_until, mut kept) = (exported_until.min(lost_until), BTreeSet::new());
     (filter.limit, filter.flags) = ((RESULTS_MAX as u32).into(), 0.into());
@@ -123,11 +146,16 @@ pub(crate) fn update(
         rows += page.len() as u64;
         progress(page.len() as u64);
     }
-    let details_path = folder.path.join("account_details").join(name);
-    details.copy_accounts(&details_path, &kept)?;
-    details.finish(&details_path)?;
+    let directory = source.reassignments(group)?;
+    if directory.map_or(0, |it| it.version_of(group.0)) > directory_version {
+        return Ok(None);
+    }
+    if !kept.is_empty() {
+        details.copy_accounts(&details_path, |id, _| kept.contains(&id))?;
+    }
+    details.finish(&details_path, attached_at)?;
     file.finish(&path, &[(VERSION, version)])?;
-    Ok(rows)
+    Ok(Some(rows))
 }
 
 /// Returns the time of a group's last change of an attachment or of its last lost row, if there is one.

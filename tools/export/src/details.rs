@@ -3,7 +3,6 @@
 //! They have tables of their own. As further columns they would give the old and the new files of one folder
 //! different schemas, which most readers refuse.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 
@@ -17,7 +16,10 @@ use tables::attachment::Attachment;
 
 use crate::columns::{Column, ColumnKind, Row};
 use crate::error::ExportError;
-use crate::folder::{Folder, Writer};
+use crate::folder::{self, Folder, Writer};
+
+/// The footer key for the time up to which a file of accounts' details has every change of an attachment.
+const ATTACHED_AT: &str = "quorate.attached_at";
 
 struct Described {
     id: u128,
@@ -103,13 +105,13 @@ impl<'a> DetailsFile<'a> {
         }
     }
 
-    /// Adds the rows that an earlier file has for these accounts.
+    /// Adds those rows of an earlier file of accounts' details for whose id and ledger `is_wanted` is true.
     pub(crate) fn copy_accounts(
         &mut self,
         earlier: &Path,
-        accounts: &BTreeSet<u128>,
+        is_wanted: impl Fn(u128, u32) -> bool,
     ) -> Result<(), ExportError> {
-        if accounts.is_empty() || !earlier.exists() {
+        if !earlier.exists() {
             return Ok(());
         }
         let damaged = || ExportError::Foreign(earlier.to_owned());
@@ -117,7 +119,7 @@ impl<'a> DetailsFile<'a> {
         for row in SerializedFileReader::new(file).map_err(|_| damaged())? {
             let row = row.ok().filter(|row| row.len() == COLUMNS.len());
             let row = (row.as_ref().and_then(Described::of_account)).ok_or_else(damaged)?;
-            if accounts.contains(&row.id) {
+            if is_wanted(row.id, row.ledger) {
                 self.writer()?.push(row)?;
             }
         }
@@ -126,13 +128,20 @@ impl<'a> DetailsFile<'a> {
 
     /// Finishes the file of details. Call it before finishing the corresponding file of accounts or transfers, because
     /// that file records the export's progress.
-    pub(crate) fn finish(self, path: &Path) -> Result<(), ExportError> {
+    pub(crate) fn finish(self, path: &Path, attached_at: Option<u64>) -> Result<(), ExportError> {
+        let values = attached_at.map(|time| (ATTACHED_AT, time.to_string()));
         match self.1 {
-            Some(file) => file.finish(path, &[]),
+            Some(file) => file.finish(path, values.as_slice()),
             None if path.exists() => self.0.begin(COLUMNS)?.finish(path, &[]),
             None => Ok(()),
         }
     }
+}
+
+/// Returns the time up to which a file of accounts' details has every change of an attachment.
+pub(crate) fn attached_at(path: &Path) -> Result<Option<u64>, ExportError> {
+    let time = folder::footer(path)?.values.remove(ATTACHED_AT);
+    Ok(time.and_then(|time| time.parse().ok()))
 }
 
 impl Row for LedgerDefinition {

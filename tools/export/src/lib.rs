@@ -103,23 +103,31 @@ impl Export {
         progress: &dyn Fn(u64),
     ) -> Result<Written, ExportError> {
         let directory = source.reassignments(group)?;
+        if let Some(directory) = &directory {
+            accounts::hand_over_details(&self.0, directory, group)?;
+        }
         let split_at = directory
             .as_ref()
             .and_then(|it| it.splits().filter(|one| one.parent == group.0).last())
             .map_or(0, |split| split.time);
         let (version, born_at) =
             directory.map_or((0, 0), |it| (it.version_of(group.0), it.born_at(group.0)));
-        let source = &mut Remains::of(source, group)?;
-        let (transfers, time) = transfers::update(&self.0, source, group, split_at, progress)?;
+        let remains = &mut Remains::of(source, group)?;
+        let (transfers, time) = transfers::update(&self.0, remains, group, split_at, progress)?;
         let time = if time == 0 { born_at } else { time };
-        let accounts = accounts::update(&self.0, source, group, version, time, progress)?;
+        let Some(accounts) = accounts::update(&self.0, remains, group, version, time, progress)?
+        else {
+            let mut written = self.update(source, group, progress)?;
+            written.transfers += transfers;
+            return Ok(written);
+        };
         if group.0 == 0 {
-            details::update_ledgers(&self.0, source)?;
+            details::update_ledgers(&self.0, remains)?;
         }
         Ok(Written {
             accounts,
             transfers,
-            rows_lost: source.rows_lost,
+            rows_lost: remains.rows_lost,
         })
     }
 }

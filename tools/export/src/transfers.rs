@@ -247,7 +247,7 @@ fn write_file(
         end.first.unwrap_or(0),
     );
     let name = format!("group={}/day={day}/{number:020}.parquet", rows.group.0);
-    details.finish(&folder.path.join("transfer_details").join(&name))?;
+    details.finish(&folder.path.join("transfer_details").join(&name), None)?;
     file.finish(&folder.path.join("transfers").join(name), &end.values())?;
     Ok(true)
 }
