@@ -1,14 +1,21 @@
 //! Example of a custom state machine: a durable counter that one node keeps in a temporary folder.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 
-use engine::{Admission, Client, Command, GroupId, Layout, Node, Options, Refusal, StateMachine};
+use engine::{
+    Admission, Asker, Client, Command, GroupId, Layout, Node, Options, Refusal, StateMachine,
+};
 
-const ADD: u8 = 1;
+pub(crate) const ADD: u8 = 1;
 const READ: u8 = 2;
 
 #[derive(Default)]
-struct Counter(u64);
+pub(crate) struct Counter {
+    sum: u64,
+    /// The number of each client's last write, and the reply to it.
+    last_writes: BTreeMap<u128, (u64, Vec<u8>)>,
+}
 
 impl StateMachine for Counter {
     fn admit(&self, operation: u8, body: &[u8]) -> Result<Admission, Refusal> {
@@ -21,16 +28,28 @@ impl StateMachine for Counter {
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
-        self.0 += command.payload.try_into().map_or(0, u64::from_le_bytes);
-        reply.extend(self.0.to_le_bytes());
+        self.sum += command.payload.try_into().map_or(0, u64::from_le_bytes);
+        reply.extend(self.sum.to_le_bytes());
+    }
+
+    /// A client repeats a request whose reply is lost, so the log can have it twice.
+    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+        let (number, mut last_reply) = self.last_writes.remove(&asker.client).unwrap_or_default();
+        if asker.number > number {
+            last_reply.clear();
+            self.apply(command, &mut last_reply);
+        }
+        reply.extend(&last_reply);
+        let last_write = (number.max(asker.number), last_reply);
+        self.last_writes.insert(asker.client, last_write);
     }
 
     fn query(&self, _operation: u8, _body: &[u8], reply: &mut Vec<u8>) {
-        reply.extend(self.0.to_le_bytes());
+        reply.extend(self.sum.to_le_bytes());
     }
 
     fn digest(&self) -> u128 {
-        self.0.into()
+        self.sum.into()
     }
 }
 

@@ -156,6 +156,9 @@ impl Client {
     /// Executes an operation on the group's leader and returns the state machine's reply. Reads are
     /// linearizable.
     ///
+    /// A request is repeated with the same number until it is answered. A state machine whose writes are not idempotent
+    /// must recognise the repetitions in [`StateMachine::apply_for`](crate::StateMachine::apply_for).
+    ///
     /// # Errors
     /// Returns a `ClientError` if the request is refused or gets no result in time.
     pub fn request(

@@ -27,6 +27,7 @@ mod echo;
 mod full_disks;
 mod gateway;
 mod ledger_client;
+mod lost_replies;
 mod machines;
 mod measure;
 mod old_names;

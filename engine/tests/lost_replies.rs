@@ -1,0 +1,56 @@
+//! Tests that the example's state machine applies a write once, although the client repeats it.
+
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use engine::{Client, GroupId, Io};
+
+use crate::cluster::{Cluster, small_layout};
+
+#[path = "../examples/embed.rs"]
+#[allow(dead_code, reason = "only its state machine is needed")]
+mod embed;
+
+/// Relays connections to a node. While `loses` is true, the next reply ends its connection instead.
+fn relay(node: SocketAddr, loses: Arc<AtomicBool>) -> io::Result<SocketAddr> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let address = listener.local_addr();
+    let serve = move |mut client: TcpStream| -> io::Result<()> {
+        let (mut server, mut bytes) = (TcpStream::connect(node)?, [0; 4096]);
+        let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+        loop {
+            let count = server.read(&mut bytes)?;
+            if count == 0 || loses.swap(false, Ordering::SeqCst) {
+                return client.shutdown(Shutdown::Both);
+            }
+            client.write_all(&bytes[..count])?;
+        }
+    };
+    thread::spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|one| drop(serve(one)))
+    });
+    address
+}
+
+#[test]
+fn a_write_whose_reply_is_lost_is_applied_once() {
+    let machine = |_, _| embed::Counter::default();
+    let mut cluster = Cluster::new(Io::Threads, small_layout(1, 1, 1), None, machine);
+    cluster.start(1);
+    let (mut layout, loses) = (cluster.layout.clone(), Arc::new(AtomicBool::new(false)));
+    layout.nodes[0].address = relay(layout.nodes[0].address, loses.clone()).expect("a free port");
+    let mut client = Client::new(layout, 1);
+    for (sum, is_lost) in [(5_u64, false), (10, true), (15, false)] {
+        loses.store(is_lost, Ordering::SeqCst);
+        let reply = client.request(GroupId(0), embed::ADD, 5_u64.to_le_bytes().to_vec());
+        assert_eq!(reply.expect("a reply")[..], sum.to_le_bytes());
+        assert!(!loses.load(Ordering::SeqCst));
+    }
+}
