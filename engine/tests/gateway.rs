@@ -27,7 +27,7 @@ pub(crate) fn statuses(results: &[CreateResult]) -> Vec<u32> {
 
 /// A test cluster in this process, in which every node has a gateway.
 pub(crate) struct Bank {
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     gateways: Vec<SocketAddr>,
 }
 

@@ -426,12 +426,12 @@ fn a_quiet_client_finds_its_way_back() {
         [CREATED; 2]
     );
     // Other clients register enough sessions to evict those of the idle client.
-    for _ in 0..shard::limits::SESSIONS_MAX / 4 + 4 {
-        let other = bank.connect();
-        let found = other.lookup_accounts(&[1]).expect("room").wait();
-        assert_eq!(found.expect("an answer").len(), 1);
-    }
-    std::thread::park_timeout(Duration::from_millis(1100));
+    let register = |identity| {
+        let mut other = engine::Client::new(bank.cluster.layout.clone(), identity);
+        let reply = other.request(engine::GroupId(0), shard::sessions::REGISTER, Vec::new());
+        reply.expect("a session");
+    };
+    (1..=shard::limits::SESSIONS_MAX as u128).for_each(register);
     assert_eq!(create(&client, &[transfer(1, 1, 1, 2)]), [CREATED]);
 }
 

@@ -82,8 +82,8 @@ pub(super) struct ClientRequest {
     /// True once the coordinator has checked whether the request must wait for a new cluster to
     /// leave format level 0.
     pub(super) has_checked_founding: bool,
-    /// True once some events may have been executed.
-    pub(super) has_written: bool,
+    /// The number of phases so far that may have executed some events.
+    pub(super) writes: u32,
     pub(super) phase: Phase,
     pub(super) rerouting: Rerouting,
     pub(super) stages: Stages,
@@ -123,7 +123,7 @@ impl ClientRequest {
             origin: 0,
             level: None,
             has_checked_founding: false,
-            has_written: false,
+            writes: 0,
             phase: Phase::Session,
             rerouting: Rerouting::default(),
             stages: Stages::new(Phase::Session.stage(), now),

@@ -71,7 +71,7 @@ impl Coordinator {
             RequestStep::Evict(reason) => {
                 let Some(ended) = self.close(id) else { return };
                 let client = ended.request.client;
-                if self.sub_requests.routing.own.is_none() && !ended.has_written {
+                if self.sub_requests.routing.own.is_none() && ended.writes == 0 {
                     self.sessions.untouched.push(client);
                 }
                 self.evict(ended.connection, client, ended.release, reason, out);
@@ -111,7 +111,7 @@ impl Coordinator {
         (request.phase, request.sub_requests) = (phase, ids.collect());
         (request.left, request.answers) =
             (planned_requests.len(), vec![None; planned_requests.len()]);
-        request.has_written |= request.phase.is_write();
+        request.writes += u32::from(request.phase.is_write());
         let client = request.request.client;
         let only_ledger = request.only_ledger().filter(|_| is_read);
         let only_group =
@@ -160,7 +160,17 @@ impl Coordinator {
         };
         match request.judge(part, head, body, &mut self.sessions.affinities) {
             Ok(answer) => self.keep_answer(id, part, answer, now, out),
-            Err(step) => self.take_step(id, step, now, out),
+            Err(step) => {
+                // A group executes nothing for a session that it has forgotten. If it has refused all other
+                // copies too, a ledger client can safely repeat the write in a new session.
+                if matches!(step, RequestStep::Evict(Reason::NoSession))
+                    && matches!(request.phase, Phase::Whole)
+                    && ended.tries == ended.refusals + 1
+                {
+                    request.writes -= 1;
+                }
+                self.take_step(id, step, now, out);
+            }
         }
     }
 

@@ -83,7 +83,7 @@ impl ClientRequest {
             Phase::Lookups(_) => status == Status::Busy,
             _ => false,
         };
-        let is_only_copy = routing.own.is_none() && !self.has_written;
+        let is_only_copy = routing.own.is_none() && self.writes == 0;
         (waits && is_only_copy && self.request.parent == OF_LEDGER_CLIENT)
             .then(|| self.hand_back(&self.body))
     }
