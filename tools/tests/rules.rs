@@ -337,6 +337,25 @@ fn the_benchmark_runs_under_rules() {
 }
 
 #[test]
+fn the_benchmark_names_the_right_that_its_client_lacks() {
+    let (_cluster, office, _) = node();
+    let line =
+        "bench --write-for-ever --duration 1s --warmup 0s --accounts 10 --rate 100 --batch 10";
+    for (version, rights, cause) in [
+        (
+            1,
+            r#"read = "*", pay = "*""#,
+            "let the client open accounts",
+        ),
+        (2, r#"read = "*", open = "*""#, "let the client pay"),
+        (3, r#"open = "*", pay = "*""#, "let the client read"),
+    ] {
+        office.put(version, &format!("[clients]\nlocal = {{ {rights} }}"));
+        office.expect(line, 1, cause);
+    }
+}
+
+#[test]
 fn the_benchmark_of_sites_makes_small_and_large_payments() {
     let line = "bench --sites --duration 1s --warmup 0s --io threads";
     let output = output_of(&mut quorate(&Vec::from_iter(line.split(' '))));

@@ -197,8 +197,18 @@ pub(crate) fn check_statuses<E: Event>(
         return Ok(());
     };
     let name = E::status_name(status).map_or_else(|| status.to_string(), str::to_owned);
+    // TigerBeetle's protocol has no status for a missing right, so the ledger answers with one of these.
+    let hint = match name.as_str() {
+        "ledger_must_not_be_zero" => {
+            ", as it is if the rules do not let the client open accounts in that ledger"
+        }
+        "debit_account_not_found" => {
+            ", as it also is if the rules do not let the client pay in that ledger"
+        }
+        _ => "",
+    };
     Err(failed(format!(
-        "{} was refused with the status {name}; see  quorate explain {name}",
+        "{} was refused with the status {name}{hint}; see  quorate explain {name}",
         E::NOUN
     )))
 }

@@ -101,7 +101,7 @@ impl Mix {
         self.ledgers.len() * (self.customers as usize + 3)
     }
 
-    fn account_id(&self, ledger: u32, number: u32) -> u128 {
+    pub(super) fn account_id(&self, ledger: u32, number: u32) -> u128 {
         let before = u64::from(ledger - self.ledgers.start) * u64::from(self.customers + 3);
         u128::from(self.run) << 64 | u128::from(before + u64::from(number))
     }

@@ -15,7 +15,7 @@ use crate::basics::progress::{Phase, Progress};
 use crate::driver::audit::{Audit, Sent};
 use crate::driver::fill;
 use crate::driver::history::Outcome;
-use crate::driver::session::{CHUNK, Session};
+use crate::driver::session::{CHUNK, Session, failed};
 use crate::measurement::verdict::Correctness;
 
 fn go_on(is_cancelled: bool, during: Phase) -> Result<(), BenchError> {
@@ -61,7 +61,23 @@ pub(super) fn open(
     };
     let accounts = mix.accounts().inspect(|_| done.set(done.get() + 1));
     fill(session, accounts, &mut show)?;
+    check_readable(session, mix)?;
     fill(session, mix.deposits(), show)
+}
+
+/// Fails if the client cannot see its new accounts. The verification would take all its transfers for lost.
+fn check_readable(session: &Session, mix: &Mix) -> Result<(), BenchError> {
+    for ledger in mix.ledgers.clone() {
+        if session
+            .lookup_accounts(&[mix.account_id(ledger, 0)])?
+            .is_empty()
+        {
+            return Err(failed(format!(
+                "a new account of ledger {ledger} cannot be found, as when the rules do not let the client read that ledger"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Looks up every transfer and every account. `sent` has the numbers of each session's requests.

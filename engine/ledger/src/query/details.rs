@@ -89,8 +89,6 @@ impl Found {
             },
         );
         let shows = |ledger: u32| [0, ledger].contains(&key.ledger.get()) && permit.shows(ledger);
-        let shows_account =
-            || (books.accounts.find(id)).is_some_and(|row| shows(books.accounts.row(row).ledger));
         let may_use = |ledger| {
             [Right::Read, Right::Pay, Right::Open]
                 .into_iter()
@@ -112,11 +110,7 @@ impl Found {
                     permit.allows(Right::Read, ledger)
                 })?
             }
-            Subject::Account if shows_account() => found.read_account(books, id)?,
-            Subject::DistantDates if shows_account() => {
-                let dates = books.account_details.distant_dates.find(id)?;
-                dates.stretches.as_bytes().to_vec()
-            }
+            Subject::Account => found.read_account(books, id, shows)?,
             Subject::Ledger => definition(books.definitions.find(id.try_into().ok()?)?)?,
             // A definition that the client may not see is returned empty, because a missing result would look like the
             // end of the list.
@@ -142,11 +136,7 @@ impl Found {
             Subject::Readable => permit
                 .allows(Right::Read, key.ledger.get())
                 .then(Vec::new)?,
-            Subject::Account
-            | Subject::DistantDates
-            | Subject::Change
-            | Subject::Note
-            | Subject::LastReplacement => return None,
+            Subject::Change | Subject::Note | Subject::LastReplacement => return None,
         };
         Some(found)
     }
@@ -198,10 +188,16 @@ impl Found {
         }
     }
 
-    /// Copies into the result when an account's attachment last changed, and how far the account's near value dates lie from
+    /// Copies into the result when an account's attachment last changed, and how far the account's value dates lie from
     /// their booking times. Returns the decrypted attachment.
-    fn read_account(&mut self, books: &Books, id: u128) -> Option<Vec<u8>> {
-        let entry = books.account_details.entries.find(id)?;
+    fn read_account(
+        &mut self,
+        books: &Books,
+        id: u128,
+        shows: impl Fn(u32) -> bool,
+    ) -> Option<Vec<u8>> {
+        let entry = books.account_details.find(id)?;
+        shows(books.accounts.row(books.accounts.find(id)?).ledger).then_some(())?;
         (self.part.timestamp, self.part.value_date_spread) =
             (entry.changed_at, entry.value_date_spread);
         let first = entry
