@@ -261,6 +261,22 @@ fn an_idle_group_gets_a_state_when_its_stored_log_is_long() {
 }
 
 #[test]
+fn the_first_restore_point_does_not_count_on_log_that_has_just_expired() {
+    let mut cluster = Cluster::new(1, 5);
+    cluster.write(0, 0);
+    (cluster.groups[0].borrow_mut()).apply(EPOCH + 1, op::MARK_MOMENT, &[0; 8]);
+    (0..50).for_each(|_| cluster.step(|_, _| {}));
+    cluster.groups[0].borrow_mut().uploads = false;
+    cluster.start_maker();
+    cluster.pass(1, &[]);
+    let expiry = Publish::new(Change::Truncate { upto: 2, now: 0 }, Manifest::empty(0));
+    cluster.run(async |store| store.run(expiry).await).unwrap();
+    cluster.groups[0].borrow_mut().uploads = true;
+    cluster.pass(5, &[]);
+    assert!(!cluster.restore_points().is_empty());
+}
+
+#[test]
 fn an_idle_group_whose_segment_is_lost_becomes_restorable_again() {
     let mut cluster = Cluster::new(2, 5);
     cluster.settings.thin_every = 20 * SECOND;

@@ -304,7 +304,9 @@ impl<'a> BarrierWriter<'a> {
     fn wants_snapshot(&self, group: usize) -> bool {
         let (Some(summary), known) = (self.shared.summaries[group].get(), &self.groups[group])
         else {
-            return false;
+            // A split-off group has no log from its beginning, so its first restore point needs a snapshot.
+            let is_split_off = group as u64 >= self.shared.settings.groups;
+            return is_split_off && self.groups[group].barrier.index == 0;
         };
         let is_coming = known.barrier_status.snapshot_at > summary.highest_seen
             && self.shared.store.now() - known.snapshot_requested_at < SNAPSHOT_TIMEOUT_NS;

@@ -81,6 +81,11 @@ impl Holdings {
         self.surveyed_at = None;
     }
 
+    /// Returns whether the group has no stored snapshot, and its log was last surveyed before this time.
+    pub(super) fn relies_on_log_from_before(&self, time: u64) -> bool {
+        self.states.is_empty() && self.surveyed_at < Some(time)
+    }
+
     /// Makes the next update read the manifest from its beginning, because objects have vanished.
     pub(super) fn distrust(&mut self) {
         self.manifest = Manifest::empty(self.manifest.group);
@@ -132,8 +137,10 @@ impl Holdings {
         snapshot_at: u64,
     ) -> Result<(), ObjectError> {
         let is_awaited = snapshot_at > self.highest_seen;
-        if self.surveyed_at.is_none() || is_awaited && store.now() - self.listed_at >= LIST_EVERY_NS
-        {
+        // A draft that lacks only its snapshot is about to be dropped, so it is worth a listing at any time.
+        let lacks_only_state = barrier.index <= self.end() && !self.restores(barrier, time);
+        let is_due = lacks_only_state || store.now() - self.listed_at >= LIST_EVERY_NS;
+        if self.surveyed_at.is_none() || is_awaited && is_due {
             self.list_states(store).await?;
         }
         let from = match (self.surveyed_at, &self.log) {

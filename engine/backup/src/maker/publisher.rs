@@ -87,6 +87,7 @@ async fn publish(
     let Some(newest) = drafts.back() else {
         return Ok(());
     };
+    let began = shared.store.now();
     look(shared, groups, newest).await?;
     let is_checked = !is_planted(Mutant::MomentBeforeItsLog);
     let behind = |draft: &Draft| {
@@ -96,6 +97,13 @@ async fn publish(
     let Some(draft) = drafts.iter().rfind(|draft| behind(draft).is_none()) else {
         return Err(Obstacle::Log(behind(&drafts[0]).unwrap_or(0) as u64));
     };
+    // A leader that has restarted learns of the backup from a barrier, a restore point or a stored snapshot. Until
+    // then it lets the log expire, so an earlier survey may list log that is gone.
+    if shared.published.get().is_none() {
+        let doubtful = |group: &&mut Holdings| group.relies_on_log_from_before(began);
+        (groups.iter_mut().filter(doubtful)).for_each(Holdings::survey_again);
+        look(shared, groups, draft).await?;
+    }
     let (time, store) = (draft.restore_point.time, &shared.store);
     let finish = |published| {
         shared
