@@ -9,6 +9,7 @@ use ledger::detail_lookup::{DetailKey, DetailLookup};
 use ledger::filter::AccountFilter;
 use ledger::instruction::operation as op;
 use ledger::pieces::{self, Subject};
+use ledger::value_dates::ValueDates;
 use raft::levels::ORIGINS_LEVEL;
 use zerocopy::{FromBytes, FromZeros};
 
@@ -54,7 +55,8 @@ impl Run {
     /// Draws details. A condition names the present version, which earlier events of the request may change.
     fn details_for(&mut self, event: &Transfer) -> Details {
         let mut details = Details::attaching(self.attachment());
-        details.value_date = self.random.below(8).saturating_sub(5) << 40;
+        details.value_date =
+            self.random.below(8).saturating_sub(5) << (40 + 10 * self.random.below(3));
         [details.debit_version, details.credit_version] =
             [event.debit_account_id, event.credit_account_id].map(|id| {
                 match self.random.below(30) {
@@ -184,7 +186,30 @@ impl Run {
         }
     }
 
+    /// Checks that a statement by value date would find each of these transfers in both of its accounts.
+    fn check_value_dates(&mut self, ids: &[u128]) {
+        let transfers: Vec<Transfer> = self.cluster.call(op::LOOKUP_TRANSFERS, &[ids]);
+        for one in transfers {
+            let (id, booked) = (one.id.get(), one.timestamp.get());
+            let date = self.model.details(id).map_or(0, |it| it.value_date);
+            if date == 0 {
+                continue;
+            }
+            let accounts = [one.debit_account_id.get(), one.credit_account_id.get()];
+            let [near, distant] = [Subject::Account, Subject::DistantDates].map(|subject| {
+                let found = self.look_up(subject, &accounts).into_iter();
+                found.map(Option::unwrap_or_default)
+            });
+            for (near, distant) in near.zip(distant) {
+                let bounds = ValueDates::new(near.value_date_spread, &distant.attachment);
+                let period = bounds.next_period(date, date, booked..=booked);
+                assert!(period.is_some(), "seed {}: transfer {id}", self.seed);
+            }
+        }
+    }
+
     fn compare_reads(&mut self, ids: &[u128]) {
+        self.check_value_dates(ids);
         let seen = |one: StoredDetails| Expected {
             versions: one.balances.expect("a transfer").map(|side| side.version()),
             attachment: one.attachment,

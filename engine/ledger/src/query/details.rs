@@ -111,6 +111,7 @@ impl Found {
                 })?
             }
             Subject::Account => found.read_account(books, id, shows)?,
+            Subject::DistantDates => distant_dates(books, id, shows)?,
             Subject::Ledger => definition(books.definitions.find(id.try_into().ok()?)?)?,
             // A definition that the client may not see is returned empty, because a missing result would look like the
             // end of the list.
@@ -188,16 +189,16 @@ impl Found {
         }
     }
 
-    /// Copies into the result when an account's attachment last changed, and how far the account's value dates lie from
-    /// their booking times. Returns the decrypted attachment.
+    /// Copies into the result when an account's attachment last changed, and how far the account's near value dates lie
+    /// from their booking times. Returns the decrypted attachment.
     fn read_account(
         &mut self,
         books: &Books,
         id: u128,
         shows: impl Fn(u32) -> bool,
     ) -> Option<Vec<u8>> {
-        let entry = books.account_details.find(id)?;
-        shows(books.accounts.row(books.accounts.find(id)?).ledger).then_some(())?;
+        let entry = books.account_details.entries.find(id)?;
+        shows(ledger_of(books, id)?).then_some(())?;
         (self.part.timestamp, self.part.value_date_spread) =
             (entry.changed_at, entry.value_date_spread);
         let first = entry
@@ -210,4 +211,13 @@ impl Found {
         entry.apply_keystream(&mut attachment);
         Some(attachment)
     }
+}
+
+fn ledger_of(books: &Books, account: u128) -> Option<u32> {
+    Some(books.accounts.row(books.accounts.find(account)?).ledger)
+}
+
+fn distant_dates(books: &Books, account: u128, shows: impl Fn(u32) -> bool) -> Option<Vec<u8>> {
+    let dates = books.account_details.distant_dates.find(account)?;
+    shows(ledger_of(books, account)?).then(|| dates.stretches.as_bytes().to_vec())
 }

@@ -74,7 +74,7 @@ impl Stretch {
     /// and its spread says how many statements do.
     fn cost(self) -> i128 {
         let [before, after] = self.spread.0.map(|seconds| i128::from(seconds.get()));
-        i128::from(self.last.get() - self.first.get()) * (before + after)
+        i128::from(self.last.get().abs_diff(self.first.get())) * (before + after)
     }
 }
 
