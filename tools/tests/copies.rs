@@ -14,7 +14,7 @@ use crate::chain_load::{GROUPS, assert_paid, while_paying};
 use crate::cluster::{Cluster, await_port};
 use crate::levels::describe_as_level;
 use crate::processes::{CLUSTER, files_below, results_of, until};
-use crate::shell::Shell;
+use crate::shell::{Shell, trouble};
 
 /// The first id of the accounts and transfers that are not part of the chains.
 const OTHER_IDS: u128 = 1 << 64;
@@ -49,15 +49,21 @@ fn change(cluster: &Cluster, flags: &str) -> Value {
     operator(cluster).json(&format!("cluster members --timeout 2m {flags}"))
 }
 
-/// Formats and starts a node, and returns it as `--add` takes it.
-fn join(cluster: &mut Cluster, node: usize, flags: &str) -> String {
+/// Formats a node, and returns it as `--add` takes it.
+fn format_to_join(cluster: &Cluster, node: usize) -> String {
     let peer = cluster.address(cluster.running().next().expect("a node runs"));
     let (id, address) = (node + 1, cluster.address(node));
     cluster.local().text(&format!(
         "format --cluster {CLUSTER} --node {id} --join {peer} --address {address} --data-dir node-{id}"
     ));
-    start(cluster, node, flags);
     format!("{id}={address}")
+}
+
+/// Formats and starts a node, and returns it as `--add` takes it.
+fn join(cluster: &mut Cluster, node: usize, flags: &str) -> String {
+    let named = format_to_join(cluster, node);
+    start(cluster, node, flags);
+    named
 }
 
 /// Returns the nodes of each group, counted from 0.
@@ -280,6 +286,48 @@ fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
     }
     operator(&cluster).await_health();
     assert_paid(&ledger, &mut cluster.client(1), paid);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_move_that_an_accepted_loss_has_discarded_does_not_return_with_an_old_disk() {
+    let mut cluster = Cluster::of(3).groups(4).flags("--awake-us=0").formatted();
+    cluster.add().expect("free ports");
+    (0..3).for_each(|node| _ = cluster.start(node, "--location one"));
+    operator(&cluster).await_health();
+    let replace_disk = |cluster: &mut Cluster, node| {
+        cluster.kill(node);
+        cluster.wipe(node).expect("the folder is ours");
+        operator(cluster).until("cluster members", |is_done, _| is_done);
+        format_to_join(cluster, node);
+        cluster.start(node, "--lost-disk --location one");
+    };
+    let new = format_to_join(&cluster, 3);
+    cluster.start(3, "--location one");
+    await_port(cluster.address(3));
+    // A clean stop records that the founding is committed.
+    operator(&cluster).json("cluster upgrade");
+    cluster.stop(&[2]);
+    change(&cluster, &format!("--copies 3 --add {new}"));
+    // Node 3 has missed the move, and the groups continue from its disk.
+    cluster.kill_all();
+    cluster.start(2, "--accept-loss all --location one");
+    replace_disk(&mut cluster, 1);
+    let led = |status: &Value, node: &str| status["leaders"][node].as_u64().unwrap_or(0);
+    operator(&cluster).status_when(|status| led(status, "2") + led(status, "3") == 4);
+    // Until a group has committed something, the longer log of node 1 could still win.
+    for ledger in 1..=4 {
+        operator(&cluster).json(&format!("account create {ledger} --ledger {ledger}"));
+    }
+    cluster.start(0, "--location one");
+    operator(&cluster).status_when(|status| trouble(status, "replica_diverged", "").is_some());
+    let has_no_move = |_, report: &Value| {
+        report["nodes"].as_array().map(Vec::len) == Some(3) && report["assignment"].is_null()
+    };
+    operator(&cluster).until("cluster members", has_no_move);
+    replace_disk(&mut cluster, 0);
+    operator(&cluster).await_health();
+    assert!(has_no_move(true, &change(&cluster, "")));
 }
 
 #[test]

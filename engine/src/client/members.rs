@@ -75,8 +75,9 @@ pub fn send_change(
         )),
         Ok(Status::UnknownGroup) => Ok(None),
         Ok(Status::Unavailable) => {
-            let cause = "it is starting, or its data folder was moved and it has not yet seen a \
-                         leader; if most disks are lost, start it with --accept-loss";
+            let cause = "it is starting, or it has entries that an accepted loss has discarded, or its \
+                         data folder was moved and it has not yet seen a leader; if most disks are \
+                         lost, start it with --accept-loss";
             Err(Error::other(cause).into())
         }
         _ => Err(Error::from(ErrorKind::InvalidData).into()),

@@ -67,7 +67,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 vacating,
                 make_machine,
             } = &mut self.copies;
-            announcer.tend(shared, &mut io.transport, now);
+            announcer.tend(shared, &disk_loss.comparisons, &mut io.transport, now);
             vacating.tend(&mut shared.context(io), background, make_machine, now);
         }
         (background.log_space).repair_gaps(&mut shared.context(io), now);

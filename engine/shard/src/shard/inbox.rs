@@ -284,6 +284,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             {
                 Err(Status::Unavailable)
             }
+            // The members that a discarded timeline has chosen must not become the basis of a change.
+            (CORE, ORDER) if self.disk_loss.comparisons.is_overruled() => Err(Status::Unavailable),
             (CORE, NODES) => Ok(serde_json::to_vec(&orders::listing(&self.shared))),
             (CORE, ORDER) => {
                 let (members, shared, wal) = (&mut self.members, &mut self.shared, &self.io.wal);

@@ -5,6 +5,8 @@
 //!   configuration has changed. A peer gets each configuration only once on a connection.
 //! - While a group has no leader, its voters announce it. Members with new disks thus learn that they
 //!   belong to it, and can take part when an operator accepts a loss of data.
+//! - After an accepted loss, the discarded timeline has no say. Its replicas announce nothing once they know that they
+//!   have diverged, and a replica of the continued group forgets what they have announced.
 //! - An announcement may come from a deposed leader or an outdated voter. It therefore never causes a
 //!   deletion by itself; see [`super::vacating`].
 
@@ -22,11 +24,13 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::group::absence::Announced;
+use crate::group::era;
 use crate::group::replica::Replica;
 use crate::limits::TABLES_MAX;
 use crate::peers::frames;
 use crate::peers::request_kinds::ANNOUNCEMENTS;
 use crate::setup::Setup;
+use crate::shard::disk_loss::comparison::Comparisons;
 use crate::shard::shared_state::SharedState;
 use crate::shard::status::condition;
 
@@ -74,6 +78,7 @@ impl Announcer {
     pub(crate) fn tend(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
+        comparisons: &Comparisons,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -81,6 +86,8 @@ impl Announcer {
         let silence_max = EVERY_NS + 2 * timeout;
         let mut before = std::mem::take(&mut self.groups);
         for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
+            let own_term = replica.raft.last_known_id().term;
+            (replica.announced).take_if(|one| era::is_later(own_term, one.term));
             if let Some(announced) = &mut replica.announced
                 && now.since(announced.received_at) > silence_max
             {
@@ -105,6 +112,7 @@ impl Announcer {
             } else if is_due
                 && is_voter_without_leader(replica)
                 && now.since(replica.led_since) > timeout
+                && comparisons.diverged_at(slot).is_none()
             {
                 self.groups.insert(slot, Informed::default());
             }

@@ -111,6 +111,15 @@ impl Comparisons {
         self.open.get(&slot)?.diverged_at
     }
 
+    /// Returns whether a replica has diverged from its group, and is connected to that group's leader. Without that
+    /// leader, the operator may be returning to the replica's timeline.
+    pub(crate) fn is_overruled(&self) -> bool {
+        self.open.values().any(|one| {
+            let has_answered = |(leader, _)| one.answers.contains_key(&leader);
+            one.diverged_at.is_some() && one.new_leader.is_some_and(has_answered)
+        })
+    }
+
     /// Returns whether the replica is known to have founded a group that already existed.
     pub(crate) fn is_refounded(&self, slot: u32) -> bool {
         (self.open.get(&slot)).is_some_and(|comparison| comparison.is_refounded)
