@@ -273,7 +273,9 @@ fn the_first_restore_point_does_not_count_on_log_that_has_just_expired() {
     cluster.run(async |store| store.run(expiry).await).unwrap();
     cluster.groups[0].borrow_mut().uploads = true;
     cluster.pass(5, &[]);
-    assert!(!cluster.restore_points().is_empty());
+    let first = cluster.restore_points()[0].marks().next().unwrap();
+    let states = cluster.run(async |store| backup::state::list(store, 0).await);
+    assert!(states.unwrap().iter().any(|one| one.index <= first.index));
 }
 
 #[test]
