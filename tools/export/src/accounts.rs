@@ -87,7 +87,7 @@ pub(crate) fn hand_over_details(
 }
 
 /// Writes the file again if it is out of date, and returns the number of its rows. An account that
-/// was created after `time` has no balances. Returns `None` and writes nothing if the group was split meanwhile.
+/// was created after `time` has no balances.
 pub(crate) fn update(
     folder: &Folder,
     source: &mut impl Source,
@@ -95,7 +95,7 @@ pub(crate) fn update(
     directory_version: u32,
     time: u64,
     progress: &dyn Fn(u64),
-) -> Result<Option<u64>, ExportError> {
+) -> Result<u64, ExportError> {
     let [path, details_path] = paths(folder, group.0);
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
@@ -106,7 +106,7 @@ pub(crate) fn update(
         .map(|newest| newest.timestamp)
         .or(path.exists().then_some(1.into()));
     let Some(newest) = newest else {
-        return Ok(Some(0));
+        return Ok(0);
     };
     let mut version = match directory_version {
         0 => format!("{time}-{newest}"),
@@ -115,7 +115,7 @@ pub(crate) fn update(
     let attached_at = time_of(source, group, Subject::LastReplacement)?;
     version.extend(attached_at.map(|time| format!("-a{time}")));
     if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
-        return Ok(Some(0));
+        return Ok(0);
     }
     // An attachment whose rows are lost reads as empty, and the folder may have its last copy. That copy is still
     // valid if the attachment has not been replaced or erased since it was exported.
@@ -146,16 +146,12 @@ pub(crate) fn update(
         rows += page.len() as u64;
         progress(page.len() as u64);
     }
-    let directory = source.reassignments(group)?;
-    if directory.map_or(0, |it| it.version_of(group.0)) > directory_version {
-        return Ok(None);
-    }
     if !kept.is_empty() {
         details.copy_accounts(&details_path, |id, _| kept.contains(&id))?;
     }
     details.finish(&details_path, attached_at)?;
     file.finish(&path, &[(VERSION, version)])?;
-    Ok(Some(rows))
+    Ok(rows)
 }
 
 /// Returns the time of a group's last change of an attachment or of its last lost row, if there is one.

@@ -102,6 +102,7 @@ impl Export {
         group: GroupId,
         progress: &dyn Fn(u64),
     ) -> Result<Written, ExportError> {
+        // From here on, a group that is split refuses a client's reads, so no file mixes the states before and after.
         let directory = source.reassignments(group)?;
         if let Some(directory) = &directory {
             accounts::hand_over_details(&self.0, directory, group)?;
@@ -115,12 +116,7 @@ impl Export {
         let remains = &mut Remains::of(source, group)?;
         let (transfers, time) = transfers::update(&self.0, remains, group, split_at, progress)?;
         let time = if time == 0 { born_at } else { time };
-        let Some(accounts) = accounts::update(&self.0, remains, group, version, time, progress)?
-        else {
-            let mut written = self.update(source, group, progress)?;
-            written.transfers += transfers;
-            return Ok(written);
-        };
+        let accounts = accounts::update(&self.0, remains, group, version, time, progress)?;
         if group.0 == 0 {
             details::update_ledgers(&self.0, remains)?;
         }
