@@ -75,14 +75,18 @@ pub(crate) fn check_instruction(input: &[u8]) {
     let Some((operation, body)) = input.split_first() else {
         return;
     };
-    let before = ledger.digest();
+    let (before, totals) = (ledger.digest(), ledger.totals());
     let admitted = ledger.admit(*operation, body);
     let mut reply = Vec::new();
     ledger.query(*operation, body, &mut reply);
     assert_eq!(ledger.digest(), before, "a query changes nothing");
     let applied = apply(&mut ledger, 10_000_000_000, *operation, body);
     if admitted.is_err() {
-        assert!(applied.is_empty() && ledger.digest() == before);
+        // Only the leader knows which rows it has searched for, so a replica applies every accepted
+        // loss that it can parse. The digest counts that entry like any other.
+        let is_loss = *operation == operation::ACCEPT_LOSS;
+        assert!(applied.is_empty() && (is_loss || ledger.digest() == before));
+        assert_eq!(ledger.totals(), totals);
     }
     assert!(ledger.totals().conservation_holds());
 }

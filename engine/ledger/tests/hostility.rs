@@ -1,5 +1,6 @@
 //! Property tests with random bytes; the fuzz targets in `tools/fuzz` use the same checks.
 
+use ledger::lost_rows::LostRows;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
@@ -35,7 +36,7 @@ fn no_head_of_a_volume_with_a_sound_checksum_panics() {
 fn no_request_panics() {
     let mut random = ChaCha8Rng::seed_from_u64(3);
     for operation in 0..=255_u8 {
-        for bytes in [0, 16, 32, 64, 128, 256, 384, 100] {
+        for bytes in [0, 16, 32, 64, 128, 256, 384, 100, size_of::<LostRows>()] {
             let mut input = vec![operation; 1 + bytes];
             for byte in &mut input[1..] {
                 // Most bytes are zero, because otherwise every event would fail the first
