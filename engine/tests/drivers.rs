@@ -494,20 +494,16 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut deaf = alone.wire();
     let bulk = content(CLIENT_BULK_BYTES_MAX, 5);
-    // Send far more than the kernel's buffers and the queues hold, until the node closes the
-    // connection.
-    let limit = Duration::from_secs(120);
-    deaf.stream()
-        .set_write_timeout(Some(limit))
-        .expect("a socket");
-    let mut sent = 0;
+    // Send until the node closes the connection. The number of requests has no bound, because a
+    // closing connection discards all that arrives for two seconds.
+    let (mut sent, deadline) = (0, deadline());
     let ended = loop {
         queue(&mut deaf, ECHO, 0, sent, bulk.clone());
         if let Err(error) = deaf.flush() {
             break error;
         }
         sent += 1;
-        assert!(sent < 10_000, "a deaf client is never shown out");
+        assert!(SystemClock.now() < deadline, "the node never closes");
         if sent % 16 == 0 {
             round_trip(&mut alone.wire(), ECHO, 0, content(128, sent));
         }
