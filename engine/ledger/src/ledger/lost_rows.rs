@@ -1,7 +1,7 @@
 //! The operations with which an operator learns of lost rows, and accepts their loss.
 //!
 //! - Only rows that the leader has looked for everywhere and has not found can be accepted.
-//! - An accepted loss changes no balance, timestamp or digest, and deletes no file.
+//! - An accepted loss changes no balance or timestamp, and deletes no file.
 
 use std::sync::Arc;
 
