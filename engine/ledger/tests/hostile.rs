@@ -8,7 +8,9 @@
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
+use ledger::lost_rows::LostRows;
 use ledger::snapshot::frame_checksum;
+use raft::caller;
 use raft::state_machine::StateMachine;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -84,7 +86,9 @@ pub(crate) fn check_instruction(input: &[u8]) {
     if admitted.is_err() {
         // Only the leader knows which rows it has searched for, so a replica applies every accepted
         // loss that it can parse. The digest counts that entry like any other.
-        let is_loss = *operation == operation::ACCEPT_LOSS;
+        let (_, operation, records) = caller::split(*operation, body);
+        let is_loss = operation == operation::ACCEPT_LOSS
+            && records.len().is_multiple_of(size_of::<LostRows>());
         assert!(applied.is_empty() && (is_loss || ledger.digest() == before));
         assert_eq!(ledger.totals(), totals);
     }
