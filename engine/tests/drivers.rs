@@ -21,7 +21,7 @@ use net::request::{ReplyHead, RequestHead, Status};
 use net::session::SessionError;
 use raft::ids::Time;
 
-use crate::echo::{ECHO, EchoBuild, LATER, PANIC, PEERS, WRITE};
+use crate::echo::{ECHO, EchoBuild, LATER, PANIC, PEERS, REQUESTS, WRITE};
 use crate::ports::free_address;
 
 const CLUSTER: u64 = 77;
@@ -164,6 +164,12 @@ fn queue_with(
         ..RequestHead::default()
     };
     wire.queue(&head, &[bulk], crc).expect("room");
+}
+
+/// Asks the echo shard for one of its counters.
+pub(crate) fn number(wire: &mut ClientConnection, operation: u8, argument: u64) -> u64 {
+    let reply = round_trip(wire, operation, argument, Bytes::new());
+    u64::from_le_bytes(reply[..].try_into().expect("eight bytes"))
 }
 
 pub(crate) fn reply(wire: &mut ClientConnection, id: u64) -> Bytes {
@@ -319,8 +325,7 @@ fn peers_find_each_other_again_after_a_restart(io: Io) {
         let mut wire = connect(addresses[node as usize - 1], CLUSTER).expect("a connection");
         let until = deadline();
         loop {
-            let count = round_trip(&mut wire, PEERS, 0, Bytes::new());
-            let count = u64::from_le_bytes(count[..].try_into().expect("eight bytes"));
+            let count = number(&mut wire, PEERS, 0);
             if count == expected {
                 return;
             }
@@ -494,8 +499,8 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut deaf = alone.wire();
     let bulk = content(CLIENT_BULK_BYTES_MAX, 5);
-    // Send until the node closes the connection. The number of requests has no bound, because a
-    // closing connection discards all that arrives for two seconds.
+    // Send until the node closes the connection. Only the requests that the shard receives have a
+    // bound, because a closing connection discards all that arrives for two seconds.
     let (mut sent, deadline) = (0, deadline());
     let ended = loop {
         queue(&mut deaf, ECHO, 0, sent, bulk.clone());
@@ -508,6 +513,9 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
             round_trip(&mut alone.wire(), ECHO, 0, content(128, sent));
         }
     };
+    let others = sent / 16;
+    let received = number(&mut alone.wire(), REQUESTS, 0) - others;
+    assert!(received < 1_000, "the shard received {received} requests");
     assert!(matches!(ended, ClientError::Io(_) | refused!(_)), "{ended}");
     round_trip(&mut alone.wire(), ECHO, 0, bulk);
     alone.stop();

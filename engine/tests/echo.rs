@@ -30,6 +30,8 @@ pub(crate) const TURNS: u8 = 5;
 /// Run as many busy turns as the request's group field says, and reply with how often the thread
 /// slept meanwhile.
 pub(crate) const SPIN: u8 = 6;
+/// Reply with the number of requests received so far, on all connections.
+pub(crate) const REQUESTS: u8 = 7;
 
 /// The number of requests taken in one turn of the event loop. The rest wait for the next turn, which
 /// follows at once.
@@ -65,6 +67,7 @@ struct Echo<T> {
     later: Vec<(u64, ConnectionId, Frame)>,
     held: BTreeMap<ConnectionId, VecDeque<Outgoing>>,
     envelopes: u64,
+    requests: u64,
     turns: u64,
     spinning: Option<Spin>,
 }
@@ -130,6 +133,7 @@ impl Build for EchoBuild {
             later: Vec::new(),
             held: BTreeMap::new(),
             envelopes: 0,
+            requests: 0,
             turns: 0,
             spinning: None,
         })
@@ -187,7 +191,10 @@ impl<T: Transport> Echo<T> {
                     assert_eq!(*frame.head, [7; 16]);
                     self.envelopes += 1;
                 }
-                Event::Received(connection, frame) => self.arrived.push_back((connection, frame)),
+                Event::Received(connection, frame) => {
+                    self.requests += 1;
+                    self.arrived.push_back((connection, frame));
+                }
                 Event::Sent(connection, ..) => self.send_held(connection),
                 Event::Closed(connection) => {
                     self.held.remove(&connection);
@@ -210,18 +217,13 @@ impl<T: Transport> Echo<T> {
                 .expect("a test that writes has a disk")
                 .waiting
                 .push_back((connection, frame)),
-            PEERS => {
-                let count = self.envelopes.to_le_bytes().to_vec();
-                self.reply(connection, &frame, Some(count));
-            }
+            PEERS => self.reply_with(connection, &frame, self.envelopes),
+            REQUESTS => self.reply_with(connection, &frame, self.requests),
             LATER => {
                 let due = clock.now().0 + head.group * MILLISECOND;
                 self.later.push((due, connection, frame));
             }
-            TURNS => {
-                let turns = self.turns.to_le_bytes().to_vec();
-                self.reply(connection, &frame, Some(turns));
-            }
+            TURNS => self.reply_with(connection, &frame, self.turns),
             SPIN => {
                 self.spinning = Some(Spin {
                     left: head.group,
@@ -243,12 +245,12 @@ impl<T: Transport> Echo<T> {
         if spin.left == 0 {
             let spin = self.spinning.take().expect("looked at above");
             let slept = sleeps() - spin.slept_before;
-            self.reply(
-                spin.connection,
-                &spin.frame,
-                Some(slept.to_le_bytes().to_vec()),
-            );
+            self.reply_with(spin.connection, &spin.frame, slept);
         }
+    }
+
+    fn reply_with(&mut self, connection: ConnectionId, frame: &Frame, number: u64) {
+        self.reply(connection, frame, Some(number.to_le_bytes().to_vec()));
     }
 
     /// Replies with the request's own payload, or with `other` if it is given.

@@ -2,19 +2,13 @@
 
 use bytes::Bytes;
 use engine::config::Io;
-use net::client::ClientConnection;
 use net::limits::Limits;
 
-use crate::drivers::{Alone, round_trip};
+use crate::drivers::{Alone, number, round_trip};
 use crate::echo::{LATER, SPIN, TURNS};
 
 /// The turns allowed for an idle core, which cover connection timeouts and the test's own requests.
 const TURNS_BESIDE: u64 = 20;
-
-fn number(wire: &mut ClientConnection, operation: u8, argument: u64) -> u64 {
-    let reply = round_trip(wire, operation, argument, Bytes::new());
-    u64::from_le_bytes(reply[..].try_into().expect("eight bytes"))
-}
 
 fn an_idle_core_takes_no_turns(io: Io) {
     let alone = Alone::start(io, Limits::default());
