@@ -54,6 +54,8 @@ pub(crate) struct Aged {
     pub(crate) is_store_damaged: bool,
     /// True once the ledger may answer differently from the one that has lost no rows.
     pub(crate) has_lost_rows: bool,
+    /// The first chapter that an older snapshot needs, if the replica keeps one.
+    pub(crate) older_first_chapter: Option<u64>,
     pub(crate) store_reads: usize,
     /// The number of prefetch entries that were proposed.
     pub(crate) prefetches: usize,
@@ -89,6 +91,7 @@ impl Aged {
             is_store_away: false,
             is_store_damaged: false,
             has_lost_rows: false,
+            older_first_chapter: None,
             store_reads: 0,
             prefetches: 0,
             last_reply: Vec::new(),
@@ -165,7 +168,7 @@ impl Aged {
         let Some(old) = self.ledger.old_history_mut() else {
             return;
         };
-        self.conditions.needed_chapter = old.first_chapter();
+        self.conditions.needed_chapter = self.older_first_chapter.unwrap_or(old.first_chapter());
         let requests = std::mem::take(&mut self.requests);
         let due = old.due_horizon();
         for (token, file, request) in requests {

@@ -96,6 +96,11 @@ const fn rising_with_strays(nth: u128) -> u128 {
     }
 }
 
+/// Returns whether a file is a table of an index volume, and not a chapter or a head.
+const fn is_table(file: u64) -> bool {
+    file > INDEX_FILES && file >> 57 & 3 < 2
+}
+
 /// The history is long enough for three levels of index volumes, and the disk keeps only the files that
 /// cannot be evicted.
 #[test]
@@ -232,6 +237,30 @@ fn a_replica_with_only_a_snapshot_answers_at_once_and_then_fills_its_disk() {
     }
 }
 
+/// The tables are fetched if the store has them, and are otherwise made from the snapshot's chapters.
+#[test]
+fn a_new_replica_gets_the_indexes_of_the_volumes_that_its_older_snapshot_holds() {
+    for has_stored_tables in [true, false] {
+        let mut life = Life::new(scattered, MIB, None);
+        life.live(4 * u128::from(VOLUME));
+        let first = life.aged.needed_chapters().start;
+        life.live(8 * u128::from(VOLUME));
+        let whole = life.aged.disk.clone();
+        life.aged.older_first_chapter = Some(first);
+        (life.aged.disk).retain(|file, _| (first..INDEX_FILES).contains(file));
+        (life.aged.store).retain(|file, _| has_stored_tables || !is_table(*file));
+        life.aged.is_store_damaged = !has_stored_tables;
+        life.aged.restart();
+        life.aged.settle();
+        assert!(life.aged.report().is_complete);
+        for (file, bytes) in whole.range(INDEX_FILES + 1..) {
+            assert!(life.aged.disk.get(file) == Some(bytes), "file {file:x}");
+        }
+        life.aged.is_store_away = true;
+        assert!(life.compare_random_queries(10) > 10_000);
+    }
+}
+
 #[test]
 fn damaged_files_are_never_believed_and_are_replaced() {
     let mut life = Life::new(scattered, MIB, None);
@@ -288,7 +317,6 @@ fn an_index_is_not_made_from_the_chapters_of_another_timeline() {
         life.live(3 * u128::from(VOLUME));
         life
     });
-    let is_table = |file: u64| file > INDEX_FILES && file >> 57 & 3 < 2;
     life.aged.store = other.aged.store;
     life.aged.store.retain(|file, _| *file < INDEX_FILES);
     life.aged.disk.retain(|file, _| !is_table(*file));

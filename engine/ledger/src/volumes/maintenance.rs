@@ -90,6 +90,8 @@ struct State {
     /// The ordinal after the last volume of height 1 whose chapters were evicted since the progress
     /// was saved, or 0.
     evicted_unsaved: u64,
+    /// The ordinal after the last volume whose table of fields was fetched while a snapshot held it.
+    held_fetched: u64,
     census: Census,
     filter: Option<Shared<IdFilter>>,
     /// The number of volumes of height 1 that are verified to match this replica's history.
@@ -243,6 +245,7 @@ impl Tasks {
             Box::pin(self.evict()),
             Box::pin(self.fetch_roots()),
             Box::pin(self.fetch_irreplaceable_indexes()),
+            Box::pin(self.fetch_held_fields()),
             Box::pin(self.scrub()),
             Box::pin(self.confirm_store()),
             Box::pin(self.relist_store()),
@@ -410,6 +413,7 @@ impl VolumeMaintenance {
         };
         report.is_complete = state.trusted >= view.horizon.min(view.attached)
             && state.progress.is_some()
+            && state.unfetched_held().is_none()
             && Part::with_heights().all(is_filled);
         let (loader, cache) = (reader.loader.borrow(), reader.cache.lock());
         report.cache_bytes = (cache.bytes + cache.filter_bytes) as u64;

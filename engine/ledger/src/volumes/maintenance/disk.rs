@@ -65,6 +65,20 @@ impl State {
         (!waits).then_some(volume)
     }
 
+    /// Returns the next volume that a snapshot holds and whose table of fields may be missing from the
+    /// disk. A disk with a limit leaves the tables that the object store has to that store.
+    pub(super) fn unfetched_held(&self) -> Option<Volume> {
+        let progress = self.progress?;
+        let mut first = self.held_fetched.max(progress.kept(Part::Rows, 1).end);
+        if self.is_bounded() {
+            self.stored?;
+            first = first.max(self.removable(1, Part::Rows));
+        }
+        let end = (progress.adopted.min(self.view.horizon)).min(self.view.attached);
+        let held = (first..end).rev().take_while(|one| self.is_needed(*one));
+        held.last().map(|ordinal| Volume::new(1, ordinal))
+    }
+
     fn has(&mut self, volume: Volume, part: Part) -> bool {
         let kept = self.progress().kept(part, volume.height);
         kept.contains(&volume.ordinal) && !self.has_gap(volume)
@@ -269,13 +283,38 @@ impl Tasks {
     }
 
     async fn fetch_indexes(&self, volume: Volume) -> Result<(), Lack> {
+        let head = self.fetch_fields(volume).await?;
+        self.complete(&head, Part::Ids, Depth::Identity)
+            .await
+            .map(drop)
+    }
+
+    /// Fetches the tables of fields of the adopted volumes that a snapshot holds. A snapshot brings only
+    /// the chapters, and [`Self::fill`] waits until it is replaced, which never happens if writes wait
+    /// for such a table.
+    pub(super) async fn fetch_held_fields(&self) -> Result<Infallible, Restart> {
+        self.change(|state| state.held_fetched = 0);
+        loop {
+            let next =
+                |state: &mut State| state.unfetched_held().filter(|it| state.is_trusted(*it));
+            let volume = self.until(next).await;
+            if self.look(|state| state.has_gap(volume)) {
+                self.pace(volume).await;
+            } else if let Err(lack) = self.fetch_fields(volume).await {
+                self.recover(lack).await;
+                continue;
+            }
+            self.change(|state| state.held_fetched = volume.ordinal + 1);
+        }
+    }
+
+    /// Fetches a volume's table of fields, and returns its head.
+    async fn fetch_fields(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
         let head = self.own_head(volume).await?;
         for (file, check) in files_of(&head, Part::Rows).filter(|(file, _)| *file >= INDEX_FILES) {
             self.fetch(volume, file, check, Depth::Identity).await?;
         }
-        self.complete(&head, Part::Ids, Depth::Identity)
-            .await
-            .map(drop)
+        Ok(head)
     }
 
     /// Verifies the volumes on the disk in turn, and first any in which a reader has found damage.
