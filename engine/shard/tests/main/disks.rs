@@ -7,6 +7,7 @@
 use raft::config::Damage;
 use raft::ids::GroupId;
 use shard::setup::Accepted;
+use wal::Device;
 use wal::archive::memory::MemoryStore;
 use wal::device::memory::Crash;
 
@@ -27,14 +28,21 @@ enum Fate {
     PutBack,
     /// The log is replaced by an earlier copy, but the watermarks beside it are not.
     LogPutBack,
+    /// All segments are deleted. The node starts, and loses power before it has written a record.
+    Deleted,
+    /// The same happens after an earlier power failure, and the watermarks of the short start reach
+    /// the disk.
+    DeletedWithoutPower,
     New,
 }
 
-const FATES: [Fate; 5] = [
+const FATES: [Fate; 7] = [
     Fate::Erased,
     Fate::ErasedWithoutPower,
     Fate::PutBack,
     Fate::LogPutBack,
+    Fate::Deleted,
+    Fate::DeletedWithoutPower,
     Fate::New,
 ];
 
@@ -83,6 +91,19 @@ fn struck(fate: Fate) -> World {
             for (slot, bytes) in earlier {
                 disk.edit(slot, |now| now.copy_from_slice(&bytes));
             }
+        }
+        Fate::Deleted | Fate::DeletedWithoutPower => {
+            let is_second_failure = matches!(fate, Fate::DeletedWithoutPower);
+            if is_second_failure {
+                disk.lose_power();
+            }
+            disk.image().into_keys().for_each(|slot| disk.remove(slot));
+            world.start(3);
+            world.kill(3, Crash::Everything);
+            if is_second_failure {
+                disk.device().marks().expect("it has them").write_back();
+            }
+            disk.lose_power();
         }
         Fate::New => {
             disk.exchange(Default::default());

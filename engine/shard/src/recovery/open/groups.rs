@@ -125,8 +125,15 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             recovering
         };
         let slot = replicas.len();
-        compare_with_watermark(&mut recovering, &wal, &opening, slot, group, lacks_end);
-        if group.0 >= setup.groups {
+        let is_later = group.0 >= setup.groups;
+        match wal.marked(slot, group.0) {
+            Some(watermark) if !opening.is_marked => {
+                let has_lost = recovering.lacks_hard_state_of(&watermark, is_later);
+                recovering.compare(None, lacks_end || has_lost);
+            }
+            watermark => recovering.compare(watermark.as_ref(), lacks_end),
+        }
+        if is_later {
             later_groups::found(&mut recovering, files.manifest.as_ref());
         }
         files.recovered(&recovering.receipts);
@@ -197,21 +204,6 @@ fn vacant<D: Device, M: StateMachine>(
     (vacant.hard_state.damage, vacant.damage) = (Damage::Votes, Damage::Votes);
     vacant.is_vacant = true;
     vacant
-}
-
-/// Compares a group's replayed log with its watermark, which records how far that log was durable, if
-/// the log has watermarks.
-fn compare_with_watermark<D: Device, M: StateMachine>(
-    recovering: &mut Recovering<M>,
-    wal: &Wal<D>,
-    opening: &Opening,
-    slot: usize,
-    group: GroupId,
-    lacks_end: bool,
-) {
-    let marked = opening.is_marked.then_some(wal);
-    let watermark = marked.and_then(|wal| wal.marked(slot, group.0));
-    recovering.compare(watermark.as_ref(), lacks_end);
 }
 
 /// The files that were found for one group, kept while the log is replayed.
