@@ -183,12 +183,18 @@ impl Progress {
         self.inflight.len() > 0 || self.paused || self.round_acknowledged < self.round_sent
     }
 
-    /// Returns whether appends are in flight and this reply acknowledges none of them. Such a
-    /// reply, for example to a read-index round, must not suppress the retry of appends that a
-    /// relay has lost.
+    /// Returns whether this reply answers neither the appends in flight nor the running probe. Such
+    /// a reply, for example to a read-index round or to a new commit index, must not suppress the
+    /// retry of what was lost.
     pub(crate) fn is_stalled_at(&self, outcome: AppendOutcome) -> bool {
-        let matched = self.matched;
-        self.inflight.len() > 0 && outcome == AppendOutcome::Accepted { matched }
+        match outcome {
+            AppendOutcome::Accepted { matched } => {
+                self.inflight.len() > 0 && matched == self.matched
+            }
+            AppendOutcome::Rejected { prev, .. } => {
+                self.mode == Mode::Probe && prev.next() != self.next
+            }
+        }
     }
 
     pub(crate) fn status(&self) -> PeerStatus {

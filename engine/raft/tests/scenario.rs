@@ -98,6 +98,7 @@ scenarios! {
     single_node_commits_alone
     snapshot_carries_the_configuration
     snapshot_compaction_meanwhile
+    snapshot_follows_a_lost_probe_in_a_busy_group
     snapshot_interrupted_by_a_crash
     snapshot_of_a_deposed_leader
     snapshot_overlaps_with_the_log
