@@ -15,6 +15,7 @@ use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use wal::archive::{Archive, Name};
+use wal::marks::GroupMark;
 use wal::{Device, Lost, Opening, Options, OwnedRecord, ReadError, Visit, Wal};
 
 use super::OpenError;
@@ -125,14 +126,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             recovering
         };
         let slot = replicas.len();
-        let is_later = group.0 >= setup.groups;
-        match wal.marked(slot, group.0) {
-            Some(watermark) if !opening.is_marked => {
-                let has_lost = recovering.lacks_hard_state_of(&watermark, is_later);
-                recovering.compare(None, lacks_end || has_lost);
-            }
-            watermark => recovering.compare(watermark.as_ref(), lacks_end),
-        }
+        let (watermark, is_later) = (wal.marked(slot, group.0), group.0 >= setup.groups);
+        compare_with_watermark(&mut recovering, watermark, &opening, is_later, lacks_end);
         if is_later {
             later_groups::found(&mut recovering, files.manifest.as_ref());
         }
@@ -204,6 +199,24 @@ fn vacant<D: Device, M: StateMachine>(
     (vacant.hard_state.damage, vacant.damage) = (Damage::Votes, Damage::Votes);
     vacant.is_vacant = true;
     vacant
+}
+
+/// Compares a group's replayed log with its watermark, which records how far that log was durable. A
+/// watermark that may be outdated can prove a loss, but not its extent.
+fn compare_with_watermark<M: StateMachine>(
+    recovering: &mut Recovering<M>,
+    watermark: Option<GroupMark>,
+    opening: &Opening,
+    is_later: bool,
+    lacks_end: bool,
+) {
+    match watermark {
+        Some(outdated) if !opening.is_marked => {
+            let has_lost = recovering.lacks_hard_state_of(&outdated, is_later);
+            recovering.compare(None, lacks_end || has_lost);
+        }
+        _ => recovering.compare(watermark.as_ref(), lacks_end),
+    }
 }
 
 /// The files that were found for one group, kept while the log is replayed.
