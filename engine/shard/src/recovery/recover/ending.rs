@@ -87,16 +87,17 @@ impl<M: StateMachine> Recovering<M> {
         self.end_at(stood);
     }
 
-    /// Returns whether a watermark, which may be outdated, proves that the log has lost a hard state.
+    /// Returns whether a watermark, which may be outdated, proves that the log has lost every hard state.
     /// `is_later` says that the group was split off, and so has its first term without a hard state.
     ///
     /// A log that has lost all its segments begins again, and shows no hole. Until a new hard state
-    /// is durable, the watermark is therefore the only evidence of the loss.
+    /// is durable, the watermark is therefore the only evidence of the loss. A term that is merely higher
+    /// than the log's proves nothing, because a watermark may name one that is still being written.
     pub(crate) fn lacks_hard_state_of(&self, watermark: &GroupMark, is_later: bool) -> bool {
         let term = self.hard_state.state.term;
         let first = if is_later { FIRST_ENTRY.term } else { Term(0) };
         let is_blank = term == Term(0) && self.hard_state.damage == Damage::None;
-        Term(watermark.term) > term.max(first) || is_blank && watermark.loss != GroupLoss::Nothing
+        is_blank && (Term(watermark.term) > first || watermark.loss != GroupLoss::Nothing)
     }
 
     /// Records that the replica acknowledged no entry after `end`. It counts as damaged only if its
