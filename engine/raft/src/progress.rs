@@ -192,9 +192,14 @@ impl Progress {
                 self.inflight.len() > 0 && matched == self.matched
             }
             AppendOutcome::Rejected { prev, .. } => {
-                self.mode == Mode::Probe && prev.next() != self.next
+                self.mode == Mode::Probe && !self.is_probe_at(prev)
             }
         }
+    }
+
+    /// Returns whether the running probe asks for the entry at `prev`.
+    fn is_probe_at(&self, prev: Index) -> bool {
+        self.mode == Mode::Probe && prev.next() == self.next
     }
 
     pub(crate) fn status(&self) -> PeerStatus {
@@ -287,7 +292,7 @@ impl Progress {
     pub(crate) fn rejected(&mut self, prev: Index, common: Index) -> bool {
         let stale = match self.mode {
             Mode::Replicate => prev <= self.matched,
-            Mode::Probe => prev.next() != self.next,
+            Mode::Probe => !self.is_probe_at(prev),
             Mode::Snapshot => true,
         };
         if stale {
@@ -305,7 +310,7 @@ impl Progress {
     /// acknowledgement must then have come from another process with the same node id. Without the
     /// reset, the leader would repeat the same probe for as long as it leads.
     pub(crate) fn retract(&mut self, refused: Index) {
-        if self.mode == Mode::Probe && refused == self.matched && refused.next() == self.next {
+        if refused == self.matched && self.is_probe_at(refused) {
             self.matched = Index(0);
         }
     }
