@@ -48,7 +48,7 @@ impl Report {
                 [trend.first_tx_per_s, trend.last_tx_per_s].map(|rate| grouped(rate as u64));
             let change = match trend.falls_pct.round() {
                 fallen if fallen > 0.0 => format!("{fallen} % less"),
-                fallen => format!("{} % more", -fallen),
+                fallen => format!("{} % more", fallen.abs()),
             };
             let seconds = trend.seconds;
             row(
