@@ -17,6 +17,7 @@
 mod handing_down;
 mod in_progress;
 mod states;
+mod taking_back;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -168,26 +169,7 @@ impl Maintenance {
                 archive.abandon(now.0, making.name);
             }
         }
-        self.take_back(slot, replica, archive, now);
-    }
-
-    /// Discards all chapters of a group that the archive's thread is writing, because each depends
-    /// on the one before.
-    fn take_back<M: StateMachine>(
-        &mut self,
-        slot: u32,
-        replica: &mut Replica<M>,
-        archive: &mut dyn Archive,
-        now: Time,
-    ) {
-        replica.machine.take_back_chapters();
-        self.handed.retain(|making| {
-            let stays = making.slot != slot;
-            if !stays {
-                archive.abandon(now.0, making.name);
-            }
-            stays
-        });
+        self.take_back(slot, None, replica, archive, now);
     }
 
     /// Remembers a durable snapshot until the hard state that names it is durable too. Only then
@@ -222,14 +204,12 @@ impl Maintenance {
     /// reported it as complete. That report is ignored if the archive's thread has not finished the
     /// file, because it then concerns an earlier, discarded attempt.
     pub(crate) fn take_made(&mut self, name: Name, is_whole: bool) -> Option<InProgress> {
-        let is_finished =
-            |making: &InProgress| making.made.as_ref().is_none_or(|made| made.get().is_some());
         // An offer to a new group has the name of that group's first manifest, which a snapshot fetch may be writing too.
         let is_unsent_offer = |making: &InProgress| {
             matches!(making.what, Content::Inheritance(..)) && !making.is_whole
         };
         let has_it = |making: &InProgress| {
-            making.name == name && !is_unsent_offer(making) && (!is_whole || is_finished(making))
+            making.name == name && !is_unsent_offer(making) && (!is_whole || making.is_produced())
         };
         if let Some(at) = self.handed.iter().position(has_it) {
             return self.handed.remove(at);

@@ -82,6 +82,11 @@ impl InProgress {
         }
     }
 
+    /// Returns false while the archive's thread has yet to produce the file's last piece.
+    pub(super) fn is_produced(&self) -> bool {
+        self.made.as_ref().is_none_or(|made| made.get().is_some())
+    }
+
     pub(super) fn file(&self) -> FileId {
         match &self.made {
             None => file_id(self.length, &self.hasher),

@@ -27,7 +27,8 @@ impl Snapshots {
         let replica = &mut context.groups[making.slot];
         let maintenance = &mut self.maintenance;
         if making.made.is_some() {
-            maintenance.take_back(making.slot, replica, &mut *context.io.archive, now);
+            let archive = &mut *context.io.archive;
+            maintenance.take_back(making.slot, Some(&making), replica, archive, now);
         }
         maintenance.fail(making, replica, context.metrics, now);
     }
@@ -115,7 +116,8 @@ impl Snapshots {
             context.metrics.space.failed();
             self.maintenance.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
             let archive = &mut *context.io.archive;
-            self.maintenance.take_back(slot, replica, archive, now);
+            self.maintenance
+                .take_back(slot, None, replica, archive, now);
         } else {
             let name = chapter_name(replica.group.0, number);
             replica.files.strays.remove(&name);
