@@ -4,7 +4,7 @@
 //! A receipt is the payload of an entry of kind 3. Its fields are little-endian:
 //!
 //! ```text
-//!  0  u64  since   all entries from this index up to `last` are in the store
+//!  0  u64  since   all entries from this index up to `last` were stored; some may have expired
 //!  8  u64  first   the first entry of the uploaded file
 //! 16  u64  last    the last entry of the uploaded file
 //! 24  u64  bytes   the length of that file
@@ -15,6 +15,8 @@
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::group::sealed_segments::IndexRanges;
 
 /// A confirmation that a sealed segment was uploaded to the object store, read back, and listed in
 /// the store's manifest.
@@ -67,7 +69,18 @@ impl Receipt {
         (is_sound && receipt.zero.get() == 0).then_some(receipt)
     }
 
-    /// Returns the first and the last index of the entries that are confirmed to be in the store.
+    /// Extends the receipt back over the adjoining entries that earlier receipts have `confirmed`.
+    ///
+    /// The store lists only entries that have not expired. A replica that has missed the earlier
+    /// receipts would otherwise keep its copies of the expired entries for ever.
+    pub(crate) fn including(mut self, confirmed: &IndexRanges) -> Self {
+        if let Some((first, _)) = confirmed.holding(self.since.get().saturating_sub(1)) {
+            self.since = first.into();
+        }
+        self
+    }
+
+    /// Returns the first and the last index of the entries that are confirmed to have been stored.
     #[must_use]
     pub const fn range(&self) -> (u64, u64) {
         (self.since.get(), self.last.get())

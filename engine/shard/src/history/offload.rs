@@ -526,6 +526,7 @@ impl ArchivedLogs {
         now: Time,
     ) {
         let replica = &mut context.groups[slot];
+        let receipt = receipt.including(replica.files.sealed.stored());
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
         let is_proposed = decide::propose_receipt(replica, slot, payload, context.turn, now);
         if is_proposed {

@@ -213,6 +213,37 @@ fn copies_go_when_the_groups_log_says_that_the_store_has_them_and_not_before() {
     }
 }
 
+#[test]
+fn a_node_that_missed_the_receipts_deletes_its_copies_of_entries_that_have_expired() {
+    let vault = Vault::default();
+    vault.cut(&[1, 2, 3]);
+    let mut world = World::retention(3, 1, SMALL, Some(TINY), Some(vault.clone()));
+    let away = world.elect() % 3 + 1;
+    add_many(&mut world, 0..80, 50_000);
+    world.run_for(SECOND);
+    let copies = world.files(away, FileKind::Sealed);
+    assert!(!copies.is_empty() && vault.files(0).is_empty());
+    world.kill(away, Crash::Nothing);
+
+    vault.cut(&[]);
+    world.run_for(10 * SECOND);
+    let expired = vault.files(0).last().expect("an upload").1;
+    add_many(&mut world, 80..120, 50_000);
+    world.run_for(SECOND);
+    vault.expire(0, expired);
+    // The log is truncated beyond every receipt from before the expiry.
+    add_many(&mut world, 120..240, 50_000);
+
+    world.start(away);
+    world.settle(0);
+    add_many(&mut world, 240..280, 50_000);
+    world.run_until(10 * SECOND, "its copies are deleted", |world| {
+        let files = world.files(away, FileKind::Sealed);
+        !copies.iter().any(|copy| files.contains(copy))
+    });
+    assert_eq!(vault.entry(0, 1), None, "nothing is uploaded again");
+}
+
 /// The store accepts nothing until the log of every node is full, although the upload receipts need
 /// space in that same log.
 #[test]
