@@ -8,6 +8,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -24,6 +25,16 @@ use super::{Inner, KeyRing, MILLISECOND, SimObjectStore};
 /// deleted its local copy. A second read that fails within this time may have come after the
 /// deletion, so the record of the successful read is kept.
 const JUDGED_WITHIN_NS: u64 = 200 * MILLISECOND;
+
+/// Returns whether two versions of an object differ, but only outside the range. A node that reads an
+/// object in parts cannot notice damage to a part that it has already read.
+fn differs_outside(range: &Range<u64>, one: &Bytes, other: &Bytes) -> bool {
+    let part = |bytes: &Bytes| {
+        let clamp = |offset: u64| (offset as usize).min(bytes.len());
+        bytes.slice(clamp(range.start)..clamp(range.end))
+    };
+    one != other && part(one) == part(other)
+}
 
 /// The part of a store that exists only if it may lose objects.
 pub(super) struct Losses {
@@ -74,16 +85,16 @@ impl Inner {
         }
         let old = |name: &str| file_of(name).and_then(|_| self.object(name));
         match (task, node) {
-            (Task::Get { name, .. }, Some(node)) => {
+            (Task::Get { name, range }, Some(node)) => {
                 let (now, object, key) = (self.now, old(name), (node, name.clone()));
                 let reads = &mut self.losses().reads;
-                if let Some(object) = object {
-                    reads.insert(key, (now, object));
-                } else if reads
-                    .get(&key)
-                    .is_some_and(|(at, _)| now > at + JUDGED_WITHIN_NS)
-                {
-                    reads.remove(&key);
+                let recent = reads.get(&key);
+                let recent = recent.filter(|(at, _)| now <= at + JUDGED_WITHIN_NS);
+                match (object, recent) {
+                    (None, Some(_)) => {}
+                    (None, None) => drop(reads.remove(&key)),
+                    (Some(object), Some((_, seen))) if differs_outside(range, seen, &object) => {}
+                    (Some(object), _) => drop(reads.insert(key, (now, object))),
                 }
             }
             (Task::Delete { name }, _) => {
