@@ -77,6 +77,9 @@ pub struct Replica<M> {
     pub recorded: HardState,
     /// The snapshot on which the log is based. Every hard state record repeats it.
     pub base: Option<Base>,
+    /// True from a recovery that has chosen a new base until the hard state with that base is durable.
+    /// A watermark that named the base earlier would make the next start report lost votes.
+    pub(crate) is_base_unwritten: bool,
     /// The kind of data loss that the newest hard state in the log records.
     pub marked: Damage,
     /// The newest configuration that was found in the log after a damaged part. Raft does not use
@@ -302,6 +305,7 @@ impl<M> Replica<M> {
             cuts: 0,
             recorded: HardState::default(),
             base: None,
+            is_base_unwritten: false,
             led_by: None,
             crowded: None,
             filling: Filling::default(),
@@ -399,7 +403,9 @@ impl<M> Replica<M> {
         let Some(last) = durable.max(raft.lost_end()) else {
             return;
         };
-        let fetched = self.base.filter(|base| base.is_fetched);
+        let fetched = self
+            .base
+            .filter(|base| base.is_fetched && !self.is_base_unwritten);
         let watermark = GroupMark {
             group: self.group.0,
             term: self.recorded.term.0,
@@ -441,6 +447,7 @@ impl<M> Replica<M> {
     /// Records that the entries up to `last` are durable. `cuts` is the value of `self.cuts` when
     /// the write began, and the write is ignored if entries were superseded since.
     pub fn written(&mut self, last: Index, cuts: u64) {
+        self.is_base_unwritten = false;
         if cuts == self.cuts || is_planted(Mutant::CutForgotten) {
             self.durable = self.durable.max(last);
         }

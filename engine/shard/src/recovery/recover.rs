@@ -54,6 +54,8 @@ pub struct Recovering<M> {
     applied: EntryId,
     /// The last entry that the loaded snapshot covers. Its index is 0 without a snapshot.
     snapshot: EntryId,
+    /// The hash of the loaded snapshot's manifest.
+    snapshot_digest: u128,
     /// The configuration at the beginning of `log`. `None` stands for the initial configuration
     /// from the layout.
     membership: Option<Membership>,
@@ -94,6 +96,8 @@ pub struct Recovering<M> {
     /// True if the watermarks file beside the log had a newer term or vote than the log. The term and
     /// vote must then be written to the log again.
     pub(crate) is_restated: bool,
+    /// True if `hard_state` names a base that the log has yet to record.
+    pub(crate) is_base_unwritten: bool,
     /// The index up to which the log's entries may differ from the committed ones and must be
     /// discarded. Either a snapshot from a peer replaced them, or the entries that superseded them
     /// are lost.
@@ -359,6 +363,18 @@ mod tests {
         assert_eq!(group.overtaken(), None);
         let restored = group.restored(&voter(), Some(Index(3)));
         assert_eq!(restored.snapshot, id(3, 2));
+    }
+
+    #[test]
+    fn a_snapshot_that_the_log_does_not_lead_to_is_recorded_as_fetched() {
+        let fetched = Some((id(8, 3), true));
+        for (last, term, expected) in [(6, 2, fetched), (9, 2, fetched), (9, 3, None)] {
+            let mut group = read(&Vec::from_iter((3..=last).map(|index| Ok((index, term)))));
+            group.restored(&voter(), Some(Index(3)));
+            let base = group.hard_state.base.map(|it| (it.last, it.is_fetched));
+            assert_eq!(base, expected, "up to {last} in term {term}");
+            assert_eq!(group.is_restated(), expected.is_some());
+        }
     }
 
     #[test]

@@ -532,6 +532,7 @@ pub(super) fn restore<M: StateMachine>(
     replica.reach(level);
     replica.behind_loss = recovering.behind_loss.map(Box::new);
     replica.shown_terms = shown_terms;
+    replica.is_base_unwritten = recovering.is_base_unwritten;
     if recovering.is_vacant {
         replica.presence = Presence::Vacant;
     }

@@ -1,6 +1,7 @@
 //! Determines the final state of a group after all its records were replayed.
 
 use super::{Overtaken, Recovering, worse};
+use crate::group::hard_state::Base;
 use crate::group::shown_terms::ShownTerms;
 use crate::group::splitting::FIRST_ENTRY;
 use crate::mutants::{Mutant, is_planted};
@@ -169,11 +170,10 @@ impl<M: StateMachine> Recovering<M> {
         self.is_accepted = true;
     }
 
-    /// Returns whether the term and vote are newer than those in the log, and must be written
-    /// there.
+    /// Returns whether the hard state is newer than the one in the log, and must be written there.
     #[must_use]
     pub fn is_restated(&self) -> bool {
-        self.is_restated
+        self.is_restated || self.is_base_unwritten
     }
 
     /// Returns whether the log must be replayed a second time from the snapshot, because entries
@@ -201,8 +201,25 @@ impl<M: StateMachine> Recovering<M> {
             let is_own = base == Some(self.applied) && !self.is_ambiguous;
             if !is_own {
                 self.overtaken = Some(self.applied.index);
+                self.record_fetched_snapshot();
             }
             self.restart(self.applied);
+        }
+    }
+
+    /// Makes the loaded snapshot the log's base if a crash has interrupted its installation before that.
+    ///
+    /// The entries that it supersedes stay on the disk. If the snapshot is lost later, only this record
+    /// keeps a replay from applying them under a newer commit index.
+    fn record_fetched_snapshot(&mut self) {
+        let base = self.hard_state.base.map(|base| base.last.index);
+        if base.unwrap_or_default() < self.snapshot.index {
+            self.hard_state.base = Some(Base {
+                last: self.snapshot,
+                digest: self.snapshot_digest,
+                is_fetched: true,
+            });
+            self.is_base_unwritten = true;
         }
     }
 

@@ -35,6 +35,7 @@ impl<M: StateMachine> Recovering<M> {
             commit: snapshot.index,
             applied: snapshot,
             snapshot,
+            snapshot_digest: manifest.map_or(0, |manifest| manifest.encode().1),
             membership: manifest.map(|manifest| manifest.membership.clone()),
             log,
             receipts: Vec::new(),
@@ -51,6 +52,7 @@ impl<M: StateMachine> Recovering<M> {
             is_void: false,
             is_vacant: false,
             is_restated: false,
+            is_base_unwritten: false,
             overtaken: None,
         }
     }
