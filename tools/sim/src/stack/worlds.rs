@@ -102,15 +102,14 @@ impl Plan {
     /// Returns the size of each ledger's cache of old history, if the run has old history. The cache must
     /// hold what any read needs for one step. The reads of a reconciliation between regions need the most.
     pub(crate) fn cache_bytes(&self) -> Option<usize> {
-        let least = match self.asked.topology.clusters.len() {
-            _ if self.seed < super::FIRST_HORIZON_SEED => return None,
-            // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
-            // at once.
-            _ if self.seed >= super::FIRST_RULES_SEED => return Some(8 << 20),
-            1 => 128 << 10,
-            _ => 1 << 20,
-        };
-        Some(Chance::named(self.seed, "cache").magnitude(least, 2 << 20) as usize)
+        // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
+        // at once.
+        let needs_more =
+            self.seed >= super::FIRST_RULES_SEED || self.asked.topology.clusters.len() > 1;
+        (self.seed >= super::FIRST_HORIZON_SEED).then(|| match needs_more {
+            true => 8 << 20,
+            false => Chance::named(self.seed, "cache").magnitude(128 << 10, 2 << 20) as usize,
+        })
     }
 }
 
