@@ -386,4 +386,11 @@ mod tests {
         let given_and_lost = [&log[..7], &[Err(lost)]].concat();
         assert!(read(&given_and_lost).is_doubtful());
     }
+
+    #[test]
+    fn an_applied_entry_may_be_given_again_after_a_gap_has_emptied_the_log() {
+        let log = [9, 10, 11, 20, 9].map(|index| Ok((index, 3)));
+        assert!(!read(&log[..4]).is_doubtful());
+        assert!(read(&log).is_doubtful());
+    }
 }

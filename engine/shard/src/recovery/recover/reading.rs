@@ -179,7 +179,9 @@ impl<M: StateMachine> Recovering<M> {
         self.shown_end = Some(id);
         if index <= self.applied.index && self.applied.index > self.snapshot.index {
             let is_covered = index <= self.snapshot.index;
-            if self.is_doubtful || is_covered || self.log.term_at(index) == Some(id.term) {
+            // The first copy's term is unknown if the replayed log has been emptied since.
+            let differs = self.log.term_at(index).is_some_and(|term| term != id.term);
+            if self.is_doubtful || is_covered || !differs {
                 // An applied entry was written again, so the entries that followed the first copy
                 // may be obsolete.
                 self.is_doubtful = true;
