@@ -8,7 +8,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -22,19 +21,10 @@ use super::contents::{Decoded, file_of};
 use super::{Inner, KeyRing, MILLISECOND, SimObjectStore};
 
 /// The longest time from a node's read of a stored file until the checker sees that the node has
-/// deleted its local copy. A second read that fails within this time may have come after the
-/// deletion, so the record of the successful read is kept.
+/// deleted its local copy. If a second read within this time finds the object changed or missing, the
+/// record of the first is kept. The second may have come after the deletion, or may be for another
+/// part than the one that has changed.
 const JUDGED_WITHIN_NS: u64 = 200 * MILLISECOND;
-
-/// Returns whether two versions of an object differ, but only outside the range. A node that reads an
-/// object in parts cannot notice damage to a part that it has already read.
-fn differs_outside(range: &Range<u64>, one: &Bytes, other: &Bytes) -> bool {
-    let part = |bytes: &Bytes| {
-        let clamp = |offset: u64| (offset as usize).min(bytes.len());
-        bytes.slice(clamp(range.start)..clamp(range.end))
-    };
-    one != other && part(one) == part(other)
-}
 
 /// The part of a store that exists only if it may lose objects.
 pub(super) struct Losses {
@@ -85,16 +75,16 @@ impl Inner {
         }
         let old = |name: &str| file_of(name).and_then(|_| self.object(name));
         match (task, node) {
-            (Task::Get { name, range }, Some(node)) => {
+            (Task::Get { name, .. }, Some(node)) => {
                 let (now, object, key) = (self.now, old(name), (node, name.clone()));
                 let reads = &mut self.losses().reads;
-                let recent = reads.get(&key);
-                let recent = recent.filter(|(at, _)| now <= at + JUDGED_WITHIN_NS);
-                match (object, recent) {
-                    (None, Some(_)) => {}
-                    (None, None) => drop(reads.remove(&key)),
-                    (Some(object), Some((_, seen))) if differs_outside(range, seen, &object) => {}
-                    (Some(object), _) => drop(reads.insert(key, (now, object))),
+                let has_just_changed = reads.get(&key).is_some_and(|(at, seen)| {
+                    now <= at + JUDGED_WITHIN_NS && object.as_ref() != Some(seen)
+                });
+                match object {
+                    _ if has_just_changed => {}
+                    Some(object) => drop(reads.insert(key, (now, object))),
+                    None => drop(reads.remove(&key)),
                 }
             }
             (Task::Delete { name }, _) => {
