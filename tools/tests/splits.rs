@@ -247,13 +247,18 @@ fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
     cluster.remote().text("cluster split --ledgers 7");
     let mut client = cluster.client(1);
     create_accounts(&mut client);
-    (0..30).for_each(|batch| {
-        create_transfers(&mut client, &large_transfers(1 + batch * BATCH, BATCH))
+    let (after_split, mut first_id) = (cluster.group(0)["applied"].as_u64(), 1);
+    until("the log no longer has the split", || {
+        create_transfers(&mut client, &large_transfers(first_id, BATCH));
+        first_id += BATCH;
+        cluster.group(0)["log_first"].as_u64() > after_split
     });
     cluster.kill(1);
     cluster.start(2, "");
     assert!(results_of(ledger.create_accounts(&[Account::new(1 << 90, 7, 1)]))[0].is_created());
-    assert!(cluster.status(2)["counters"]["installs"].as_u64() > Some(0));
+    until("the snapshot is installed", || {
+        cluster.status(2)["counters"]["installs"].as_u64() > Some(0)
+    });
 }
 
 #[test]

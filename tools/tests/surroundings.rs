@@ -71,7 +71,9 @@ fn a_gateway_without_open_files_takes_clients_again_when_there_are_some(io: &str
     let address = free_address(1);
     let limited = limited(&format!("ulimit -S -n 48; ulimit -H -n {FILES}"));
     let flags = format!("--io {io} --reserve-transfers 0 --tigerbeetle {address}");
-    let node = Node::start_as(limited, Path::new(&folder), &flags);
+    let mut node = Node::start_as(limited, Path::new(&folder), &flags);
+    // The gateway answers before the core has started, which needs files too.
+    node.log.says("this node leads");
     until("the gateway answers", || {
         connect(address).and_then(ping).is_some()
     });
