@@ -241,6 +241,12 @@ fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
         (&9_949.into(), &9_950.into())
     );
 
+    // If the third node starts late, the others lead all groups at first, and its loss would cause no
+    // elections.
+    eventually(|| match third.metric(r#"quorate_groups{state="leader"}"#) {
+        led if led >= 100.0 => Ok(()),
+        led => Err(format!("node 3 leads only {led} groups")),
+    });
     until_has(&["more like this"], || first.log());
     let before = first.log().lines().count();
     drop(third);
