@@ -268,7 +268,7 @@ mod tests {
 
     /// Replays these entries and losses on top of a snapshot that ends at index 8 in term 3. Each
     /// entry names its predecessor as the commit index.
-    fn read(log: &[Result<(u64, u64), Lost>]) -> Recovering<Idle> {
+    fn try_read(log: &[Result<(u64, u64), Lost>]) -> Result<Recovering<Idle>, RecoverError> {
         let manifest = Manifest {
             group: 0,
             last: id(8, 3),
@@ -293,8 +293,11 @@ mod tests {
                 Err(lost) => recovery.lost(lost),
             }
         }
-        let mut groups = recovery.finish().expect("the log is this node's");
-        groups.remove(&GroupId(0)).expect("it is there")
+        Ok(recovery.finish()?.remove(&GroupId(0)).expect("it is there"))
+    }
+
+    fn read(log: &[Result<(u64, u64), Lost>]) -> Recovering<Idle> {
+        try_read(log).expect("the log is this node's")
     }
 
     #[test]
@@ -392,5 +395,14 @@ mod tests {
         let log = [9, 10, 11, 20, 9].map(|index| Ok((index, 3)));
         assert!(!read(&log[..4]).is_doubtful());
         assert!(read(&log).is_doubtful());
+    }
+
+    #[test]
+    fn a_log_that_overwrites_an_applied_entry_in_another_term_is_refused() {
+        let log = [(9, 3), (10, 3), (11, 3), (9, 4)].map(Ok);
+        assert!(matches!(
+            try_read(&log),
+            Err(RecoverError::CommittedOverwritten { group: 0, index: 9 })
+        ));
     }
 }
