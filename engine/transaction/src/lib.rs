@@ -47,6 +47,7 @@ pub mod resolver;
 mod round;
 pub mod routes;
 pub mod sequence;
+mod successors;
 pub mod syntax;
 pub mod versions;
 pub mod votes;

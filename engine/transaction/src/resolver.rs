@@ -29,6 +29,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::Regions;
+use crate::successors::Successors;
 use crate::{Ask, ELSEWHERE, Garbled, address};
 
 /// Age in nanoseconds after which a reservation counts as abandoned.
@@ -72,8 +73,7 @@ pub struct Resolver {
     next: u128,
     filter: OpenFilter,
     queries_home_groups: bool,
-    /// The successor of each cluster that has one.
-    successors: BTreeMap<u32, u64>,
+    successors: Successors,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
     request_sizes: Vec<usize>,
@@ -104,7 +104,7 @@ impl Resolver {
             next: 0,
             filter,
             queries_home_groups: false,
-            successors: BTreeMap::new(),
+            successors: Successors::NONE,
             phase: Phase::List,
             request_sizes: Vec::new(),
         };
@@ -123,20 +123,14 @@ impl Resolver {
     /// Makes the round send its requests for a cluster to that cluster's successor in this map.
     #[must_use]
     pub fn with_map(mut self, map: &Regions) -> Self {
-        let successions = map.successions();
-        self.successors = successions.map(|(old, new)| (old as u32, new)).collect();
+        self.successors = Successors::of(map);
         self
-    }
-
-    /// Returns the group that has replaced this one, if its cluster has a successor.
-    fn successor(&self, group: u64) -> Option<u64> {
-        let cluster = self.successors.get(&address::cluster(group))?;
-        Some(address::of(*cluster, address::group(group)))
     }
 
     /// Returns whether this transaction's decider may have lost its decision in a restore.
     fn is_in_doubt(&self, open: &OpenTransaction) -> bool {
-        self.successor(open.first_group.get()).is_some() && !is_planted(Mutant::SuccessorDecides)
+        self.successors.get(open.first_group.get()).is_some()
+            && !is_planted(Mutant::SuccessorDecides)
     }
 
     fn list(&self) -> Ask {
@@ -271,7 +265,7 @@ impl Resolver {
                     action
                 };
                 requests.push(Ask::resolving(
-                    self.successor(group).unwrap_or(group),
+                    self.successors.get(group).unwrap_or(group),
                     some.iter().map(|one| expire(one, action)),
                 ));
                 self.request_sizes.push(some.len());

@@ -2,6 +2,7 @@
 //! hands each answer to its chain.
 
 use crate::attempt::{Backoff, CommitAttempt, SubRequest};
+use crate::successors::Successors;
 use crate::{Ask, Garbled};
 
 /// The maximum size of a request body in bytes. The sub-request of a single chain is always
@@ -22,6 +23,7 @@ pub(crate) struct Round {
     pub(crate) pause_ns: u64,
     /// The decision clusters that have not failed during this request, in order of preference.
     pub(crate) deciders: Vec<u64>,
+    pub(crate) successors: Successors,
 }
 
 impl Round {
@@ -31,6 +33,7 @@ impl Round {
             after,
             pause_ns: 0,
             deciders: Vec::new(),
+            successors: Successors::NONE,
         }
     }
 

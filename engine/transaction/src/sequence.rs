@@ -26,10 +26,12 @@ use ledger::transaction::ID_EXISTS;
 use crate::attempt::{Backoff, CommitAttempt, CommitStep};
 use crate::carrier::Chain;
 use crate::mutants::{Mutant, is_planted};
+use crate::regions::Regions;
 use crate::request_chains::{ChainSpan, RequestEvents};
 use crate::resolver::PATIENCE_NS;
 use crate::round::{Round, overflows, put};
 use crate::routes::Routes;
+use crate::successors::Successors;
 use crate::{Ask, Garbled, address};
 
 pub use self::IntentCoordinator as Sequence;
@@ -256,6 +258,18 @@ impl IntentCoordinator {
         self
     }
 
+    /// Makes the chains that have not reserved yet use the successors of restored decision clusters.
+    /// Call it before each round.
+    ///
+    /// A chain may wait for a transaction that only a reconciliation ends. If it then named the old
+    /// cluster, it would stay open until another reconciliation.
+    pub fn follow_successors(&mut self, map: &Regions) {
+        self.round.successors = Successors::of(map);
+        for decider in &mut self.round.deciders {
+            *decider = self.round.successors.get(*decider).unwrap_or(*decider);
+        }
+    }
+
     /// Returns the requests of the next round, which the caller sends after [`Self::pause_ns`]. The
     /// list is empty when all chains have ended.
     pub fn asks(&mut self) -> Vec<Ask> {
@@ -285,6 +299,7 @@ impl IntentCoordinator {
             let mut sub_requests = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders, self.takes_shortcut);
+                chain.replace_decider(&self.round.successors);
                 // Chains that are releasing their intents are treated in every group as waiting for an
                 // earlier chain. Another coordinator may have decided them, and they must not be posted
                 // out of order.

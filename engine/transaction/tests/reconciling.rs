@@ -515,6 +515,27 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
 }
 
 #[test]
+fn a_payment_that_waits_through_the_restore_of_its_decider_is_decided_by_the_successor() {
+    let mut bank = Bank::new([1; 3], true);
+    let payment = bank.payment(DE, &[US], 5);
+    let [(_, mut holder), (_, mut waiter)] =
+        [1, 2].map(|client| bank.coordinator(client, &payment));
+    // The holder reserves the ids and delegates its outcome, so only a reconciliation can release them.
+    for _ in 0..2 {
+        assert!(!bank.advance(DE.0, &mut holder));
+    }
+    assert!(!bank.advance(DE.0, &mut waiter));
+    bank.restore(DECIDER, bank.log_length(DECIDER), true);
+    assert_eq!(bank.reconcile().cases[0].outcome, Outcome::Voided);
+    let has_ended = (0..50).any(|_| {
+        waiter.follow_successors(&bank.map);
+        bank.advance(DE.0, &mut waiter)
+    });
+    assert!(has_ended);
+    assert_eq!(bank.posted(&payment), 2);
+}
+
+#[test]
 fn a_period_of_many_pages_is_checked_completely() {
     let mut bank = Bank::new([1; 3], false);
     let mut log_length = 0;

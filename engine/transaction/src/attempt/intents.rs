@@ -8,6 +8,7 @@ use ledger::transaction::{Context, State};
 use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, MOVED, RESTARTED, Reason, SPLIT};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
+use crate::successors::Successors;
 use crate::{address, numbers};
 
 /// The number of a chain's attempts that may send requests to other regions. Without this limit, a
@@ -110,6 +111,15 @@ impl CommitAttempt {
             self.parts.retain(|part| !part.positions.is_empty());
             self.decides(*decider);
             self.takes_shortcut = takes_shortcut;
+        }
+    }
+
+    /// Replaces the decider by its successor while the attempt is reserving in its own region. If a local
+    /// group has already recorded the old one, [`Self::adopt_recorded_decider`] handles the difference.
+    pub(crate) fn replace_decider(&mut self, successors: &Successors) {
+        let decider = &mut self.parts[self.decider];
+        if self.step == CommitStep::Reserve && decider.positions.is_empty() {
+            decider.group = successors.get(decider.group).unwrap_or(decider.group);
         }
     }
 

@@ -91,8 +91,13 @@ impl ClientRequest {
             }
             _ => unreachable!("only these cross"),
         };
-        let (round, notifications) = crossings.coordinator.next_round();
         let remote = routing.remote.as_ref();
+        if let (ChainCoordinator::Intents(sequence), Some(remote)) =
+            (&mut crossings.coordinator, remote)
+        {
+            sequence.follow_successors(remote.map());
+        }
+        let (round, notifications) = crossings.coordinator.next_round();
         let put = |planned: transaction::Ask| PlannedRequest {
             group: remote.map_or(planned.group, |remote| remote.seen_from_here(planned.group)),
             operation: planned.operation,
