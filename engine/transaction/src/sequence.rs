@@ -263,6 +263,7 @@ impl IntentCoordinator {
     ///
     /// A chain may wait for a transaction that only a reconciliation ends. If it then named the old
     /// cluster, it would stay open until another reconciliation.
+    #[doc(hidden)]
     pub fn follow_successors(&mut self, map: &Regions) {
         self.round.successors = Successors::of(map);
         for decider in &mut self.round.deciders {
