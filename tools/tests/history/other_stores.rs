@@ -30,6 +30,12 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
         let released = status(address)["counters"]["entries_released"].as_u64();
         released.expect("a counter") > applied
     });
+    // While the node has its whole log, a new store's first restore point needs no snapshot.
+    let first_segment =
+        cluster.path("node-1/core-000/archive/sealed-00000000-00000000000000000001");
+    until("only the old store has the start of the log", || {
+        !first_segment.exists()
+    });
 
     cluster.start(0, "--cold @new");
     until("there is a moment", || {
