@@ -34,3 +34,14 @@ pub mod revoked;
 pub mod stream;
 mod trust;
 mod verifier;
+
+/// Returns the cryptography below every TLS connection.
+#[doc(hidden)]
+#[must_use]
+#[allow(
+    deprecated,
+    reason = "the provider lacks only post-quantum key exchange"
+)]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -51,7 +51,7 @@ fn chapters(folder: &Path) -> BTreeMap<String, u64> {
     let named = |path: PathBuf| {
         let name = path.file_name()?.to_str()?.to_owned();
         let is_chapter = name.starts_with("chapter-") && path.extension().is_none();
-        Some((name, path.metadata().ok()?.ino())).filter(|_| is_chapter)
+        is_chapter.then_some((name, path.metadata().ok()?.ino()))
     };
     files_below(folder).into_iter().filter_map(named).collect()
 }

@@ -134,7 +134,7 @@ fn hide_the_change(folder: &Path, number: u64, chapter: &Path) {
     let mut bytes = fs::read(&notes).expect("it is written with the first chapter");
     let file = fs::metadata(chapter).expect("it is there");
     let (seconds, nanos) = (file.ctime(), file.ctime_nsec() as u32);
-    let records = bytes.chunks_exact_mut(RECORD).skip(1);
+    let records = bytes.as_chunks_mut::<RECORD>().0.iter_mut().skip(1);
     let mut records = records.filter(|record| record[8..16] == number.to_le_bytes());
     let record = records.next_back().expect("it was noted");
     record[32..40].copy_from_slice(&seconds.to_le_bytes());

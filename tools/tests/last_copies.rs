@@ -80,7 +80,7 @@ fn drop_start_of_log(cluster: &Cluster) {
     let mut client = cluster.client(3);
     let mut send_a_megabyte = || {
         let mut body = vec![0; 8_000 * size_of::<Transfer>()];
-        for event in body.chunks_exact_mut(size_of::<Transfer>()) {
+        for event in body.as_chunks_mut::<{ size_of::<Transfer>() }>().0 {
             // The id stays 0, which makes the transfer invalid.
             SystemRandom::new().fill(&mut event[16..]).unwrap();
         }

@@ -1,7 +1,7 @@
 //! The random numbers of a test case, which all derive from its seed.
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 
 use crate::basics::options::Arrival;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 /// The endless sequence of one load thread's send times, in nanoseconds since the start of the
 /// load.

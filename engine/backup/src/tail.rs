@@ -83,7 +83,7 @@ mod tests {
     use cold::name::ContentHash;
     use cold::store::memory::Memory;
     use rand_chacha::ChaCha8Rng;
-    use rand_core::{RngCore, SeedableRng};
+    use rand_core::{Rng, SeedableRng};
     use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
 
     use super::*;

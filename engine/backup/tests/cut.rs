@@ -7,7 +7,7 @@ use ledger::instruction::operation as op;
 use ledger::limits::Limits;
 use raft::state_machine::{Asker, StateMachine};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use shard::sessions::{Once, REGISTER, Sessions, number};
 use zerocopy::IntoBytes;
 

@@ -16,7 +16,7 @@ use cold::store::{Outcome, Task};
 use ledger::instruction::operation as op;
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 use self::cluster::{Cluster, SECOND};
 use crate::simulated_time::EPOCH;

@@ -11,7 +11,7 @@ use backup::state::{self, Block, State};
 use cold::offload::Policy;
 use cold::store::{Outcome, Task};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 use crate::fake_backup::{DAY, FakeBackup, HOUR, SECOND, START};
 

@@ -18,7 +18,7 @@ use raft::old_history::{
 };
 use raft::state_machine::{QueryProgress, QuerySlice, StateMachine};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 use crate::commands::{apply, attach_next, take_snapshot};
 

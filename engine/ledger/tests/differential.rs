@@ -15,7 +15,7 @@ use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatu
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use zerocopy::IntoBytes;
 
 use crate::aged::Aged;

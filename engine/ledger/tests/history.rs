@@ -12,7 +12,7 @@ use ledger::limits::Limits;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::{Refusal, RestoreError, StateMachine};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::commands::{

@@ -98,7 +98,7 @@ pub(crate) fn check_instruction(input: &[u8]) {
 /// Corrupts `bytes`. Every four bytes of `edits` describe one edit: a two-byte offset, an operation
 /// and a value.
 fn edit(bytes: &mut [u8], edits: &[u8]) {
-    for edit in edits.chunks_exact(4).take(16) {
+    for edit in edits.as_chunks::<4>().0.iter().take(16) {
         let at = usize::from(u16::from_le_bytes([edit[0], edit[1]])) % bytes.len();
         bytes[at] = match edit[2] % 3 {
             0 => edit[3],

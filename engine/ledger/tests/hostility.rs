@@ -2,7 +2,7 @@
 
 use ledger::lost_rows::LostRows;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 use crate::hostile::{check_chapter, check_instruction, check_snapshot, sample};
 

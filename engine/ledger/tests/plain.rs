@@ -9,7 +9,7 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use std::collections::BTreeSet;
 use zerocopy::{FromBytes, IntoBytes};
 

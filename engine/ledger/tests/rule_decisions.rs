@@ -3,6 +3,8 @@
 //!
 //! It runs 200,000 events by default, and `LEDGER_EVENTS=10000000` sets their number.
 
+use std::iter::once;
+
 use ledger::account::Account;
 use ledger::amendment::Amendment;
 use ledger::detail_lookup::{DetailKey, DetailPart};
@@ -576,9 +578,8 @@ fn at_level_6_a_new_approver_signs_and_a_weak_key_does_not() {
 fn a_client_uses_up_no_id_of_a_ledger_in_which_it_may_not_pay() {
     let (mut run, mut policy) = (RulesRun::new(0, false), empty_policy(1));
     run.raise_to_level_6(0);
-    let rights = |client, ledger| {
-        Rights::new(client).with(Right::Pay, Numbers::from_iter([ledger..=ledger]))
-    };
+    let rights =
+        |client, ledger| Rights::new(client).with(Right::Pay, once(ledger..=ledger).collect());
     policy.clients = Some(vec![rights("client/a", 1), rights("client/b", 2)]);
     assert_eq!(
         run.send("local", PUT_RULES, &signed(&policy, &keys())),
@@ -616,8 +617,8 @@ fn a_client_of_one_ledger_reads_a_note_of_the_cluster_but_cannot_write_one() {
     let (mut run, mut policy) = (RulesRun::new(0, false), empty_policy(1));
     run.raise_to_level_6(0);
     policy.clients = Some(vec![
-        Rights::new("client/a").with(Right::Pay, Numbers::from_iter([1..=1])),
-        Rights::new("client/b").with(Right::Read, Numbers::from_iter([0..=u32::MAX])),
+        Rights::new("client/a").with(Right::Pay, once(1..=1).collect()),
+        Rights::new("client/b").with(Right::Read, once(0..=u32::MAX).collect()),
     ]);
     assert_eq!(
         run.send("local", PUT_RULES, &signed(&policy, &keys())),

@@ -16,7 +16,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
 use raft::state_machine::{QueryProgress, QuerySlice, StateMachine};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::commands::{attach_due, attach_next, command, execute, reply_to};

@@ -18,7 +18,7 @@ use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SAFE_RETRIES_LEVEL, SPARSE_LEVEL};
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 use crate::commands::{apply, attach_next, execute};
 

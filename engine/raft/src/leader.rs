@@ -105,17 +105,15 @@ impl Raft {
 
     fn counts_own_term_only(&self) -> bool {
         #[cfg(feature = "mutants")]
-        if self.config.mutant == Some(crate::mutants::Mutant::CommitOldTerms) {
-            return false;
-        }
+        return !self.is_mutant(crate::mutants::Mutant::CommitOldTerms);
+        #[cfg(not(feature = "mutants"))]
         true
     }
 
     fn retracts_acknowledgements(&self) -> bool {
         #[cfg(feature = "mutants")]
-        if self.is_mutant(crate::mutants::Mutant::MatchedNeverFalls) {
-            return false;
-        }
+        return !self.is_mutant(crate::mutants::Mutant::MatchedNeverFalls);
+        #[cfg(not(feature = "mutants"))]
         true
     }
 

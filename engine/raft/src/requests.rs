@@ -124,9 +124,8 @@ impl Raft {
 
     fn reads_at_once(&self) -> bool {
         #[cfg(feature = "mutants")]
-        if self.config.mutant == Some(crate::mutants::Mutant::ReadWithoutRound) {
-            return true;
-        }
+        return self.is_mutant(crate::mutants::Mutant::ReadWithoutRound);
+        #[cfg(not(feature = "mutants"))]
         false
     }
 

@@ -147,7 +147,7 @@ impl Chaos {
                 let last = contents.last_id();
                 // In half of the cases, the node knows where its log ended before the loss.
                 node.disk.lost_end = match node.disk.damage {
-                    Damage::None => Some(last).filter(|_| who % 2 == 0),
+                    Damage::None => (who % 2 == 0).then_some(last),
                     _ => node.disk.lost_end,
                 };
                 let entries = &mut contents.entries;

@@ -263,7 +263,7 @@ impl SecurityReport {
         let open_locally = unchecked.filter(|_| has_tls && !security.trusts_network);
         let open_locally = open_locally.map(|gateway| gateway.address);
         let ports = [
-            Some(listen).filter(|_| !has_tls),
+            (!has_tls).then_some(listen),
             gateway_port.map(|gateway| gateway.address),
         ];
         let ports = ports.into_iter().flatten();

@@ -10,7 +10,7 @@ use ledger::transfer::Transfer;
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use transaction::border::{Border, passed, reply};
 use transaction::regions::{Region, Regions};
 use transaction::resolver::Resolver;

@@ -5,7 +5,7 @@ use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transaction::{Reserve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use transaction::mutants::{Mutant, plant};
 use transaction::reconcile::{Obstacle, Options, Outcome, Reconciler, Report, Step};
 use transaction::regions::Regions;

@@ -8,7 +8,7 @@ use ledger::transaction::OpenFilter;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
 use transaction::{Ask, address, decisions};

@@ -345,7 +345,7 @@ impl Current {
         let certificate = Certificate::read(&shown[0]).map_err(CredentialsError::Own)?;
         let holder = certificate.name.holder;
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| CredentialsError::NoKey)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(super::crypto_provider());
         let clients = match files.clients.is_empty() && !holder.listens() {
             true => Roots::default(),
             false => roots(&files.clients, "clients.pem")?,

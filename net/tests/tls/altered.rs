@@ -233,7 +233,7 @@ fn session_tickets_of_a_foreign_server_are_passed_over() {
     let files = authorities.files("node/1");
     let chain = vec![PemObject::from_pem_slice(&files.certificate).expect("a certificate")];
     let key = PrivateKeyDer::from_pem_slice(&files.key).expect("a key");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(net::tls::crypto_provider());
     let config =
         rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config

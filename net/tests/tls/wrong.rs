@@ -51,7 +51,7 @@ impl ServerCertVerifier for Credulous {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = net::tls::crypto_provider();
         provider
             .signature_verification_algorithms
             .supported_schemes()
@@ -71,7 +71,7 @@ pub(super) fn greeting(shown: Option<Shown>) -> rustls::ClientConnection {
 }
 
 pub(super) fn config(shown: Option<Shown>) -> ClientConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(net::tls::crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder
         .with_safe_default_protocol_versions()

@@ -4,7 +4,7 @@
 use plan::request::{Cluster, PlanError, Request};
 use plan::world::{Loss, World};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 /// A small world in plain tables. Sites in one city fail together, and cities lie far apart.
 struct Tables {

@@ -52,8 +52,8 @@ impl Wish {
     pub fn encode(self) -> [u8; REQUEST_BYTES] {
         let mut bytes = [0; REQUEST_BYTES];
         let numbers = [self.id, self.key, self.value, self.from];
-        for (into, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-            into.copy_from_slice(&number.to_le_bytes());
+        for (into, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+            *into = number.to_le_bytes();
         }
         bytes
     }

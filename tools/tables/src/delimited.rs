@@ -7,7 +7,7 @@ use crate::fault::Fault;
 use crate::fields::{self, Event};
 use crate::numbers;
 
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The number of lines among which the header must be. Titles and notes may stand above it.
 const HEADER_LINES_MAX: usize = 100;
 

@@ -44,8 +44,7 @@ pub(crate) fn client_config(tls: &Path, holder: Option<&str>) -> Arc<ClientConfi
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(read(&tls.join("node-1/nodes.pem")));
-    let builder =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = ClientConfig::builder_with_provider(net::tls::crypto_provider().into());
     let builder = builder
         .with_safe_default_protocol_versions()
         .expect("ring has them");

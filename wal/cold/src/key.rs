@@ -179,8 +179,8 @@ impl FileKeeper {
 /// Decodes text in UTF-8, or in UTF-16 with a byte order mark, which Windows PowerShell writes.
 pub(crate) fn text_of(bytes: Vec<u8>) -> Option<String> {
     let wide = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks_exact(2);
-        let units: Vec<u16> = units.map(|pair| unit([pair[0], pair[1]])).collect();
+        let (pairs, _) = bytes[2..].as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
         String::from_utf16(&units).ok()
     };
     match bytes.get(..2) {

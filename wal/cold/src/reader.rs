@@ -86,11 +86,8 @@ impl Reader {
     /// Creates a reader with a cache of `cache_bytes`.
     #[must_use]
     pub fn new(cache_bytes: u64) -> Self {
-        let items = usize::try_from(cache_bytes >> 20)
-            .unwrap_or(usize::MAX)
-            .max(16);
         Self {
-            cache: Cache::with(items, cache_bytes, FileWeighter, FxBuildHasher, CountWasted),
+            cache: Cache::with(cache_bytes, FileWeighter, FxBuildHasher, CountWasted),
             coming: BTreeMap::new(),
             prefetch: Prefetch::new(),
             counts: ReaderCounts::default(),

@@ -13,7 +13,7 @@ use cold::name::{ContentHash, Segment};
 use cold::store::{ObjectStore, Outcome, StoreError, Task};
 use cold::tier::{Finished, JobId, Tier, stored};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 pub(crate) const GROUP: u64 = 7;
 

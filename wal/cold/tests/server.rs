@@ -96,6 +96,10 @@ impl Server {
 
     /// Starts a server that uses TLS with a certificate from a private authority.
     pub(crate) fn start_private() -> Self {
+        #[allow(
+            deprecated,
+            reason = "the provider lacks only post-quantum key exchange"
+        )]
         let provider = rustls::crypto::ring::default_provider().into();
         let versions =
             ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();

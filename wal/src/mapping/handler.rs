@@ -89,7 +89,7 @@ fn remember(displaced: &libc::sigaction) -> usize {
     let value = displaced.sa_sigaction as u64 | takes_info | is_one_shot | IS_USED;
     // A handler that is installed again keeps its slot, and counts as not yet called.
     let fits = |there: u64| (there == 0 || there & !WAS_CALLED == value).then_some(value);
-    let takes = |slot: &AtomicU64| slot.fetch_update(SeqCst, SeqCst, fits).is_ok();
+    let takes = |slot: &AtomicU64| slot.try_update(SeqCst, SeqCst, fits).is_ok();
     DISPLACED.iter().position(takes).unwrap_or_else(|| {
         DISPLACED[SLOTS - 1].store(value, SeqCst);
         SLOTS - 1

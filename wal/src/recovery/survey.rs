@@ -295,7 +295,7 @@ fn used_again<D: Source>(
     let first = SEGMENT_HEADER_BYTES as u64;
     // The range has hundreds of pages, so it is fetched in one read.
     let viewed = window.view(slot, first, options.block_bytes_max + ALIGNMENT);
-    let pages = viewed.chunks_exact(ALIGNMENT).zip(0_u64..);
+    let pages = viewed.as_chunks::<ALIGNMENT>().0.iter().zip(0_u64..);
     let mut blocks = pages.filter_map(|(page, nth)| {
         let offset = first + nth * ALIGNMENT as u64;
         block::decode_header(
@@ -331,9 +331,9 @@ fn salvage<D: Source>(
     while offset < segment_bytes {
         // A file has thousands of pages, so read as much at a time as possible.
         let piece = window.view(slot, offset, options.block_bytes_max);
-        let pages = piece.chunks_exact(ALIGNMENT);
+        let (pages, _) = piece.as_chunks::<ALIGNMENT>();
         let end = offset + piece.len() as u64;
-        for (page, offset) in pages.zip((offset..).step_by(ALIGNMENT)) {
+        for (page, offset) in pages.iter().zip((offset..).step_by(ALIGNMENT)) {
             let is_first = offset == SEGMENT_HEADER_BYTES as u64;
             is_large |= !is_first && page.iter().any(|&byte| byte != 0);
             let room = (segment_bytes - offset) as usize;

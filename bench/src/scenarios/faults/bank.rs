@@ -143,7 +143,8 @@ impl Bank {
             entry.decides = index >= NORTH;
             if !entry.decides {
                 let ids = accounts(index).iter().map(|one| one.id.get()).collect();
-                entry.ledgers = vec![ledger(index, 0)..=ledger(index, GROUPS - 1)];
+                let ledgers = ledger(index, 0)..=ledger(index, GROUPS - 1);
+                entry.ledgers = vec![ledgers];
                 entry.accounts_of = vec![(NAMES[1 - index].to_owned(), ids)];
             }
             entry

@@ -354,7 +354,8 @@ impl Bank {
             }
             entry.decides = region.decides;
             if !region.decides {
-                entry.ledgers = vec![region.ledger()..=region.ledger() + 999];
+                let ledgers = region.ledger()..=region.ledger() + 999;
+                entry.ledgers = vec![ledgers];
                 entry.suspense = vec![SUSPENSE];
                 let is_partner =
                     |other: &&Region| !other.decides && other.cluster != region.cluster;

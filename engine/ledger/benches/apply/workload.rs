@@ -3,7 +3,7 @@
 use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use zerocopy::IntoBytes;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -266,7 +266,7 @@ fn envelope<S: Status>(head: Head, chain: Chain, last: bool, imports: bool, now:
 /// Overwrites the status in the results of a failed chain's earlier events.
 #[cold]
 fn fail_records<S: Status>(records: &mut [u8], status: S) {
-    for record in records.chunks_exact_mut(size_of::<CreateResult>()) {
+    for record in records.as_chunks_mut::<{ size_of::<CreateResult>() }>().0 {
         record[8..12].copy_from_slice(&status.number().to_le_bytes());
     }
 }

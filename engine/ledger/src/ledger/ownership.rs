@@ -108,9 +108,10 @@ impl Ownership for Ledger {
                 let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
                 self.books.has_moved(events) || self.books.may_miss_pending(events)
             }
-            operation::PUT_ATTACHMENTS => events
-                .chunks_exact(size_of::<Transfer>())
-                .any(|event| self.refuses(operation, event)),
+            operation::PUT_ATTACHMENTS => {
+                let (events, _) = events.as_chunks::<{ size_of::<Transfer>() }>();
+                events.iter().any(|event| self.refuses(operation, event))
+            }
             operation::SET_CREDIT_LIMITS => {
                 let events = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
                 self.has_moved(&Write::SetCreditLimits(events))

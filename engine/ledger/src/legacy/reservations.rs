@@ -343,14 +343,13 @@ fn misfit(number: u128, own: &[Transfer]) -> Option<(usize, CreateTransferStatus
         } else if number_of(event.id.get()) == number {
             // This range of ids belongs to the transaction's own rows.
             S::IdAlreadyFailed
-        } else if let Some(former) = former {
+        } else {
+            let former = former?;
             if former.flags == event.flags {
                 new_transfer::compare(event, former)
             } else {
                 S::ExistsWithDifferentFlags
             }
-        } else {
-            return None;
         };
         Some((index, status))
     })

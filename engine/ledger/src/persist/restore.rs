@@ -504,8 +504,8 @@ fn restore_intents(books: &mut Books, mut section: &[u8]) -> Option<()> {
 fn parse_row(bytes: &[u8]) -> Option<(EventRow, Both)> {
     let (row, sums) = EventRow::read_from_prefix(bytes).ok()?;
     let mut both = Both::default();
-    for (sum, bytes) in both.0.iter_mut().zip(sums.chunks_exact(16)) {
-        *sum = u128::from_le_bytes(bytes.try_into().ok()?);
+    for (sum, bytes) in both.0.iter_mut().zip(sums.as_chunks().0) {
+        *sum = u128::from_le_bytes(*bytes);
     }
     Some((row, both))
 }

@@ -145,8 +145,8 @@ impl Digest {
     pub(crate) fn value(self, numbers: &[u64]) -> u128 {
         let mut bytes = [0; 128];
         bytes[..16].copy_from_slice(&self.state.to_le_bytes());
-        for (field, number) in bytes[16..].chunks_exact_mut(8).zip(numbers) {
-            field.copy_from_slice(&number.to_le_bytes());
+        for (field, number) in bytes[16..].as_chunks_mut().0.iter_mut().zip(numbers) {
+            *field = number.to_le_bytes();
         }
         xxh3_128(&bytes)
     }

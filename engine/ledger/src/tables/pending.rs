@@ -489,7 +489,7 @@ impl Pendings {
             }
             out.extend_from_slice(&[0; size_of::<Transfer>()]);
         });
-        let mut slots = out[first..].chunks_exact_mut(SLOT_BYTES);
+        let mut slots = out[first..].as_chunks_mut::<SLOT_BYTES>().0.iter_mut();
         self.reserved.take_frozen(count, |reserved| {
             let slot = slots.next().expect("there are as many transfers as places");
             slot[SLOT_BYTES - size_of::<Transfer>()..].copy_from_slice(reserved.0.as_bytes());

@@ -183,7 +183,7 @@ impl Losses {
 
 #[test]
 fn any_records_give_the_same_set_as_a_bitmap_and_come_back_from_a_snapshot() {
-    use rand_core::{RngCore, SeedableRng};
+    use rand_core::{Rng, SeedableRng};
 
     for seed in 0..300 {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);

@@ -216,7 +216,7 @@ impl PieceWriter {
 
     pub(super) fn next_page(&mut self) -> Page {
         let mut page = [0; PAGE_BYTES];
-        let slots = page[..SLOTS * SLOT_BYTES].chunks_exact_mut(SLOT_BYTES);
+        let (slots, _) = page[..SLOTS * SLOT_BYTES].as_chunks_mut::<SLOT_BYTES>();
         for (number, slot) in (self.page as usize * SLOTS..).zip(slots) {
             if self.runs.pop_if(|run| run.len() == self.next).is_some() {
                 self.next = 0;

@@ -56,8 +56,7 @@ impl Cluster {
                     replica.time.adopt(newest, now);
                 }
             }
-            for at in 0..setup.nodes.len() {
-                let node = setup.nodes[at];
+            for &node in setup.nodes.iter() {
                 if self.time.may_request(node, now) {
                     self.request_clock(transport, node, now);
                 }

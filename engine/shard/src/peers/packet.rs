@@ -101,7 +101,8 @@ fn take_entries(
         })
     });
     let mut at = 0;
-    for (position, descriptor) in descriptors.chunks_exact(DESCRIPTOR_BYTES).enumerate() {
+    let (descriptors, _) = descriptors.as_chunks::<DESCRIPTOR_BYTES>();
+    for (position, descriptor) in descriptors.iter().enumerate() {
         let id = ids.next().ok_or(PacketError::Terms)?;
         if id.index.0 != append.first().0 + position as u64 {
             return Err(PacketError::Terms);

@@ -11,7 +11,7 @@ fn troubles(address: &str, security: &Security) -> Vec<String> {
         address: SocketAddr::from(([10, 0, 0, 1], 3000)),
         anywhere: true,
     };
-    let gateway = Some(&gateway).filter(|_| !address.ip().is_loopback());
+    let gateway = (!address.ip().is_loopback()).then_some(&gateway);
     let report = SecurityReport::new(security, &layout, address, gateway, &Arc::default());
     let reported = report.to_json();
     let reported = reported["troubles"].as_array().cloned().unwrap_or_default();

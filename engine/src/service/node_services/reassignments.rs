@@ -20,7 +20,7 @@ const TRIES: u64 = 50;
 
 /// `has_store` says whether the node has an object store.
 pub(super) async fn carry_out(calls: Calls, has_store: bool) {
-    for round in 0.. {
+    for round in 0..=u64::MAX {
         let reply = match calls.read_local(0, GET_DIRECTORY, Vec::new()).await {
             Err(Status::UnknownGroup) => calls.request(0, GET_DIRECTORY, Vec::new()).await,
             reply => reply,

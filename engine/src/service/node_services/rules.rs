@@ -13,7 +13,7 @@ const EVERY_NS: u64 = 500_000_000;
 
 pub(super) async fn carry_versions(calls: Calls) {
     let (mut groups, mut carrier) = (1, VersionCarrier::new(1));
-    for round in 0.. {
+    for round in 0..=u64::MAX {
         while calls.groups() == 1 {
             calls.pause(EVERY_NS).await;
         }

@@ -3,7 +3,7 @@
 use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags as F};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 /// The number of ledgers. An id belongs to the ledger `id % LEDGERS + 1`.
 pub(crate) const LEDGERS: u64 = 4;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use engine::clock::SystemClock;
 use engine::tls::PEM_BYTES_MAX;
+use net::tls::crypto_provider;
 use net::tls::fault::Date;
 use net::tls::handshake::Handshake;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
@@ -94,7 +94,7 @@ pub(super) fn read(folder: &Path) -> io::Result<Certificate> {
         .map_err(|error| failure(chain.display(), error))?;
     let period = [leaf.validity().not_before, leaf.validity().not_after]
         .map(|time| time.timestamp().max(0) as u64);
-    let certified = CertifiedKey::from_der(certificates, secret, &default_provider());
+    let certified = CertifiedKey::from_der(certificates, secret, &crypto_provider());
     let certified = certified.map_err(|error| {
         failure(
             key.display(),
@@ -112,7 +112,7 @@ pub(super) fn config(
     own: Arc<dyn ResolvesServerCert>,
     handshake: Option<&Handshake>,
 ) -> Arc<ServerConfig> {
-    let builder = ServerConfig::builder_with_provider(default_provider().into())
+    let builder = ServerConfig::builder_with_provider(crypto_provider().into())
         .with_safe_default_protocol_versions()
         .expect("ring has both versions");
     let builder = match handshake {

@@ -111,7 +111,7 @@ impl Provider {
 
     async fn download(&self) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
         let url = Url::parse(&self.keys)?;
-        _ = rustls::crypto::ring::default_provider().install_default();
+        _ = net::tls::crypto_provider().install_default();
         let builder = reqwest::Client::builder()
             .timeout(FETCH_TIME_MAX)
             .user_agent("quorate")

@@ -116,6 +116,10 @@ impl BucketClient {
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, OpenError> {
         // An error means that the process has already installed a TLS provider, which is fine.
+        #[allow(
+            deprecated,
+            reason = "the provider lacks only post-quantum key exchange"
+        )]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let prefix = Prefix {
             text: bucket.prefix.clone(),

@@ -92,7 +92,7 @@ fn chunks_given_up_at_the_front_serve_again_at_the_end() {
 fn chunks_that_are_prefaulted_come_first_and_stay_and_without_them_it_goes_on() {
     let left = AtomicUsize::new(3);
     let prefaulted: ChunkSource = Arc::new(move |bytes| {
-        let took = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+        let took = left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1));
         took.ok().and_then(|_| MmapMut::map_anon(bytes).ok())
     });
     let mut rows: Pages<[u64; 512]> = Pages::new();

@@ -12,6 +12,11 @@
 //! the same files, and a volume is repaired only if the store is known to hold it for this
 //! replica's history.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "each finding follows a read of a file, which costs far more than its copy"
+)]
+
 use core::convert::Infallible;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -116,7 +116,7 @@ impl Routing {
             (_, Some(leader)) => Some(*leader),
             (_, None) => {
                 let is_member = self.roster.members().contains(&own);
-                Some(own).filter(|_| is_member && call.tries < TRIES_AT_OWN_NODE)
+                (is_member && call.tries < TRIES_AT_OWN_NODE).then_some(own)
             }
         }
     }

@@ -57,7 +57,7 @@ impl ClientRequest {
     }
 
     pub(super) fn only_ledger(&self) -> Option<u32> {
-        let ledger = Some(self.request.latency).filter(|_| self.is_of_ledger_client());
+        let ledger = self.is_of_ledger_client().then_some(self.request.latency);
         ledger.filter(|ledger| ![0, WITH_DUPLICATES].contains(ledger))
     }
 
