@@ -87,9 +87,6 @@ struct State {
     /// The number of volumes of height 1 whose chapters were checked for in the object store since
     /// this replica started.
     confirmed: u64,
-    /// The ordinal after the last volume of height 1 whose chapters were evicted since the progress
-    /// was saved, or 0.
-    evicted_unsaved: u64,
     /// The ordinal after the last volume whose table of fields was fetched while a snapshot held it.
     held_fetched: u64,
     census: Census,

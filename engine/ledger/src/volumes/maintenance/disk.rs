@@ -33,13 +33,10 @@ impl State {
     /// Resets the progress so that the evicted files are fetched again, as if another replica had built
     /// them. Returns the new progress, or `None` if nothing was evicted.
     fn call_back_evicted(&mut self) -> Option<Progress> {
-        let (unsaved, none) = (
-            core::mem::take(&mut self.evicted_unsaved),
-            [Counts::default(); 2],
-        );
-        let progress = self.progress();
-        (progress.evicted != none || unsaved > 0).then_some(())?;
-        let evicted = progress.kept(Part::Rows, 1).start.max(unsaved);
+        let (progress, none) = (self.progress(), [Counts::default(); 2]);
+        let missing = core::mem::take(&mut progress.found_missing);
+        (progress.evicted != none || missing > 0).then_some(())?;
+        let evicted = progress.kept(Part::Rows, 1).start.max(missing);
         progress.adopted = progress.adopted.max(evicted);
         (progress.evicted, progress.filled, progress.disk_bytes) = (none, none, 0);
         Some(*progress)
@@ -171,9 +168,9 @@ impl Tasks {
         self.remove(&self.own_head(volume).await?, part).await?;
         // A replica that has crashed and fallen behind still has the chapters between its last eviction
         // and the volumes that it has missed.
-        let unsaved = self.look(|state| state.evicted_unsaved);
-        if (height, part) == (1, Part::Rows) && unsaved > volume.ordinal {
-            end = end.min(unsaved);
+        let missing = self.look(|state| state.progress().found_missing);
+        if (height, part) == (1, Part::Rows) && missing > volume.ordinal {
+            end = end.min(missing);
         }
         // Exclude the newest volumes if they are on the disk after all. Marked as evicted, they
         // would never be removed.

@@ -63,6 +63,9 @@ pub(super) struct Progress {
     pub(super) store_scrub: u64,
     /// The number of chapters whose loss had been accepted.
     pub(super) lost_chapters: u64,
+    /// The ordinal after the last volume of height 1 whose eviction was discovered at a start, because
+    /// it had not been saved, or 0.
+    pub(super) found_missing: u64,
 }
 
 impl Progress {
@@ -77,9 +80,14 @@ impl Progress {
             .iter_mut()
             .chain(&mut self.filled)
             .chain([&mut self.built]);
-        // No volume has the height 0, so that slot is free in each array of counts. The first two
-        // arrays use it for `store_scrub` and `lost_chapters`.
-        let mut guests = [&mut self.store_scrub, &mut self.lost_chapters].into_iter();
+        // No volume has the height 0, so that slot is free in each array of counts. The first three
+        // arrays use it for these numbers.
+        let guests = [
+            &mut self.store_scrub,
+            &mut self.lost_chapters,
+            &mut self.found_missing,
+        ];
+        let mut guests = guests.into_iter();
         let counts = counts.flat_map(move |[unused, counts @ ..]| {
             core::iter::once(guests.next().unwrap_or(unused)).chain(counts)
         });
@@ -107,7 +115,7 @@ impl Progress {
         let counts = [progress.evicted, progress.filled, [progress.built; 2]];
         let is_sound = counts.as_flattened().iter().all(is_possible)
             && progress.adopted <= progress.built[1]
-            && progress.store_scrub < 1 << 42
+            && progress.store_scrub.max(progress.found_missing) < 1 << 42
             && progress.disk_bytes < 1 << 62;
         (is_sound && progress.encode() == bytes).then_some(progress)
     }
@@ -122,9 +130,15 @@ impl Tasks {
                 Err(_) => self.pause(RETRY_NS).await,
             }
         };
-        let progress = progress.unwrap_or_default();
-        let evicted = self.find_unsaved_evictions(&progress).await;
-        self.change(|state| (state.progress, state.evicted_unsaved) = (Some(progress), evicted));
+        let mut progress = progress.unwrap_or_default();
+        let missing = self.find_unsaved_evictions(&progress).await;
+        if missing > progress.found_missing {
+            progress.found_missing = missing;
+            // Save before any of these volumes is fetched back. After another crash, the search would
+            // stop at the first one that is back, and overlook the rest.
+            self.write_progress(progress).await;
+        }
+        self.change(|state| state.progress = Some(progress));
     }
 
     /// Finds the volumes whose chapters were evicted after the progress was saved, and returns the

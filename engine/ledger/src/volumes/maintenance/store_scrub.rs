@@ -57,7 +57,7 @@ impl State {
         let is_fetched = kept.end >= adopted || self.is_held(Volume::new(height, kept.end), part);
         let counted = if is_fetched { kept.start } else { adopted };
         match (height, part) {
-            (1, Part::Rows) => counted.max(self.evicted_unsaved),
+            (1, Part::Rows) => counted.max(progress.found_missing),
             _ => counted,
         }
     }
@@ -68,12 +68,13 @@ impl State {
         let is_unstored = |(height, part)| self.away(height, part) > self.stored_volumes(height);
         let away = self.away(1, Part::Rows);
         let has_doubts = self.confirmed < away || away > 0 && self.flaws.has_unreachable();
-        let evicted = self.progress.unwrap_or_default().kept(Part::Rows, 1).start;
+        let progress = self.progress.unwrap_or_default();
+        let evicted = progress.kept(Part::Rows, 1).start;
         let is_unconfirmed = match self.conditions.has_store {
             true => has_doubts || Part::with_heights().any(is_unstored),
             // Without an object store, evicted files are missing. Report that here, because they show
             // up as not yet fetched only after the top-level volumes are read.
-            false => evicted.max(self.evicted_unsaved) > 0,
+            false => evicted.max(progress.found_missing) > 0,
         };
         is_unconfirmed && !is_planted(Mutant::StoreUnscrubbed)
     }
