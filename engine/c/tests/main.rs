@@ -185,12 +185,30 @@ fn a_folder_without_certificates_is_told_in_words() {
     assert!(text.starts_with(b"cannot read /nowhere/cert.pem: "));
 }
 
+/// Returns the folder with the newest build of the library. Cargo tells a test no such path, and puts each
+/// build of this package's targets in a folder of its own, `target/debug/build/quorate-c/<hash>/out`.
+fn library_folder() -> PathBuf {
+    let test = std::env::current_exe().expect("it runs");
+    let package = test.ancestors().nth(3).expect("the package's builds");
+    let builds = fs::read_dir(package).expect("it is a folder").flatten();
+    let with_time = |folder: PathBuf| {
+        let built = folder
+            .join("libquorate.so")
+            .metadata()
+            .ok()?
+            .modified()
+            .ok()?;
+        Some((built, folder))
+    };
+    let folders = builds.map(|build| build.path().join("out"));
+    let newest = folders.filter_map(with_time).max();
+    newest.expect("Cargo builds the library before its tests").1
+}
+
 /// Compiles a program in C against the header and the library, into a folder.
 fn compile(source: &str, folder: &Path) -> Command {
     let program = folder.join("program");
-    // Cargo puts the library next to the test binary, in target/debug/deps.
-    let test = std::env::current_exe().expect("it runs");
-    let library = test.parent().expect("a folder").to_owned();
+    let library = library_folder();
     let compiled = Command::new("cc")
         .args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-o"])
         .arg(&program)
