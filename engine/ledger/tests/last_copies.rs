@@ -596,3 +596,24 @@ fn a_history_keeps_its_origin_until_it_is_restored_into_another_cluster() {
     let (first, again, restored) = (origin_in(7), origin_in(7), origin_in(8));
     assert!(first == again && first.0 == 7 && restored.0 == 8 && restored.1 > first.1);
 }
+
+#[test]
+fn unsaved_evictions_stay_known_if_a_restart_interrupts_fetching_them_back() {
+    let mut life = with_volumes(scattered, 20, Some(u64::MAX));
+    // The chapters of four volumes were evicted directly before a crash.
+    let evicted = Vec::from_iter(life.aged.disk.extract_if(..32, |_, _| true));
+    life.aged.is_store_away = true;
+    life.aged.restart();
+    life.aged.pass(100);
+    assert!(life.aged.report().is_unconfirmed);
+
+    // The first volume is back when the node crashes again.
+    life.aged.disk.extend(evicted.into_iter().take(8));
+    life.aged.restart();
+    life.aged.pass(100);
+    assert!(life.aged.report().is_unconfirmed);
+
+    life.aged.is_store_away = false;
+    life.aged.pass(3_000);
+    assert!(is_healthy(&life));
+}
