@@ -76,7 +76,7 @@ fn pay(cluster: &Cluster, first: u128, count: u128) {
 /// Sends invalid transfers, which create no rows, until the log's first file is truncated. The
 /// history compresses so well that the node could otherwise rebuild every lost row from its own
 /// log.
-fn drop_start_of_log(cluster: &Cluster) {
+pub(crate) fn drop_start_of_log(cluster: &Cluster) {
     let mut client = cluster.client(3);
     let mut send_a_megabyte = || {
         let mut body = vec![0; 8_000 * size_of::<Transfer>()];

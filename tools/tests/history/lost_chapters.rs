@@ -2,6 +2,7 @@
 //! and the node itself.
 
 use std::fs;
+use std::path::PathBuf;
 
 use backup::name;
 use engine::GroupId;
@@ -10,10 +11,14 @@ use serde_json::json;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
+use crate::corruption::flip;
 use crate::http::client::{Http, JSON};
 use crate::http::{flagged, transfer};
+use crate::last_copies::drop_start_of_log;
 use crate::ports::free_address;
-use crate::processes::{create_accounts, create_transfers, files_below, transfers, until};
+use crate::processes::{
+    archive_files, create_accounts, create_transfers, files_below, transfers, until,
+};
 use crate::rules::Office;
 
 /// The chapter that is lost, and a transfer in it.
@@ -83,6 +88,29 @@ fn delete_the_first_segment(cluster: &Cluster) {
             fs::remove_file(segment.path()).expect("it is there");
         }
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store() {
+    let mut cluster = with_evicted_history(drop_start_of_log);
+    let is_stored = |path: &PathBuf| {
+        let number = path.to_string_lossy().rsplit('-').next().map(str::parse);
+        let object = |number| name::history_block(0, number, 0, 0);
+        matches!(number, Some(Ok(number)) if cluster.path("store").join(object(number)).exists())
+    };
+    // All of them are damaged, so that the node cannot fall back to an older snapshot.
+    let mut chapters = archive_files(&cluster.folder_of(0), "chapter-");
+    chapters.retain(is_stored);
+    for chapter in &chapters {
+        flip(chapter, 12_345);
+    }
+
+    cluster.start(0, "");
+    until("a chapter is repaired", || {
+        cluster.status(0)["counters"]["chapters_repaired"].as_u64() > Some(0)
+    });
+    create_transfers(&mut cluster.client(2), &transfers(1 << 40, 1));
 }
 
 #[test]

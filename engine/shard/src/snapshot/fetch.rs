@@ -19,16 +19,18 @@
 //! - A replica that started with damaged chapters fetches the files of its own manifest. That needs
 //!   no leader, and changes neither its log nor its Raft state. Its peers may have deleted such a
 //!   chapter after it was uploaded to the object store, so after failures the replica alternates
-//!   between its own snapshot and their newest one.
+//!   between its own snapshot and their newest one. It also looks for chapters in the object stores.
 
 mod files;
 mod install;
 pub(crate) mod inward;
+mod stores;
 
 use std::collections::VecDeque;
 
 use raft::effects::Install;
 use raft::ids::{EntryId, Index, NodeId, Time};
+use raft::old_history::Source;
 use wal::archive::{Contents, Name};
 
 use self::inward::IncomingFile;
@@ -98,6 +100,10 @@ impl FetchedSnapshot {
 struct Fetch {
     slot: u32,
     from: NodeId,
+    /// The object store from which chapters are read instead of from that peer.
+    store: Option<Source>,
+    /// The position in the rotation of peers and object stores.
+    source_index: usize,
     /// The last entry of the snapshot that Raft requested.
     want: EntryId,
     wanted_at: Time,
@@ -205,6 +211,8 @@ impl Fetch {
         Self {
             slot,
             from,
+            store: None,
+            source_index: 0,
             want,
             wanted_at: now,
             stage: FetchStage::fresh(),
@@ -287,6 +295,7 @@ impl Snapshots {
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
     ) -> NextRun {
+        self.take_stored_pieces(context, now);
         let mut wants = NextRun::Wait(None);
         let mut at = 0;
         let mut list = std::mem::take(&mut self.fetches.list);
@@ -310,13 +319,16 @@ impl Snapshots {
                 }
                 FetchStep::Fails => {
                     fetch.tries += 1;
-                    if fetch.tries >= limits::FETCH_TRIES_MAX && !context.groups[fetch.slot].is_void
-                    {
+                    let is_void = context.groups[fetch.slot].is_void;
+                    if fetch.tries >= limits::FETCH_TRIES_MAX && !is_void {
                         let fetch = list.swap_remove(at);
                         self.give_up_fetch(context, &fetch, now());
                         continue;
                     }
-                    let next = context.other_holder(fetch.slot, fetch.from);
+                    let next = match is_void && fetch.turn_to_store(&archived_log.offloading) {
+                        true => fetch.from,
+                        false => context.other_holder(fetch.slot, fetch.from),
+                    };
                     fetch.turn_to(next, now());
                     if fetch.tries >= limits::FETCH_TRIES_MAX {
                         // A replica without a valid state cannot give up, but it lets the other
@@ -401,7 +413,9 @@ impl Snapshots {
                 self.request_manifest(context, fetch, now());
                 FetchStep::Continues(NextRun::Wait(None))
             }
-            FetchStage::Files(_) => self.step_files(context, fetch, now()),
+            FetchStage::Files(_) => {
+                self.step_files(context, &mut archived_log.offloading, fetch, now())
+            }
             FetchStage::Writing(_) => FetchStep::Continues(NextRun::Wait(None)),
             FetchStage::Restoring(..) => self.step_restore(context, fetch, slice, now),
             FetchStage::Recording(_) => FetchStep::Continues(NextRun::Wait(None)),

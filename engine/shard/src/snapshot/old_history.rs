@@ -33,6 +33,10 @@ use crate::turn::prefetch;
 /// The bit that marks the token of an archive read as belonging to old history.
 pub(crate) const READ_BIT: u64 = 1 << 57;
 
+/// The bit that marks the token of a store's read as belonging to a snapshot fetch. No request to a
+/// peer has it in its id.
+const FETCH_BIT: u64 = 1 << 63;
+
 /// The bytes of old history that a node reads back from the store in each period of the store
 /// maintenance.
 const STORE_SCRUB_BYTES: u64 = 32 << 20;
@@ -72,6 +76,7 @@ pub(crate) struct OldHistories {
     /// The token and the time of each request to a peer, by the request's id.
     of_peers: BTreeMap<u64, (u64, Time)>,
     answers: Vec<(u64, FileAnswer)>,
+    pub(super) answers_for_fetches: Vec<(u64, FileAnswer)>,
 }
 
 /// Returns whether a replica depends on its peers for some of its old history.
@@ -96,6 +101,24 @@ fn needed_chapter<M>(replica: &Replica<M>) -> u64 {
         .filter(is_kept)
         .map(|(_, first)| *first);
     older.fold(replica.files.chapters.listed().0, u64::min)
+}
+
+fn read_store(
+    offloading: &mut Offloading,
+    token: u64,
+    store: Source,
+    name: Name,
+    offset: u64,
+    bytes: usize,
+) {
+    let read = Order::ReadOld {
+        token,
+        is_previous: store == Source::PreviousStore,
+        file: name.number,
+        offset,
+        bytes,
+    };
+    offloading.send_command(name.group, read);
 }
 
 impl OldHistories {
@@ -148,6 +171,9 @@ impl OldHistories {
         offloading: &mut Offloading,
         now: Time,
     ) -> bool {
+        let for_fetches =
+            (offloading.old_answers).extract_if(.., |(token, _)| *token & FETCH_BIT != 0);
+        self.answers_for_fetches.extend(for_fetches);
         self.answers.append(&mut offloading.old_answers);
         let has_news = !self.answers.is_empty() || !self.due.is_empty();
         let mut commands = Vec::new();
@@ -281,17 +307,7 @@ impl OldHistories {
                         None => self.answers.push((token, Err(FileError::Failed))),
                     }
                 }
-                _ => {
-                    let is_previous = source == Source::PreviousStore;
-                    let read = Order::ReadOld {
-                        token,
-                        is_previous,
-                        file,
-                        offset,
-                        bytes,
-                    };
-                    offloading.send_command(name.group, read);
-                }
+                _ => read_store(offloading, token, source, name, offset, bytes),
             },
             FileOrder::Write(mut work) => {
                 let maker =
@@ -314,6 +330,22 @@ impl OldHistories {
             FileOrder::List => offloading.send_command(name.group, Order::ListOld { token, file }),
             _ => self.answers.push((token, Err(FileError::Failed))),
         }
+    }
+
+    /// Reads a piece of a chapter from an object store for a snapshot fetch, and returns the token that
+    /// its answer will have in `answers_for_fetches`.
+    pub(super) fn read_for_fetch(
+        &mut self,
+        offloading: &mut Offloading,
+        store: Source,
+        name: Name,
+        offset: u64,
+        bytes: usize,
+    ) -> u64 {
+        self.last_token += 1;
+        let token = FETCH_BIT | self.last_token;
+        read_store(offloading, token, store, name, offset, bytes);
+        token
     }
 
     /// Handles the result of an archive read whose token has [`READ_BIT`].

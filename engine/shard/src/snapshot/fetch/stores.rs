@@ -1,0 +1,56 @@
+//! Reads chapters from the object stores for a replica that has no valid state. It may be the last
+//! replica of its group, and then no peer can supply them.
+
+use bytes::Bytes;
+use raft::ids::Time;
+use raft::old_history::Source;
+use wal::archive::FileKind;
+
+use super::{Fetch, FetchStage};
+use crate::context::{Context, Interfaces};
+use crate::history::offload::Offloading;
+use crate::snapshot::Snapshots;
+
+/// The sources that such a replica tries in turn, one after each failure. `None` is the next peer.
+const SOURCES: [Option<Source>; 4] = [None, None, Some(Source::Store), Some(Source::PreviousStore)];
+
+impl Fetch {
+    /// Chooses the source of the next attempt after a failure, and returns whether it is a store.
+    pub(super) fn turn_to_store(&mut self, offloading: &Offloading) -> bool {
+        self.source_index = (self.source_index + 1) % SOURCES.len();
+        let lacks_chapter = matches!(&self.stage, FetchStage::Files(gathering)
+            if gathering.missing.front().is_some_and(|(name, _)| name.kind == FileKind::Chapter));
+        let exists = |source: &Source| match source {
+            Source::Store => offloading.takes_commands(),
+            _ => (offloading.store()).is_some_and(|store| store.has_previous_store()),
+        };
+        self.store = SOURCES[self.source_index].filter(|source| lacks_chapter && exists(source));
+        self.store.is_some()
+    }
+}
+
+impl Snapshots {
+    /// Passes the pieces that the stores have returned to the fetches that requested them. A fetch
+    /// whose read has failed waits for its timeout.
+    pub(super) fn take_stored_pieces<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        now: &dyn Fn() -> Time,
+    ) {
+        for (id, answer) in self.old.answers_for_fetches.drain(..) {
+            let Ok(bytes) = answer else { continue };
+            for fetch in &mut self.fetches.list {
+                if let FetchStage::Files(gathering) = &mut fetch.stage
+                    && let Some(inward) = &mut gathering.inward
+                    && let Some(piece) = inward.requested.iter_mut().find(|piece| piece.id == id)
+                    && piece.bytes == bytes.len()
+                {
+                    context.metrics.maintenance.fetched_bytes += bytes.len() as u64;
+                    piece.got = Some(Bytes::from(bytes));
+                    (fetch.progress_at, fetch.tries) = (now(), 0);
+                    break;
+                }
+            }
+        }
+    }
+}
