@@ -27,6 +27,7 @@ pub(super) fn open(
     builder
         .with_bucket_name(bucket)
         .with_base_url(endpoint)
+        .with_disable_bulk_delete(true)
         .with_retry(settings::no_retries())
         .with_http_connector(RecordingConnector::new(Some(Service::Google)))
         .build()
