@@ -13,8 +13,7 @@ use crate::snapshot::Snapshots;
 use crate::turn::decide;
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
-use raft::ids::{NodeId, Time};
-use raft::old_history::Source;
+use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use wal::archive::{Contents, FileKind, Name, Place};
 
@@ -183,8 +182,12 @@ impl Snapshots {
             }
         }
         let inward = gathering.inward.as_mut().expect("just made");
-        let later =
-            self.request_pieces(context, offloading, (slot, from, fetch.store), inward, now);
+        let (name, kind) = (inward.name, kind_number(inward.name.kind));
+        let store = fetch.store.filter(|_| name.kind == FileKind::Chapter);
+        let later = request_pieces(context, inward, now, |context, offset, bytes| match store {
+            Some(store) => Some((self.old).read_for_fetch(offloading, store, name, offset, bytes)),
+            None => context.request_part(from, slot, kind, name.number, offset, bytes),
+        });
         if !inward.take() {
             context.metrics.maintenance.corrupt_files += 1;
             context.io.archive.abandon(now.0, inward.name);
@@ -197,44 +200,6 @@ impl Snapshots {
         }
         inward.write(&mut *context.io.archive, now);
         FetchStep::Continues(NextRun::Wait(later))
-    }
-
-    /// Fills the window of requests for a file's pieces. Returns the time at which the rate limit allows
-    /// the next request, if it has held one back.
-    fn request_pieces<I: Interfaces>(
-        &mut self,
-        context: &mut Context<'_, I>,
-        offloading: &mut Offloading,
-        (slot, from, store): (u32, NodeId, Option<Source>),
-        inward: &mut IncomingFile,
-        now: Time,
-    ) -> Option<Time> {
-        while inward.requested.len() < limits::FETCH_WINDOW
-            && inward.requested_upto < inward.file.length
-        {
-            let left = inward.file.length - inward.requested_upto;
-            let bytes = left.min(limits::FETCH_PIECE_BYTES as u64);
-            if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes, now) {
-                return Some(at);
-            }
-            let bytes = usize::try_from(bytes).expect("a piece is small");
-            let (name, offset) = (inward.name, inward.requested_upto);
-            let kind = kind_number(name.kind);
-            let id = match store.filter(|_| name.kind == FileKind::Chapter) {
-                Some(store) => {
-                    Some((self.old).read_for_fetch(offloading, store, name, offset, bytes))
-                }
-                None => context.request_part(from, slot, kind, name.number, offset, bytes),
-            };
-            let Some(id) = id else { break };
-            inward.requested.push_back(Piece {
-                id,
-                bytes,
-                got: None,
-            });
-            inward.requested_upto += bytes as u64;
-        }
-        None
     }
 
     fn write_manifest<I: Interfaces>(
@@ -376,4 +341,34 @@ impl Snapshots {
         }
         self.fetches.list = list;
     }
+}
+
+/// Fills the window of requests for a file's pieces. `request` sends one, and returns its id. Returns the
+/// time at which the rate limit allows the next request, if it has held one back.
+fn request_pieces<'a, I: Interfaces>(
+    context: &mut Context<'a, I>,
+    inward: &mut IncomingFile,
+    now: Time,
+    mut request: impl FnMut(&mut Context<'a, I>, u64, usize) -> Option<u64>,
+) -> Option<Time> {
+    while inward.requested.len() < limits::FETCH_WINDOW
+        && inward.requested_upto < inward.file.length
+    {
+        let left = inward.file.length - inward.requested_upto;
+        let bytes = left.min(limits::FETCH_PIECE_BYTES as u64);
+        if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes, now) {
+            return Some(at);
+        }
+        let bytes = usize::try_from(bytes).expect("a piece is small");
+        let Some(id) = request(context, inward.requested_upto, bytes) else {
+            break;
+        };
+        inward.requested.push_back(Piece {
+            id,
+            bytes,
+            got: None,
+        });
+        inward.requested_upto += bytes as u64;
+    }
+    None
 }
