@@ -457,6 +457,7 @@ fn a_reader_of_changes_gets_past_the_expiry_of_a_lost_pending_transfer() {
     life.time += 2_000_000 * 1_000_000_000;
     life.send(transfer("transfer 1000001 3->2 1").as_bytes())
         .expect("a new id needs no store");
+    life.aged.settle();
 
     let mut filter = ChangesFilter::new_zeroed();
     (filter.number_min, filter.limit) = ((20 * VOLUME).into(), 9.into());
