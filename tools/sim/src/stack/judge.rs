@@ -393,7 +393,7 @@ impl Payments {
         complete: &BTreeSet<usize>,
     ) {
         self.restored.insert(cluster);
-        self.requests.went_back(cluster);
+        self.requests.went_back(cluster, complete);
         self.compliance.went_back(cluster);
         let all = self.all.iter_mut().enumerate();
         for (_, payment) in all.filter(|(number, _)| !complete.contains(number)) {

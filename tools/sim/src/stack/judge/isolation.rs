@@ -11,7 +11,7 @@
 //!
 //! A resolver of abandoned transactions, or a reconciliation, ends each transaction without regard to
 //! the rest of its request. The last two checks therefore cover only *undisturbed* requests, which were
-//! answered before either could take part, and only the groups of the client's region.
+//! answered before either could take part and were not lost in a restore, and only the groups of the client's region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,8 +137,16 @@ impl Requests {
         request.is_undisturbed = world.now - request.sent_at < UNDISTURBED_NS && !may_end_early;
     }
 
-    /// Forgets the history of a cluster that was restored.
-    pub(super) fn went_back(&mut self, cluster: usize) {
+    /// Forgets the history of a cluster that was restored with only the payments in `complete`. A late
+    /// copy of a lost request is executed anew, and nobody hears which of its transfers then fail.
+    pub(super) fn went_back(&mut self, cluster: usize, complete: &BTreeSet<usize>) {
+        for request in self
+            .all
+            .iter_mut()
+            .filter(|one| one.local_cluster == cluster)
+        {
+            request.is_undisturbed &= request.payments.iter().all(|one| complete.contains(one));
+        }
         let known = self.all.iter_mut().map(|request| &mut request.known);
         for numbers in known.chain([&mut self.seen]) {
             numbers.retain(|scope, _| scope.cluster != cluster);
