@@ -10,8 +10,9 @@
 //! - A failed chain uses up only one id: that of the transfer which the answer names as the cause.
 //!
 //! A resolver of abandoned transactions, or a reconciliation, ends each transaction without regard to
-//! the rest of its request. The last two checks therefore cover only *undisturbed* requests, which were
-//! answered before either could take part and were not lost in a restore, and only the groups of the client's region.
+//! the rest of its request. The last two checks therefore cover only *undisturbed* requests, and only the
+//! groups of the client's region. A request is undisturbed if it was answered before a resolver or a
+//! reconciliation could take part, and no restore has undone it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,8 +138,12 @@ impl Requests {
         request.is_undisturbed = world.now - request.sent_at < UNDISTURBED_NS && !may_end_early;
     }
 
-    /// Forgets the history of a cluster that was restored with only the payments in `complete`. A late
-    /// copy of a lost request is executed anew, and nobody hears which of its transfers then fail.
+    /// Forgets the history of a cluster that was restored. `complete` has the payments that had finished
+    /// when the backup was taken.
+    ///
+    /// A request with any other payment no longer counts as undisturbed. The restored cluster may
+    /// receive a delayed duplicate of that request and execute it again. If a transfer fails then, its
+    /// id is spent, but the client has its answer already and ignores the second one.
     pub(super) fn went_back(&mut self, cluster: usize, complete: &BTreeSet<usize>) {
         for request in self
             .all
