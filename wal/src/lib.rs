@@ -45,9 +45,9 @@ pub mod inspect;
 pub mod limits;
 pub mod mapping;
 pub mod marks;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub mod mutants;
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 mod mutants;
 #[doc(hidden)]
 pub mod offline;

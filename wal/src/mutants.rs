@@ -1,11 +1,11 @@
 //! Deliberate bugs that tests plant in the log, to show that the tests detect them (mutation
 //! testing).
 //!
-//! Without the feature `mutants`, `is_planted` is constantly false, so a production build contains
+//! Without the feature `testing`, `is_planted` is constantly false, so a production build contains
 //! none of these branches.
 
 #![cfg_attr(
-    not(feature = "mutants"),
+    not(feature = "testing"),
     expect(unreachable_pub, reason = "whoever plants a fault names it")
 )]
 

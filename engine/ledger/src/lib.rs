@@ -42,7 +42,7 @@ pub use crate::memory::id_index;
 pub use crate::persist::snapshot;
 pub use crate::query::audit;
 pub use crate::records::mark;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub use crate::records::mutants;
 pub use crate::records::{
     account, amendment, change, credit_limit, details, filter, limits, payment, period, regime,

@@ -14,9 +14,9 @@ pub mod filter;
 pub mod limits;
 pub mod lost_rows;
 pub mod mark;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub mod mutants;
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 pub(crate) mod mutants;
 pub mod payment;
 pub mod period;

@@ -27,7 +27,7 @@ pub struct Config {
     /// candidates while their leader is alive.
     pub check_quorum: bool,
     /// A deliberate bug, which mutation tests inject to show that the checks detect it.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub mutant: Option<crate::mutants::Mutant>,
     /// Deprecated: the product uses no leases.
     ///
@@ -72,7 +72,7 @@ impl Default for Config {
             pre_vote: true,
             check_quorum: true,
             lease_drift: None,
-            #[cfg(feature = "mutants")]
+            #[cfg(feature = "testing")]
             mutant: None,
         }
     }

@@ -333,7 +333,7 @@ impl Raft {
     }
 
     fn log_is_not_ahead_of(&self, last: EntryId) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.config.mutant == Some(crate::mutants::Mutant::VoteForAnyLog) {
             return true;
         }
@@ -356,7 +356,7 @@ impl Raft {
             self.follow(term, None);
         }
         let free = self.vote.is_none() || self.vote == Some(from);
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         let free = free || self.is_mutant(crate::mutants::Mutant::SecondVote);
         let granted = term == self.term
             && free
@@ -385,7 +385,7 @@ impl Raft {
             return;
         }
         self.election.record(from, granted);
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if granted && self.is_mutant(crate::mutants::Mutant::ElectedByTooFew) {
             let voters = self.membership().members().iter();
             let votes = voters.filter(|member| self.election.answer(member.node) == Some(true));

@@ -25,7 +25,7 @@ impl Raft {
         let prev = append.prev;
         // Committed entries are the same in every leader's log, so their terms need no comparison.
         let held = prev.index < self.commit || self.log.term_at(prev.index) == Some(prev.term);
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         let held = held
             || prev.index <= self.log.last_index()
                 && self.is_mutant(crate::mutants::Mutant::LogUnchecked);
@@ -44,7 +44,7 @@ impl Raft {
         self.recovery.is_unmatched = false;
         let verified = append.last.max(self.commit);
         self.follower_state.verified = self.follower_state.verified.max(verified);
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.is_mutant(crate::mutants::Mutant::CommitUnverified) {
             self.follower_state.verified = self.log.last_index();
         }
@@ -169,7 +169,7 @@ impl Raft {
         self.log.truncate(from);
         self.notable |= self.configurations.truncate(from);
         self.follower_state.verified = self.follower_state.verified.min(from.prev());
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.config.mutant == Some(crate::mutants::Mutant::StaleAcknowledgement) {
             return;
         }

@@ -114,7 +114,7 @@ impl Raft {
                 index: self.commit,
             });
         }
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if known && self.is_mutant(crate::mutants::Mutant::ClosedWithoutRound) {
             return Some(Closed {
                 at: now,
@@ -143,7 +143,7 @@ impl Raft {
         if liveness.incarnation(from) != Some(incarnation) {
             return;
         }
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         let drift = if self.is_mutant(crate::mutants::Mutant::DriftForgotten) {
             0
         } else {

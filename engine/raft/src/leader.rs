@@ -76,7 +76,7 @@ impl Raft {
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
             return;
         };
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.config.mutant == Some(crate::mutants::Mutant::CommitQuorumLowered) {
             leader_state.commit_incoming = 1;
         }
@@ -104,16 +104,16 @@ impl Raft {
     }
 
     fn counts_own_term_only(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         return !self.is_mutant(crate::mutants::Mutant::CommitOldTerms);
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(feature = "testing"))]
         true
     }
 
     fn retracts_acknowledgements(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         return !self.is_mutant(crate::mutants::Mutant::MatchedNeverFalls);
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(feature = "testing"))]
         true
     }
 
@@ -395,7 +395,7 @@ impl Raft {
     /// Returns whether the leader may propose a configuration. The previous configuration and an
     /// entry of the leader's own term must both be committed.
     pub(crate) fn may_change_configuration(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.config.mutant == Some(crate::mutants::Mutant::OverlappingChanges) {
             return true;
         }

@@ -49,7 +49,7 @@ pub mod invariants;
 pub mod liveness;
 pub mod membership;
 pub mod message;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub mod mutants;
 #[doc(hidden)]
 pub mod pool;

@@ -1,6 +1,6 @@
 //! Deliberate bugs for mutation testing, which shows that the tests would detect a broken Raft.
 //!
-//! The bugs are compiled only with the feature `mutants`, so a production build contains none of
+//! The bugs are compiled only with the feature `testing`, so a production build contains none of
 //! them. A test catches every one:
 //!
 //! - The model checker in `tests/model.rs` finds most of them by exhaustive search.

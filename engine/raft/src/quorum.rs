@@ -87,7 +87,7 @@ impl Quorum {
     }
 
     /// Returns quorum sizes without validating them, for mutation tests.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     #[must_use]
     pub const fn unchecked(voters: u8, election: u8, commit: u8) -> Self {
         Self {

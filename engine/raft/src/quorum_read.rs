@@ -31,7 +31,7 @@ pub struct QuorumRead {
     last: Index,
     newest: Option<Membership>,
     /// A deliberate bug, which mutation tests inject to show that the checks detect it.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub(crate) mutant: Option<crate::mutants::Mutant>,
 }
 
@@ -54,7 +54,7 @@ impl QuorumRead {
             self.newest = Some(answer.membership.clone());
         }
         let newest = self.newest.as_ref()?;
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.mutant == Some(crate::mutants::Mutant::ReadQuorumTooSmall) {
             let voters = self.answered.iter().filter(|&&node| newest.is_voter(node));
             let enough = newest.quorum().voters() - newest.quorum().commit() + 1;

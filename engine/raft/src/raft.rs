@@ -456,9 +456,9 @@ impl Raft {
     }
 
     fn is_mutant_vote_early(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         return self.config.mutant == Some(crate::mutants::Mutant::VoteBeforeDurable);
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(feature = "testing"))]
         false
     }
 }

@@ -208,7 +208,7 @@ impl Raft {
     /// a loss if that is more up to date.
     #[must_use]
     pub fn last_known_id(&self) -> EntryId {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.is_mutant(crate::mutants::Mutant::EndForgotten) {
             return self.log.last_id();
         }
@@ -300,7 +300,7 @@ impl Raft {
     /// Returns whether the replica may vote. One that lost entries may vote if it knows where its
     /// log ended, but only for candidates whose logs are at least as up to date as that.
     pub(crate) fn may_vote(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.is_mutant(crate::mutants::Mutant::DamagedVotes) {
             return true;
         }
@@ -333,7 +333,7 @@ impl Raft {
             Damage::None => false,
             Damage::Entries => true,
             Damage::Votes => {
-                #[cfg(feature = "mutants")]
+                #[cfg(feature = "testing")]
                 if self.is_mutant(crate::mutants::Mutant::ForgivenUnproven) {
                     return true;
                 }

@@ -89,7 +89,7 @@ impl Raft {
                     return Err(ProposeError::Busy);
                 }
                 let known = self.commit >= leader_state.first_own;
-                #[cfg(feature = "mutants")]
+                #[cfg(feature = "testing")]
                 let known =
                     known || self.config.mutant == Some(crate::mutants::Mutant::ReadBeforeOwnEntry);
                 if known && covered {
@@ -123,9 +123,9 @@ impl Raft {
     }
 
     fn reads_at_once(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         return self.is_mutant(crate::mutants::Mutant::ReadWithoutRound);
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(feature = "testing"))]
         false
     }
 
@@ -274,7 +274,7 @@ impl Raft {
                 return Err(ReconfigureError::Lagging);
             }
         }
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.config.mutant == Some(crate::mutants::Mutant::IncompatibleQuorumStep) {
             return self.reconfigure(|newest| {
                 let mut next = newest.clone();

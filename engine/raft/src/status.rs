@@ -101,7 +101,7 @@ impl Raft {
     /// Returns the highest index that is known to be durable on this replica.
     #[must_use]
     pub fn durable(&self) -> Index {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.config.mutant == Some(crate::mutants::Mutant::AcknowledgeBeforeDurable) {
             return self.log.last_index();
         }

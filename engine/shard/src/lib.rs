@@ -36,9 +36,9 @@ mod io;
 pub mod limits;
 mod log_space;
 pub mod metrics;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub mod mutants;
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 mod mutants;
 pub mod operations;
 pub mod peers;

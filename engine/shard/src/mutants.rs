@@ -1,11 +1,11 @@
 //! Deliberate bugs that tests plant in the shard to show that the checks would catch them (mutation
 //! testing).
 //!
-//! Without the feature `mutants`, `is_planted` is always false, so a production build contains none
+//! Without the feature `testing`, `is_planted` is always false, so a production build contains none
 //! of these branches.
 
 #![cfg_attr(
-    not(feature = "mutants"),
+    not(feature = "testing"),
     expect(unreachable_pub, reason = "whoever plants a fault names it")
 )]
 

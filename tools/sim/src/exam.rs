@@ -3,7 +3,7 @@
 //! Some seed must catch each planted bug, and no seed may report a harmless variation.
 //!
 //! - Bugs in simulated disks, state machine wrappers and clients are always available. Bugs in the
-//!   production code need the feature `mutants`.
+//!   production code need the feature `testing`.
 //! - Every candidate lists the seeds that are known to catch it. Further seeds are tried after
 //!   those.
 //! - The seed selects a fault profile that makes certain bugs likely to show. Low seeds choose

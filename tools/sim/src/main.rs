@@ -42,14 +42,14 @@ struct Command {
     #[arg(long, value_enum, conflicts_with_all = ["seeds", "exam", "campaign", "verb", "topology", "minutes", "faults"])]
     study: Option<Study>,
     /// Run the study with nodes that do not adapt to stalling links, for comparison.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     #[arg(long, requires = "study", conflicts_with = "plant")]
     without_adaptation: bool,
 }
 
 impl Command {
     fn planted_in_study(&self, options: &Asked) -> Planted {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if self.without_adaptation {
             return sim::studies::without_adaptation();
         }

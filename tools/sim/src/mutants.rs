@@ -1,20 +1,20 @@
 //! The bugs that the exam (the simulator's mutation test) plants in the production code, each with
 //! seeds that catch it.
 //!
-//! The list is empty without the feature `mutants`.
+//! The list is empty without the feature `testing`.
 
 use crate::exam::Candidate;
 
 /// Returns no candidates, because this build has no planted bugs.
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 pub(crate) fn candidates() -> Vec<Candidate> {
     Vec::new()
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub(crate) use list::candidates;
 
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 mod list {
     use backup::mutants::Mutant as K;
     use cold::mutants::Mutant as S;

@@ -281,7 +281,7 @@ impl Node {
         shard.limit_old_history(self.disk_limit);
         let address = |(_, machine)| transport::address(machine, 0);
         shard.set_addresses(self.listed().map(address).collect());
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         if let Some(crate::plan::Mutant::Consensus(mutant)) = plan.asked.planted.mutant {
             shard.plant(mutant);
         }

@@ -64,12 +64,12 @@ pub struct Planted {
     /// True if the key provider returns the same key for all objects.
     pub keys_repeat: bool,
     /// A bug in the production code, on every node.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub mutant: Option<Mutant>,
 }
 
 /// A bug that is planted in the production code.
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// A bug in the Raft core.
@@ -92,7 +92,7 @@ impl Planted {
     /// Returns the workload that exposes the planted bug.
     #[must_use]
     pub fn workload(&self) -> Workload {
-        #[cfg(feature = "mutants")]
+        #[cfg(feature = "testing")]
         {
             use shard::mutants::Mutant::{CopiesNotAwaited, FreshForEver, QuorumReadTooEarly};
             if let Some(Mutant::Turn(QuorumReadTooEarly | FreshForEver | CopiesNotAwaited)) =

@@ -6,7 +6,7 @@
 use crate::plan::Planted;
 
 /// Activates the given bug for this thread, and deactivates all others.
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub(crate) fn plant(planted: &Planted) {
     use crate::plan::Mutant;
 
@@ -47,5 +47,5 @@ pub(crate) fn plant(planted: &Planted) {
 }
 
 /// Does nothing, because this build has no planted bugs.
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 pub(crate) const fn plant(_planted: &Planted) {}

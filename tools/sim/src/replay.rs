@@ -26,7 +26,7 @@ pub fn command(options: &Asked, arguments: &Arguments) -> String {
         return words;
     }
     let build = if arguments.plant.is_some() {
-        "--profile exam --features mutants"
+        "--profile exam --features testing"
     } else {
         "--release"
     };

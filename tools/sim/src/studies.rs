@@ -73,7 +73,7 @@ impl std::fmt::Display for Times {
 
 /// Returns the settings with which nodes do not adapt to the jitter of their links, like the released
 /// versions.
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 #[must_use]
 pub fn without_adaptation() -> Planted {
     Planted {

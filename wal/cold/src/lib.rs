@@ -50,9 +50,9 @@ pub mod location;
 pub mod lookup;
 pub mod manifest;
 mod merging;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub mod mutants;
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 mod mutants;
 pub mod name;
 pub mod object;

@@ -1,13 +1,13 @@
 //! Deliberate bugs that tests plant in uploads, to show that the tests detect them (mutation
 //! testing).
 //!
-//! Without the feature `mutants`, a production build contains none of these branches.
+//! Without the feature `testing`, a production build contains none of these branches.
 
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 use crate::key::{DataKey, WrappedKey};
 
 /// A bug that can be planted in uploads.
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
     /// All objects are encrypted with the first object's key, so the same pairs of key and nonce
@@ -18,7 +18,7 @@ pub enum Mutant {
     RotationSkipsVolumes,
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 mod planted {
     use std::cell::RefCell;
 
@@ -57,17 +57,17 @@ mod planted {
     }
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub use planted::plant;
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub(crate) use planted::{of_object, skips_volumes};
 
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 pub(crate) const fn skips_volumes() -> bool {
     false
 }
 
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 pub(crate) const fn of_object(key: DataKey, wrapped: WrappedKey) -> (DataKey, WrappedKey) {
     (key, wrapped)
 }

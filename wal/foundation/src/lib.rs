@@ -9,4 +9,5 @@ pub mod executor;
 pub mod human;
 mod mutant_switch;
 pub mod split_mix;
+pub mod text;
 pub mod token_bucket;

@@ -5,7 +5,7 @@
 //! contains none of these branches.
 
 #![cfg_attr(
-    not(feature = "mutants"),
+    not(feature = "testing"),
     expect(unreachable_pub, reason = "whoever plants a fault names it")
 )]
 

@@ -72,7 +72,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Plants a deliberate bug in the Raft instance of every group of the core.
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     pub fn plant(&mut self, mutant: raft::mutants::Mutant) {
         for replica in &mut self.shared.groups.replicas {
             replica.raft.plant(mutant);

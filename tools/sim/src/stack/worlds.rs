@@ -208,7 +208,7 @@ pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
 }
 
 /// Returns the world and the operator actions that expose a planted bug.
-#[cfg(feature = "mutants")]
+#[cfg(feature = "testing")]
 pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     use backup::mutants::Mutant as K;
     use ledger::mutants::Mutant as B;
@@ -260,7 +260,7 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
 }
 
 /// Returns `None`, because this build has no planted bugs.
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(feature = "testing"))]
 pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action])> {
     None
 }
@@ -268,7 +268,7 @@ pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action
 /// Returns whether the planted bug shows only if more history leaves memory while a write waits for the
 /// object store.
 const fn needs_slow_store(_planted: &Planted) -> bool {
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     if let Some(crate::plan::Mutant::Books(mutant)) = _planted.mutant {
         return matches!(mutant, ledger::mutants::Mutant::OldHorizonAccepted);
     }
@@ -277,7 +277,7 @@ const fn needs_slow_store(_planted: &Planted) -> bool {
 
 /// Returns whether the planted bug shows only if transfers are imported.
 pub(super) fn has_imports(_planted: &Planted) -> bool {
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "testing")]
     if let Some(crate::plan::Mutant::Books(mutant)) = _planted.mutant {
         return mutant == ledger::mutants::Mutant::ImportedFlagCompared;
     }
