@@ -19,6 +19,7 @@ pub(crate) mod files;
 pub(crate) mod gateway;
 pub(crate) mod keys;
 pub mod losses;
+pub mod miniature;
 pub(crate) mod origin;
 pub mod size;
 pub mod text;

@@ -60,7 +60,7 @@ impl ServerBuilder {
             node: Node::builder(dir).options(options),
             format: None,
             memory: Memory::default(),
-            cold_every: Periods::DEFAULT,
+            cold_every: Periods::default(),
             monitor: Box::new(|| None),
             stopper: ServerStopper::default(),
         }

@@ -11,7 +11,7 @@ use ledger::PageCache;
 use raft::ids::GroupId;
 
 use crate::config::size::ByteSize;
-use crate::config::{Limits, Options};
+use crate::config::{Limits, Options, miniature};
 use crate::service::prefault;
 use crate::storage::folder::Folder;
 
@@ -105,7 +105,7 @@ pub(super) fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
         accounts_max: count(limits.accounts_max).min(ROWS_MAX),
         transfers_max,
         pendings_max: transfers_max.min(default.pendings_max),
+        chapter_rows: miniature::chapter_rows(),
         unshelved_max: count(unshelved).max(2 * default.chapter_rows),
-        ..default
     }
 }

@@ -67,11 +67,14 @@ pub(crate) struct Periods {
     pub(crate) light: u64,
 }
 
-impl Periods {
-    pub(crate) const DEFAULT: Self = Self {
-        usual: 2_000_000_000,
-        light: 10_000_000_000,
-    };
+impl Default for Periods {
+    fn default() -> Self {
+        let (usual, light) = match crate::config::miniature::is_on() {
+            true => (250_000_000, 0),
+            false => (2_000_000_000, 10_000_000_000),
+        };
+        Self { usual, light }
+    }
 }
 
 /// A connection to an object store, with the checks that every request of a node must pass.

@@ -252,7 +252,8 @@ impl Backup {
         let style = ProgressStyle::with_template("verifying the backup: {human_pos} objects");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let progress = |objects| bar.set_position(objects);
-        let mut done = Verification::new(store, depth == Depth::Hashes, &progress);
+        let mut done = Verification::new(store, depth == Depth::Hashes, &progress)
+            .with_chapter_rows(engine::config::miniature::chapter_rows());
         if has_restore_points && depth != Depth::Listed {
             done.check_moments().await?;
         }
