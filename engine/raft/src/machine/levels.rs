@@ -55,6 +55,8 @@ pub const ORIGINS_LEVEL: u8 = 6;
 
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u8 = 6;
+/// The lowest level at which a group runs. Entries of lower levels are only replayed.
+pub const LEVEL_MIN: u8 = 6;
 
 /// What a group or a node can do at its level. Code tests these fields, and compares no levels.
 #[doc(hidden)]
