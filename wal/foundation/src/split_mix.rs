@@ -25,6 +25,18 @@ impl SplitMix64 {
         self.state = self.state.wrapping_add(INCREMENT);
         number
     }
+
+    /// Returns a number below `bound`, or 0 if the bound is 0.
+    #[inline]
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.next_u64().checked_rem(bound).unwrap_or(0)
+    }
+
+    /// Returns true once in `odds` calls on average, and never if `odds` is 0.
+    #[inline]
+    pub fn one_in(&mut self, odds: u64) -> bool {
+        odds > 0 && self.below(odds) == 0
+    }
 }
 
 /// Returns a good hash of `value`: the first number of a generator with that seed.

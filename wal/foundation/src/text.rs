@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-pub use encoding_rs::Encoding;
+pub use encoding_rs::{Encoding, UTF_8};
 
 /// A file has bytes that mean nothing in its encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +21,7 @@ pub struct NotText {
 /// # Errors
 /// Fails if the bytes are not valid in that encoding.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    decode_as(bytes, encoding_rs::UTF_8)
+    decode_as(bytes, UTF_8)
 }
 
 /// Decodes a file, in the encoding of its byte order mark if it has one. Every line end becomes `\n`,
