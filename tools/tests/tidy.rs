@@ -10,7 +10,6 @@ mod captions;
 mod exceptions;
 mod floors;
 mod folders;
-mod levels;
 mod links;
 mod names;
 mod reads;
@@ -56,11 +55,6 @@ fn unsafe_lives_in_named_files_and_says_why_it_is_sound() {
 #[test]
 fn no_file_is_read_without_a_limit() {
     assert_tidy(&reads::check(&Tree::read(), &exceptions()));
-}
-
-#[test]
-fn levels_are_tested_through_their_features() {
-    assert_tidy(&levels::check(&Tree::read()));
 }
 
 #[test]

@@ -61,7 +61,7 @@ const PLAN: [(&str, &[&str]); 23] = [
     ("engine", &BELOW_THE_ENGINE),
     ("engine/c", &["engine/ledger", "engine"]),
     ("tools/admin", &["net", "engine"]),
-    ("tools/tables", &["engine/ledger", "engine/transaction"]),
+    ("tools/tables", &["engine/ledger"]),
     (
         "tools/rulebook",
         &[
